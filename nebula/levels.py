@@ -26,7 +26,9 @@ SECOND: Level = 2
 """Users, rights, quotas, tokens and secured links. Producers in a packed form. Followers say how far their logs are compacted."""
 THIRD: Level = 3
 """The controller's log says which level is finalized, and in which racks nodes stand."""
-NEWEST: Level = THIRD
+FOURTH: Level = 4
+"""Further configs of topics, groups and the cluster."""
+NEWEST: Level = FOURTH
 """The highest level that this release knows."""
 CONSUMER_PROTOCOL: Level = THIRD
 """Groups whose coordinator assigns (KIP-848, KIP-1071), and configs of single groups."""
