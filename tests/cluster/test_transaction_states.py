@@ -99,6 +99,31 @@ class NewerDialectTests(OneId):
         self.assertEqual(self.end(False), 0)
         self.assertEqual((self.producer.epoch, self.known.status), (before.epoch + 1, TransactionStatus.COMPLETE_ABORT))
 
+    def test_the_next_end_while_markers_are_sent(self) -> None:
+        """If this failed, a producer that aborts right after its last transaction would think it is fenced, and skip records."""
+        for commit in (True, False):
+            self.add()
+            self.end(commit)
+            self.assertEqual((self.end(False), self.end(True)), (errors.CONCURRENT_TRANSACTIONS,) * 2)
+            self.marked()
+            self.assertEqual(self.end(False), 0)
+
+    def test_too_late_in_the_last_epoch(self) -> None:
+        """If this failed, a producer whose 32,767th transaction took too long would be fenced for good."""
+        self.row = Transaction(producer_id=3, epoch=LAST_EPOCH, timeout_ms=1)
+        self.add()
+        last = self.producer
+        self.row = to.complete(to.fence(self.known, 0), 0)
+        for _ in range(2):
+            self.assertEqual((self.end(False, last), self.producer), (0, (8, 0)))
+        self.assertEqual(self.add(), 0)
+
+    def test_no_start_for_a_new_producer(self) -> None:
+        """If this failed, `kafka-transactions describe` would show a duration for an id that has no transaction."""
+        self.end(True)
+        self.marked()
+        self.assertEqual((self.begin(), self.known.started_ms), (0, -1))
+
     def test_the_last_epoch(self) -> None:
         """If this failed, a producer would end for good after 32,767 transactions."""
         self.row = Transaction(producer_id=3, epoch=LAST_EPOCH, timeout_ms=1)
@@ -253,7 +278,7 @@ STEPS = st.sampled_from(("begin", "go on", "add", "commit", "abort", "commit 1",
 class AnyOrderTests(SynchronousTestCase):
     """Requests of three producers in any order."""
 
-    @given(st.lists(st.tuples(STEPS, st.integers(0, 2)), max_size=40), st.integers(0, LAST_EPOCH))
+    @given(st.lists(st.tuples(STEPS, st.integers(0, 2)), max_size=40), st.sampled_from((0, LAST_EPOCH - 2, LAST_EPOCH)))
     def test_no_zombie(self, steps, epoch) -> None:
         """If this failed, a fenced producer could end a transaction, or a decision could change."""
         one = OneId()
@@ -280,8 +305,11 @@ class AnyOrderTests(SynchronousTestCase):
             if before.status.ending:
                 self.assertEqual(after, before, "decided")
             if step not in ("begin", "go on") and after != before:
-                self.assertEqual(asker, before.producer, "a zombie changed something")
+                spent = before.producer.epoch > LAST_EPOCH and step == "abort"  # it only gets the id to go on with
+                owner = (before.producer_id, LAST_EPOCH) if spent else before.producer
+                self.assertEqual(asker, owner, "a zombie changed something")
             if not code and not step.endswith("1") and step != "add":
                 known[who] = one.producer
+                self.assertLessEqual(one.producer.epoch, LAST_EPOCH, "an epoch that it cannot use")
             self.assertLessEqual(one.producer.epoch, LAST_EPOCH + 1)
             self.assertEqual(read_value(transaction_value(after)), after)

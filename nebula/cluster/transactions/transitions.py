@@ -42,7 +42,7 @@ def begin(
         raise _busy()
     if row.status is ONGOING:
         return fence(row, now_ms)
-    row = replace(row, status=EMPTY, timeout_ms=timeout_ms, changed_ms=now_ms, partitions=frozenset())
+    row = replace(row, status=EMPTY, timeout_ms=timeout_ms, started_ms=-1, changed_ms=now_ms, partitions=frozenset())
     if asker is not None and asker != row.producer and row.epoch <= LAST_EPOCH:
         return row  # it did not hear of the epoch that it got already
     last = asker.epoch if asker is not None else NO_ID
@@ -118,6 +118,8 @@ def end(
     """
     if row is not None and next_epoch and _ended_before(row, asker):
         _check_same_end(row, commit)
+        if row.epoch > LAST_EPOCH:  # `fence` took the last epoch for its markers (rule 3)
+            return replace(row, producer_id=_taken(fresh_id), epoch=0, previous_id=row.producer_id)
         return row
     known = _check(row, asker)
     if known.status is ONGOING:
@@ -126,7 +128,7 @@ def end(
         _check_same_end(known, commit)
         return known
     if known.status.ending:
-        raise TransactionRefused(errors.PRODUCER_FENCED, "the producer's next epoch ends the transaction")
+        raise _busy()  # it has its next epoch since the decision, and ends a transaction of which nothing was taken yet
     if commit:
         raise TransactionRefused(errors.INVALID_TXN_STATE, "there is no transaction to commit")
     return complete(_decide(known, commit, fresh_id, now_ms, next_epoch), now_ms)
