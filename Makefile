@@ -42,6 +42,7 @@ manual: $(VENV)/complete  ## make the manual in build/docs
 reference: $(VENV)/complete  ## write the tables of settings, configs and rights from the code
 	$(BIN)/python -m nebula.cli.settings_reference > docs/settings.md
 	$(BIN)/python -m nebula.cluster.config_reference > docs/configs.md
+	$(BIN)/python -m nebula.wire.differences docs/differences.md
 	$(BIN)/python -m nebula.broker.kafka.rights_reference > docs/rights.md
 
 pictures: $(VENV)/complete  ## make the manual's pictures again
