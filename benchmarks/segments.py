@@ -15,7 +15,7 @@ import tempfile
 import time
 from typing import Any
 
-from nebula.broker.disk.file_worker import FileWorker
+from nebula.broker.disk.commit import FileWorker
 from nebula.broker.disk.files import RealDisk, RealFile
 from nebula.model import START, Position
 from nebula.records.batch import stamp

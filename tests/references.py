@@ -63,9 +63,10 @@ def rows(table: Path) -> frozenset[int]:
 
 
 def own_rules(path: Path | None) -> set[int]:
-    """The rules that a module numbers in its docstring."""
-    text = ast.get_docstring(ast.parse(path.read_text())) if path is not None else None
-    return set(map(int, re.findall(r"^(?:Rule )?(\d+)[.:] ", text or "", re.M)))
+    """The rules that a module numbers in its docstring, or in those of its classes."""
+    tree = ast.parse(path.read_text() if path is not None else "")
+    told = (ast.get_docstring(each) or "" for each in (tree, *tree.body) if isinstance(each, ast.Module | ast.ClassDef))
+    return set(map(int, re.findall(r"^(?:Rule )?(\d+)[.:] ", "\n".join(told), re.M)))
 
 
 def file_of(name: str, seen_from: Path) -> Path | None:

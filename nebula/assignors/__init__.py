@@ -9,10 +9,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 
-from nebula.assignors.plain import range_assign, round_robin_assign
 from nebula.assignors.protocol import AssignedPartitions, TopicSubscription
-from nebula.assignors.sticky import cooperative_assign, sticky_assign
-from nebula.assignors.uniform import uniform_assign
+from nebula.assignors.strategies import (
+    cooperative_assign,
+    range_assign,
+    round_robin_assign,
+    sticky_assign,
+    uniform_assign,
+)
 
 Assign = Callable[[Mapping[str, int], Mapping[str, TopicSubscription]], dict[str, AssignedPartitions]]
 ASSIGNORS: dict[str, Assign] = {

@@ -53,13 +53,13 @@ Where to look
     a right that is missing, or is not asked for    `kafka/rights.py`, and the call's row in `kafka/calls.py`
     nodes that do not trust each other              `trust/node_trust.py`
     who leads, as clients hear it                   `control/view.py`
-    elections after a node's death                  `replicas/presence.py`, then `replicas/election_queue.py`
-    a replica that moves, or is to move             `control/replica_mover.py`, then `control/replica_removal.py`
+    elections after a node's death                  `replicas/presence.py`, then `replicas/dormancy.py`
+    a replica that moves, or is to move             `control/replica_mover.py`
     a consumer group's rebalance                    `coordinators/group_shard.py`, then `nebula.cluster.groups`
-    a transaction that does not end                 `coordinators/marker_sender.py`, then `nebula.cluster.transactions`
+    a transaction that does not end                 `coordinators/transaction_coordinators.py`, then `nebula.cluster.transactions`
     records that are deleted or compacted           `upkeep/retention.py`, `upkeep/compaction.py`
     a full or failing disk                          `disk/space.py`, `disk/commit.py`
-    damaged files                                   `replicas/repair.py`, `upkeep/scrubber.py`
+    damaged files                                   `replicas/repair.py`, `upkeep/upkeep.py`
     a port, a listener, an advertised address       `network/listeners.py`, `nebula.ports`
     a metric                                        the wing's own samples; `watch/observer.py` joins them
     a setting of the node                           `settings.py`

@@ -6,10 +6,10 @@ a peer, a clock or a disk: the state and the bytes of a command decide what it d
 
 - `commands`: all commands, and their JSON form, which is what the log holds.
 - `state`: `ClusterState`, and what each command does to it. A snapshot of it can replace the log's beginning.
-- `first_form`: its snapshot as the first release reads it. `needed_levels`: which commands must wait until all nodes know them.
+- `needed_levels`: which commands must wait until all nodes know them.
 - `topics`, `placement`, `moves`: topics as applied, where new replicas go, and how a partition's row changes while replicas move.
 - `configs`, `config_edits`: the configs that a topic can have, and changes of them.
-- `admission`, `validation`, `recompress`: what a topic lets in.
+- `admission`, `validation`: what a topic lets in.
 - `cleaning`: what of a log may be deleted.
 - `producers`: the sequence numbers that each replica remembers, so that a retry is stored once.
 - `groups`: consumer groups.

@@ -6,17 +6,20 @@ Rules:
    `receive(data, address, now)`. After each of these calls the caller fetches `outgoing()` and `events()`.
 2. `receive` never raises, whatever the datagram, and its work is bounded by the datagram's size. Only sending the full state
    costs more, and that is rationed.
-3. Nothing from an address is believed or remembered before the address has proved itself (`cookies.py`).
+3. Nothing from an address is believed or remembered before the address has proved itself (`cluster.py`).
 """
 
 from __future__ import annotations
 
+import hashlib
+import math
+from collections import OrderedDict
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
+from enum import Enum, auto
+from functools import lru_cache
 from random import Random
 
-from nebula.gossip.broadcasts import Broadcasts
-from nebula.gossip.cookies import Cookies
 from nebula.gossip.member import (
     MAX_NAME,
     MAX_NUMBER,
@@ -40,7 +43,6 @@ from nebula.gossip.messages import (
     encode,
     encode_claim,
 )
-from nebula.gossip.probes import MAX_PROBES, LocalHealth, Probe, Purpose
 from nebula.gossip.table import KnownMember, MemberEvent, Table
 from nebula.model import DecodeError, NodeName
 from nebula.ports import HostPort
@@ -470,3 +472,135 @@ class GossipCluster:
         if claim.status is not Status.ALIVE and claim.number == me.number:
             self.health.worse()
         self._say(replace(me, number=claim.number + 1))
+
+
+class Broadcasts:
+    """News to pass on: the latest claim about each member, sent a bounded number of times.
+
+    Claims to pass on. A newer claim replaces the older one about the same member, so there are at most as many as members.
+    """
+
+    def __init__(self, retransmit: int) -> None:
+        self._retransmit = retransmit
+        self._news: dict[NodeName, tuple[int, bytes]] = {}
+        """Name → (times sent, the encoded claim)."""
+
+    def __bool__(self) -> bool:
+        return bool(self._news)
+
+    def put(self, claim: Claim) -> None:
+        self._news[claim.member.name] = (0, encode_claim(claim))
+
+    def drop(self, name: NodeName) -> None:
+        self._news.pop(name, None)
+
+    def clear(self) -> None:
+        self._news.clear()
+
+    def take(self, room: int, members: int, at_most: int = MAX_CLAIMS) -> list[bytes]:
+        """The news that were sent least often, as many as fit `room` bytes. An item is forgotten after its last time."""
+        limit = self._retransmit * max(1, math.ceil(math.log2(members + 1)))
+        taken: list[bytes] = []
+        for name, (sent, encoded) in sorted(self._news.items(), key=lambda item: item[1][0]):
+            if len(taken) == at_most:
+                break
+            if len(encoded) > room:
+                continue
+            room -= len(encoded)
+            taken.append(encoded)
+            if sent + 1 >= limit:
+                del self._news[name]
+            else:
+                self._news[name] = (sent + 1, encoded)
+        return taken
+
+
+class Cookies:
+    """They prove that a sender really receives at the address it claims.
+
+    We need not store the cookies that we give out: the other side keeps ours and echoes it.
+
+    Our cookies, computed from the address, and the cookies of others, remembered for addresses that proved themselves.
+    """
+
+    def __init__(self, rng: Random, most: int) -> None:
+        self._secret = rng.getrandbits(256).to_bytes(32, "big")
+        self._most = most
+        self._theirs: OrderedDict[HostPort, int] = OrderedDict()
+        self.ours = lru_cache(most)(self._ours)
+        """What an address has to echo. Never 0, which stands for none."""
+
+    def _ours(self, address: HostPort) -> int:
+        digest = hashlib.blake2b(repr(address).encode(errors="replace"), key=self._secret, digest_size=8).digest()
+        return int.from_bytes(digest, "big") | 1
+
+    def theirs(self, address: HostPort) -> int:
+        """What `address` wants echoed; 0 if it never said."""
+        return self._theirs.get(address, 0)
+
+    def remember(self, address: HostPort, cookie: int) -> None:
+        self._theirs[address] = cookie
+        self._theirs.move_to_end(address)
+        if len(self._theirs) > self._most:
+            self._theirs.popitem(last=False)
+
+
+# Pings that wait for an answer, and what a missing answer says about our own health.
+
+MAX_PROBES = 512
+"""Pings that may wait at once: one per seed, per probe, and per member that asked for one. Above it no more are sent."""
+
+
+class Purpose(Enum):
+    """What a ping is for, and so what it means if no answer comes."""
+
+    PROBE = auto()
+    """Without an answer the target becomes a suspect."""
+    JOIN = auto()
+    """Sent to a seed, or to a member that is believed dead. A missing answer means nothing."""
+    RELAY = auto()
+    """Sent for another member, which gets an ACK if the target answers and a NACK if it does not."""
+
+
+@dataclass(slots=True, kw_only=True)
+class Probe:
+    """One ping that waits for an answer."""
+
+    nonce: int
+    purpose: Purpose
+    target: NodeName
+    """Empty for a seed whose name is not known."""
+    address: HostPort
+    indirect_at: float
+    fails_at: float
+    asker: tuple[HostPort, int] | None = None
+    """For a relay: the address of the member that asked, and its nonce."""
+    repeated: bool = False
+    """Is this the second try, with the cookie from the first answer? There is no third, or two nodes might ping for ever."""
+    helpers: set[NodeName] | None = None
+    """The members that were asked to ping for us; None before that."""
+    nacks: set[NodeName] = field(default_factory=set)
+
+
+class LocalHealth:
+    """Lifeguard's multiplier: how much slower than the others we seem to be."""
+
+    def __init__(self, worst: int) -> None:
+        self._worst = worst
+        self.score = 0
+
+    def worse(self, by: int = 1) -> None:
+        self.score = min(self._worst, self.score + by)
+
+    def better(self) -> None:
+        self.score = max(0, self.score - 1)
+
+    def scale(self, seconds: float) -> float:
+        return seconds * (1 + self.score)
+
+    def judge_silence(self, probe: Probe) -> None:
+        """A probe failed. Helpers that sent a nack could be reached, so they do not count against our own network."""
+        if probe.helpers:
+            self.worse(len(probe.helpers - probe.nacks))
+        else:
+            self.worse()

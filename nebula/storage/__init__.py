@@ -33,7 +33,7 @@ What each crash leaves behind, and what the next start does with it
     goes below the checkpoint or the mark, they are moved back first.
     *reset*: one replacement of `start` with the next generation; older generations' segments are leftovers.
     *delete_before*: `start` is replaced first; segments wholly before it are leftovers.
-    *compaction*: old segments, new ones, or some of both; `compaction.py` goes through its steps.
+    *compaction*: old segments, new ones, or some of both; `Compaction` in `log.py` goes through its steps.
     *checkpoint, start, cleaning, quarantine*: the old file or the new one.
     *the process alone*: bytes that are only in the page cache. After a failed fsync the kernel counts them as written, and a
     later fsync skips them. So everything behind the mark is written again, and synced, before Raft may count it as persisted.
@@ -55,7 +55,7 @@ A full disk
     fail: then the error is raised, and the caller frees the node's ballast and tries again (`broker/disk/space.py`).
 
 Off the hot path
-    The `Background` writes checkpoints, indexes of full segments and start records (`log_start.py`), and prepares the next
+    The `Background` writes checkpoints, indexes of full segments and start records, and prepares the next
     segment's file (`spares.py`). Truncation, reset and `delete_before` sync in place: they are rare, and Raft relies on them
     being durable when they return. Each of them first withdraws the background's jobs on the log's files (`background.py`).
 

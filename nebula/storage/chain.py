@@ -19,14 +19,13 @@ from nebula.model import InvariantBroken, Offset, Position
 from nebula.records.batch import newest_ms
 from nebula.records.compaction import is_filler
 from nebula.records.entries import DATA, Entry
-from nebula.storage.disk import File, Syncable, is_full
+from nebula.storage.disk import Directory, File, Syncable, is_full
 from nebula.storage.files import SegmentFiles
 from nebula.storage.index import NO_BATCH, LastBatch, SparseIndex
 from nebula.storage.outline import Outline
 from nebula.storage.sealed import Sealed
 from nebula.storage.segment import DamagedLog, FoundBatch, OpenSegment, Segment, is_next, prefix, walk
 from nebula.storage.spares import Reserve
-from nebula.storage.unsynced import Unsynced
 
 WASTE = 1 << 20
 """How many of a prepared file's zeros may stay behind a full segment's end. Cutting them off costs the next sync a journal entry, so
@@ -295,3 +294,61 @@ class Chain:
         self.close()
         for segment in reversed(self.rows):
             self._files.remove(segment.base)
+
+
+class Unsynced:
+    """The files of a log that the next sync round must cover.
+
+    Files that were written to, and names that were given, since they were last handed out to be synced.
+    """
+
+    def __init__(self, files: SegmentFiles) -> None:
+        self._names = Directory(files.disk, files.layout.directory)
+        self._unnamed = False
+        """The last segment's name is not durable yet."""
+        self._written: list[File] = []
+        self._left: list[File] = []
+        """Files of full segments that were handed out to be synced. The next call of `hand_out` closes them."""
+
+    def wrote(self, file: File) -> None:
+        if not self._written or self._written[-1] is not file:
+            self._written.append(file)
+
+    def named(self) -> None:
+        """A segment was given a name."""
+        self._unnamed = True
+
+    def leave(self, file: File) -> None:
+        """Nobody writes to `file` any more. Close it, now or once it is synced."""
+        if file not in self._written:
+            file.close()
+
+    def hand_out(self, active: File) -> list[Syncable]:
+        """Return everything that is not synced yet. The caller must request its sync at once.
+
+        `active` is the file that is still written to.
+        """
+        for file in self._left:
+            file.close()
+        files, self._written = self._written, []
+        self._left = [file for file in files if file is not active]
+        if not self._unnamed:
+            return list(files)
+        self._unnamed = False
+        return [*files, self._names]
+
+    def sync(self) -> None:
+        """Sync the files here and now."""
+        for file in self._written:
+            file.sync()
+
+    def sync_names(self) -> None:
+        """Sync the names here and now."""
+        self._names.sync()
+        self._unnamed = False
+
+    def close(self) -> None:
+        """Close all of these files."""
+        for file in [*self._written, *self._left]:
+            file.close()
+        self._written, self._left = [], []

@@ -7,8 +7,8 @@ It is put together from parts. Each part owns its state, and no other changes it
     durability.py          how much of the log is on this disk, and how much on a quorum
     checkpoint_writer.py   how much the next start need not read
     reading.py             reads for Raft and for clients
-    log_start.py           moving the start, and deleting old segments
-    compaction.py          replacing segments by smaller ones
+    log.py           moving the start, and deleting old segments
+    log.py          replacing segments by smaller ones
 
 Rules:
 
@@ -32,26 +32,26 @@ from nebula.records.batch import Header
 from nebula.records.entries import Entry, Run
 from nebula.records.start import StartRecord
 from nebula.records.transaction_ends import TransactionEnd
-from nebula.storage.ages import Ages
 from nebula.storage.background import Background, ImmediateBackground, LogJobs
 from nebula.storage.chain import Chain
 from nebula.storage.checkpoint_writer import CheckpointWriter
-from nebula.storage.compaction import Compaction
+from nebula.storage.cleaning import Cleaning, read_cleaning
 from nebula.storage.creation import create_log
 from nebula.storage.cut_off_segments import CutOffSegments
 from nebula.storage.disk import Disk, Syncable
 from nebula.storage.durability import Durability
+from nebula.storage.ended_transactions import EndedTransactions
 from nebula.storage.files import SegmentFiles
 from nebula.storage.layout import LogLayout
-from nebula.storage.log_start import LogStart
 from nebula.storage.marks import SyncMark
 from nebula.storage.outline import Outline, Outlined
 from nebula.storage.quarantine import encode_quarantine
 from nebula.storage.reading import LogReader
 from nebula.storage.recovery import Recovery
+from nebula.storage.rewriting import CompactionPlan, RewrittenSegment
 from nebula.storage.scrub import ScrubResult, scrub
 from nebula.storage.sealed import Sealed
-from nebula.storage.segment import DamagedLog, OpenSegment, Segment
+from nebula.storage.segment import DamagedLog, OpenSegment, Segment, transaction_end, walk
 from nebula.storage.snapshots import Snapshots
 from nebula.storage.spares import Spares
 from nebula.storage.start import decode_start, encode_start
@@ -325,3 +325,270 @@ class NebulaLog(Outlined):
         """Let the log begin at `start`, and delete the segments that lie wholly before it. Durable when this returns."""
         self._jobs.settle()
         self.beginning.move(start)
+
+
+class Ages:
+    """How old the records in a log's segments are. Retention and compaction need that.
+
+    Timestamps of segments, by the segments' numbers. -1 stands for a segment without records.
+    """
+
+    def __init__(self, files: SegmentFiles, chain: Chain) -> None:
+        self._files = files
+        self._chain = chain
+        self._active: tuple[Position, int] = (Position(-1, 0), -1)
+        """The base of the segment that is written to, and its `first_ms`."""
+
+    def first_ms(self, number: int) -> int:
+        """The largest timestamp of the segment's first batch with records."""
+        first = self._first_data(number)
+        return first.newest_ms if first is not None else -1
+
+    def active_ms(self) -> int:
+        """`first_ms` of the segment that is written to. It is read only once for each segment."""
+        base = self._chain.rows[-1].base
+        if self._active[0] != base or self._active[1] < 0:
+            self._active = base, self.first_ms(len(self._chain.rows) - 1)
+        return self._active[1]
+
+    def newest_ms(self, number: int) -> int:
+        """The largest timestamp in the segment.
+
+        Records may have no time at all. Then the time of the segment's file counts, or they would be infinitely old.
+        """
+        row = self._chain.rows[number]
+        if row.newest_ms >= 0 or self._first_data(number) is None:
+            return row.newest_ms
+        return self._files.disk.modified_ms(self._files.segment(row.base))
+
+    def _first_data(self, number: int) -> Header | None:
+        """The header of the segment's first batch with records."""
+        row = self._chain.rows[number]
+        batches = walk(self._chain.view(number).file, 0, row.base, row.size)
+        return next((batch.header for batch in batches if batch.header.count and not batch.header.is_control), None)
+
+
+class Compaction:
+    """A pass reads the sealed, committed segments of a log, and replaces them by fewer, smaller ones.
+
+    The slow work is done by jobs (`rewriting.py`), in steps, on files that nobody else changes. Between two jobs the log takes over the
+    result of the last one. Everything in this module is short and runs on the reactor's thread. These are the steps of a pass, and what
+    a crash leaves of them:
+
+    1. *Begin*: the `cleaning` file says, durably, that a pass is under way. If a crash follows, the next start believes neither the
+       checkpoint's rows nor the indexes. It reads the whole log, and the chain of batches decides.
+    2. *Map*: find the last offset of each key in the part that was not compacted yet, as far as memory allows (`MAP_BYTES`). Nothing
+       is written.
+    3. *Rewrite*: write a `.cleaned` file for each group of segments that together make one, and sync it. A start removes such files.
+    4. *Take over*: the `.cleaned` file gets the name of the group's first segment. That name is durable before the group's other
+       segments are removed. After a crash the first segment's file is the old one or the new one. Behind the old one the chain goes on
+       with the group's other segments. Behind the new one it goes on with what followed the group, and the others are removed.
+    5. *End*: write a checkpoint with the present rows. Then the `cleaning` file says that no pass is under way, and how far the log is
+       compacted.
+
+    `nebula.records.compaction` has the rules for a batch. Segments are rewritten oldest first. So when a tombstone is removed, the older
+    records of its key are gone already, and no crash can bring a deleted key back.
+
+    Compacts one log.
+    """
+
+    def __init__(
+        self, files: SegmentFiles, chain: Chain, outline: Outline, durability: Durability, checkpoints: CheckpointWriter
+    ) -> None:
+        self._files = files
+        self._chain = chain
+        self._outline = outline
+        self._durability = durability
+        self._checkpoints = checkpoints
+        self._cleaning = read_cleaning(files)
+
+    @property
+    def clean(self) -> Position:
+        """Everything before this place is compacted: only the newest record of each key is left."""
+        return self._cleaning.clean
+
+    # ── a pass ──────────────────────────────────────────────────────────────────────────────────────────────────────
+
+    def candidates(self, commit: Position) -> list[Segment]:
+        """The segments that may be compacted, oldest first: sealed, committed, durable, and covered by the checkpoint."""
+        limit = min(commit, self._durability.persisted, self._checkpoints.written)
+        return [segment for segment in self._chain.rows[:-1] if segment.end <= limit]
+
+    def awaits_checkpoint(self) -> bool:
+        """Are there sealed segments that the checkpoint does not cover yet, so that they cannot be compacted?"""
+        rows = self._chain.rows
+        return len(rows) > 1 and rows[-2].end > self._checkpoints.written
+
+    def plan(
+        self, segments: Sequence[Segment], *, settled: Offset, needed: frozenset[Offset], now_ms: int, delete_after_ms: int,
+        ended: EndedTransactions | None = None,
+    ) -> CompactionPlan:  # fmt: skip
+        """Plan a pass over `segments`, which are the first of the candidates."""
+        self._cleaning = replace(self._cleaning, running=True)
+        return CompactionPlan(
+            files=self._files, clean=self.clean, segments=list(segments), start=self._outline.start.position,
+            settled=settled, needed=needed, now_ms=now_ms, delete_after_ms=delete_after_ms,
+            segment_bytes=self._chain.segment_bytes, ended=ended or EndedTransactions(),
+        )  # fmt: skip
+
+    def take_over(self, old: Sequence[Segment], new: RewrittenSegment) -> Callable[[], None]:
+        """Replace `old` by a rewritten segment. Returns the function that syncs its name, to be called in the background."""
+        self._chain.replace(old, new.segment, new.index, new.path)
+        disk, directory = self._files.disk, self._files.layout.directory
+        return lambda: disk.sync_dir(directory)
+
+    def retire(self, bases: Sequence[Position]) -> None:
+        """Remove the segments that a rewritten one has replaced, now that its name is durable."""
+        self._chain.retire(bases)
+
+    def discard(self, new: RewrittenSegment) -> None:
+        """Delete a rewritten file that is not needed."""
+        with suppress(FileNotFoundError):
+            self._files.disk.unlink(new.path)
+
+    def end(self, clean: Position) -> bool:
+        """End a pass. False if another checkpoint is being written: then call it again later."""
+        if self._checkpoints.busy:
+            return False
+        cleaning = Cleaning(self._files.generation, clean)
+        disk, path = self._files.disk, self._files.layout.cleaning
+        self._checkpoints.renew_soon(lambda: disk.replace_file(path, cleaning.encode()))
+        self._cleaning = cleaning
+        return True
+
+    # ── what comes in between ───────────────────────────────────────────────────────────────────────────────────────
+
+    def cut(self, place: Position) -> None:
+        """The log is cut at `place`. What a leader sends behind it is not compacted: the leader may have compacted less."""
+        if self.clean > place:
+            self._write(replace(self._cleaning, clean=place))
+
+    def conclude(self) -> None:
+        """End a pass that a crash has interrupted, with a checkpoint of the present rows. Called when the log is opened."""
+        if self._cleaning.running:
+            self._checkpoints.renew(min(self._checkpoints.written, self._chain.end))
+            self._write(replace(self._cleaning, running=False))
+
+    def _write(self, cleaning: Cleaning) -> None:
+        self._files.disk.replace_file(self._files.layout.cleaning, cleaning.encode())
+        self._cleaning = cleaning  # not before: if the disk is full, this will be tried again
+
+
+SLICE_SEGMENTS = 8
+"""How many segments are deleted at once: each is an unlink on the reactor's thread."""
+
+
+class LogStart:
+    """Where a log may begin, and how its start moves there.
+
+    Only whole segments are deleted. So the start record's `position` is always the base of a segment. Its `visible` offset may be any
+    offset behind that, and is where the log begins for consumers.
+
+    The start record is durable before anything in front of it is deleted. It is written in the background (`write`, then
+    `begin`), or in place (`move`). If the log is cut meanwhile, the old record is written again: nobody was told of the new one.
+
+    Moves the start of one log.
+    """
+
+    def __init__(
+        self, files: SegmentFiles, jobs: LogJobs, chain: Chain, outline: Outline, durability: Durability, checkpoints: CheckpointWriter
+    ) -> None:  # fmt: skip
+        self._files = files
+        self._jobs = jobs
+        self._chain = chain
+        self._outline = outline
+        self._durability = durability
+        self._checkpoints = checkpoints
+        self._moving = False
+
+    def base_below(self, offset: Offset, commit: Position) -> Position:
+        """The next place where the log may begin if nobody needs the records before `offset`; its present start if there is none."""
+        rows = self._chain.rows
+        found = rows[0].base
+        for segment in rows[1 : SLICE_SEGMENTS + 1]:
+            if segment.base > commit or segment.base.offset > offset:
+                break
+            found = segment.base
+        return max(found, self._outline.start.position)
+
+    def producers_before(self, place: Position) -> Iterator[tuple[Header, TransactionEnd | None]]:
+        """Headers of the batches from the log's start up to `place`, and what the ends of transactions say, read with new descriptors.
+
+        It may run on another thread, because these segments do not change.
+        :raises FileNotFoundError: they were deleted meanwhile. :raises DamagedLog: a chain is broken.
+        """
+        rows = [segment for segment in self._chain.rows if segment.base < place]
+        return _headers(self._files, rows, self._outline.start.position)
+
+    # ── moving ──────────────────────────────────────────────────────────────────────────────────────────────────────
+
+    @property
+    def is_moving(self) -> bool:
+        """Is a start record being written?"""
+        return self._moving
+
+    def write(self, start: StartRecord, done: Callable[[BaseException | None], None]) -> None:
+        """Make `start` durable in the background, and call `done`, which must call `begin`.
+
+        If the log is cut, closed or started over before that, `done` is not called, and the start stays where it was.
+        """
+        disk, path, data = self._files.disk, self._files.layout.start, self._prepare(start)
+        self._moving = True
+
+        def written(error: BaseException | None) -> None:
+            self._moving = False
+            done(error)
+
+        self._jobs.submit(lambda: disk.replace_file(path, data), written, self._put_back)
+
+    def begin(self, start: StartRecord) -> None:
+        """`start` is durable, so delete the segments that lie wholly before it."""
+        self._outline.begin(start)
+        self._durability.commit(start.position)
+        if self._checkpoints.written < start.position:  # a checkpoint behind the start is still good for the rest
+            self._checkpoints.move_soon(0)
+        self._chain.drop_before(start.position)
+
+    def move(self, start: StartRecord) -> None:
+        """Write `start`, and delete what lies before it. Durable when this returns. The log's jobs must be settled."""
+        self._files.disk.replace_file(self._files.layout.start, self._prepare(start))
+        self._outline.begin(start)
+        self._checkpoints.move(max(start.position, self._durability.sure))
+        self._chain.drop_before(start.position)
+
+    def _prepare(self, start: StartRecord) -> bytes:
+        """Check and encode the start record, and sync the log up to it.
+
+        A follower may learn of a start that lies behind what it has synced. After a crash its log would end before its start.
+        """
+        self._outline.check_start(start, self._chain.end)
+        self._durability.synced_apart(self._chain.sync_between(self._durability.persisted, start.position))
+        return encode_start(self._files.generation, start)
+
+    def let_go(self) -> None:
+        """The log is closed or starts over. Either start record may be on disk then, the old one or the new one."""
+        self._moving = False
+
+    def _put_back(self) -> None:
+        """The new record was withdrawn, but it may have been written already. So write the old one, which is in force, again."""
+        if self._moving:
+            start = encode_start(self._files.generation, self._outline.start)
+            self._files.disk.replace_file(self._files.layout.start, start)
+            self._moving = False
+
+
+def _headers(
+    files: SegmentFiles, rows: list[Segment], start: Position
+) -> Iterator[tuple[Header, TransactionEnd | None]]:
+    for segment in rows:
+        file = files.disk.open(files.segment(segment.base))
+        try:
+            end = segment.base
+            for batch in walk(file, 0, segment.base, segment.size):
+                end = batch.end
+                if end > start:
+                    yield batch.header, transaction_end(file, batch)
+            if end != segment.end:
+                raise DamagedLog(f"the segment at {segment.base} breaks off at {end}")
+        finally:
+            file.close()

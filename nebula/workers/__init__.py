@@ -6,7 +6,6 @@ ordinary node: a client connects to the worker that leads its partition, and not
 - `nebula.worker_names` says how workers are called, and `nebula.cluster.placement` keeps the replicas of a partition on different machines.
 - `derived_settings` makes a worker's settings from those of its machine.
 - `entry` is what a worker's process does first.
-- `worker_process` is one worker as the supervisor sees it: its process, what it has told, and its lines for the log.
 - `machine` is the supervisor: a service that starts the workers, starts those again that end, restarts them one by one, and stops them.
 - `notices` is what a worker tells its supervisor.
 

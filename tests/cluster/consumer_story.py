@@ -14,7 +14,7 @@ from nebula.cluster.groups.consumer import (
     ConsumerHeartbeat,
 )
 from nebula.cluster.groups.consumer.assignment import Goals, PartitionAssignment
-from nebula.cluster.groups.consumer.formats import CONSUMER_RECORDS
+from nebula.cluster.groups.consumer.group import CONSUMER_RECORDS
 from nebula.cluster.groups.consumer.member import TopicIdPartition
 
 Batch = Sequence[tuple[bytes, bytes | None]]

@@ -8,7 +8,7 @@ from nebula.cluster.groups import GroupError
 from nebula.cluster.groups.assigned import MembershipAnswer
 from nebula.cluster.groups.assigned.commits import check_reader, committing_member, may_commit
 from nebula.cluster.groups.consumer import ConsumerGroupSettings
-from nebula.cluster.groups.consumer.formats import CONSUMER_RECORDS, RecordKind
+from nebula.cluster.groups.consumer.group import CONSUMER_RECORDS, RecordKind
 from nebula.wire import errors
 from tests.cluster.consumer_story import ConsumerStory, places
 

@@ -7,8 +7,7 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.cluster.admission import Admission
-from nebula.cluster.recompress import CODECS
+from nebula.cluster.admission import CODECS, Admission
 from nebula.model import InvalidBatch
 from nebula.records.batch import Header, RefusedBatch, check_produced, read_header
 from nebula.records.compression import PIECE, compress_to_fit

@@ -7,7 +7,7 @@ import random
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.cluster.groups.consumer.member import TopicIdPartition
-from nebula.cluster.groups.share.assignment import ShareAssignment
+from nebula.cluster.groups.share.group import ShareAssignment
 
 
 def places(topic: str, count: int) -> list[TopicIdPartition]:

@@ -19,7 +19,7 @@ from nebula.broker.trust.authority import Authority
 from nebula.broker.trust.client_trust import ClientTrust, client_authorities
 from nebula.broker.trust.node_trust import utc_now
 from nebula.broker.trust.secret import Secret
-from nebula.http import in_clear, server
+from nebula.http import server
 from nebula.http.server import HttpServer
 from tests.http.test_server import FakeNode
 
@@ -36,8 +36,7 @@ class EncryptedTests(TestCase):
     def setUp(self) -> None:
         from twisted.internet import reactor
 
-        for module in (in_clear, server):
-            self.patch(module, "is_loopback", lambda _host: False)
+        self.patch(server, "is_loopback", lambda _host: False)
         listener = Listener("tcp:0:interface=127.0.0.1", "--listen-http", "127.0.0.1", reactor)
         listener.secure(ClientTrust([SECRET], ["node.example"]), plain_too=True)
         self.serve(listener)

@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
-from nebula.broker.control import assigned_replicas, lone_replicas
+from nebula.broker.control import assigned_replicas, membership
 from nebula.broker.control.assigned_replicas import AssignedReplicas
 from nebula.broker.control.cluster_formation import decide_formation
 from nebula.broker.control.replica_mover import ReplicaMover
 from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.consumed_offsets import ConsumedOffsets
 from nebula.broker.coordinators.group_shard import GroupShard
-from nebula.broker.coordinators.marker_sender import MarkerSender
 from nebula.broker.coordinators.shard import Shard
-from nebula.broker.coordinators.transaction_coordinators import TransactionCoordinators
+from nebula.broker.coordinators.transaction_coordinators import MarkerSender, TransactionCoordinators
 from nebula.broker.disk.commit import GroupCommit
 from nebula.broker.kafka.answer_slots import RunAnswers, SharedAnswers
 from nebula.broker.kafka.apis.fetch import FetchAttempts
@@ -24,8 +23,8 @@ from nebula.broker.network import duplicate_names
 from nebula.broker.network.peers import Peers
 from nebula.broker.replicas.appends import Appends
 from nebula.broker.replicas.dormancy import Dormancy
-from nebula.broker.replicas.doubted_leaders import DoubtedLeaders
 from nebula.broker.replicas.drain import Drain
+from nebula.broker.replicas.host import DoubtedLeaders
 from nebula.broker.replicas.presence import Presence
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replica_producers import ReplicaProducers
@@ -52,10 +51,9 @@ from nebula.storage import rewriting
 from nebula.storage.ballots import BallotJournal
 from nebula.storage.chain import Chain
 from nebula.storage.checkpoint_writer import CheckpointWriter
-from nebula.storage.compaction import Compaction
 from nebula.storage.durability import Durability
 from nebula.storage.ended_transactions import EndedTransactions
-from nebula.storage.log_start import LogStart
+from nebula.storage.log import Compaction, LogStart
 from nebula.storage.reading import LogReader
 from nebula.storage.recovery import Recovery
 from nebula.storage.rewriting import CompactionPlan
@@ -200,10 +198,10 @@ MEMBERS = (
            Follower._cut, "raft.members.cut(place)", "pass",
            (Test("raft.test_scripts"),)),
     Mutant("a replica goes on alone while its partner may come back",
-           lone_replicas.lost_partner, "known.incarnation == other.incarnation", "False",
+           membership.lost_partner, "known.incarnation == other.incarnation", "False",
            (Test("broker.control.test_lone_replicas.LoneReplicasTests.test_only_when_the_disk_is_gone"),)),
     Mutant("a replica goes on alone although a third one may know more",
-           lone_replicas.votes, "members.since > Position(*since)", "False",
+           membership.votes, "members.since > Position(*since)", "False",
            (Test("broker.control.test_lone_replicas.LoneReplicasTests.test_who_votes"),)),
     Mutant("a new node gets the id of one that was removed",
            ClusterState._new_id, " | set(self.former.values())", "",

@@ -15,8 +15,7 @@ from nebula.records.compaction import is_filler
 from nebula.records.entries import DATA, Entry
 from nebula.records.record import build_batch, read_records
 from nebula.storage import DamagedLog, NebulaLog, rewriting
-from nebula.storage.latest_offsets import ENTRY_BYTES
-from nebula.storage.rewriting import RewritingSteps, make_map, rewrite
+from nebula.storage.rewriting import ENTRY_BYTES, RewritingSteps, make_map, rewrite
 from tests.interop.shared import spoiled
 from tests.simulator.disk import SimulatedFile
 from tests.storage.world import PATH, PowerCut, StoppableDisk, content, create, mark, reopen, settle, voters

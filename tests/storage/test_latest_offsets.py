@@ -7,8 +7,8 @@ from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.records.compaction import DIGEST, short
-from nebula.storage import latest_offsets
-from nebula.storage.latest_offsets import ENTRY_BYTES, LatestOffsets
+from nebula.storage import rewriting
+from nebula.storage.rewriting import ENTRY_BYTES, LatestOffsets
 
 KEYS = st.one_of(st.binary(max_size=3), st.binary(min_size=DIGEST - 1, max_size=DIGEST + 1)).map(short)
 
@@ -19,7 +19,7 @@ class LatestOffsetsTests(SynchronousTestCase):
     @given(st.lists(KEYS, max_size=40), st.integers(0, 20), st.sampled_from([1, 1000]))
     def test_as_a_dict(self, keys: list[bytes], few: int, most: int) -> None:
         """If this failed, compaction would remove the last record of a key, or keep old ones for ever."""
-        self.patch(latest_offsets, "FEW", few)
+        self.patch(rewriting, "FEW", few)
         known: dict[bytes, int] = {}
         replaced: list[int] = []
         expected: list[int] = []
@@ -33,7 +33,7 @@ class LatestOffsetsTests(SynchronousTestCase):
 
     def test_memory(self) -> None:
         """If this failed, a pass would take more memory than it may, or fewer keys than fit."""
-        self.patch(latest_offsets, "FEW", 0)
+        self.patch(rewriting, "FEW", 0)
         count = 20_000
         table = LatestOffsets(count, lambda _offset: None)
         table.update((b"key-%d" % number, number) for number in range(count))

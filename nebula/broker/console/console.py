@@ -6,33 +6,44 @@ a few milliseconds at most.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
-from typing import Any
-from urllib.parse import parse_qs, unquote
+import re
+import time
+from collections import Counter
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Mapping
+from inspect import isawaitable
+from typing import Any, NamedTuple, cast
+from urllib.parse import parse_qs, unquote, urlsplit
 
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import Deferred, gatherResults
+from twisted.logger import Logger
 
+from nebula import __version__
 from nebula.broker.console.actions import Actions
-from nebula.broker.console.answers import AnswerBody, AnswersByPath
+from nebula.broker.console.bundles import Bundle, bundled, lately
 from nebula.broker.console.chaos import Chaos
+from nebula.broker.console.cluster import ClusterAnswers
 from nebula.broker.console.cluster_snapshot import ClusterSnapshot
 from nebula.broker.console.console_users import ConsoleUsers
 from nebula.broker.console.event_archive import ArchivedPeriod
 from nebula.broker.console.granting import Granter
 from nebula.broker.console.group_reports import GroupReports
+from nebula.broker.console.groups import DescribeGroup, GroupAnswers
 from nebula.broker.console.internal_calls import FORM as ERRAND
 from nebula.broker.console.internal_calls import InternalCalls
-from nebula.broker.console.live_streams import LiveStream, LiveStreams
 from nebula.broker.console.merged_events import MergedEvents
 from nebula.broker.console.node_removal import NodeRemoval
 from nebula.broker.console.node_report import FORM, NodeReporter
+from nebula.broker.console.partition_health import DIGITS, LETTERS, NOBODY, SEVERAL, UNHEARD
 from nebula.broker.console.partition_search import LOOK, SPAN, PartitionSearcher
+from nebula.broker.console.partition_words import partitions_in_words
 from nebula.broker.console.patience import patiently
 from nebula.broker.console.permissions import PermissionAnswers, needed
+from nebula.broker.console.raft import RaftAnswers
 from nebula.broker.console.report_rounds import ReportRounds
 from nebula.broker.console.search import Search, asked
-from nebula.broker.console.tables import BadQuestion, one
-from nebula.broker.console.topics import no_topic
+from nebula.broker.console.tables import BadQuestion, moment, near, number, one, patch
+from nebula.broker.console.topics import TopicAnswers, no_topic
+from nebula.broker.console.traffic_history import joined
 from nebula.broker.control.links import Links
 from nebula.broker.kafka.broker import ANONYMOUS, Caller, KafkaBroker
 from nebula.broker.kafka.calls import Calls
@@ -40,11 +51,18 @@ from nebula.broker.kafka.publish import InProcessPublisher
 from nebula.broker.network.peer_calls import PeerCalls
 from nebula.broker.process.clock import within
 from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
+from nebula.cluster.topics import INTERNAL
+from nebula.errors.words import counted
 from nebula.http.answers.changes import ActionAnswer
-from nebula.http.answers.cluster import ConsoleRights, ReaderAnswer
+from nebula.http.answers.cluster import ClusterAnswer, ConsoleRights, ReaderAnswer, TimelineAnswer
+from nebula.http.answers.events import ErrorText, WatchedAnswer
+from nebula.http.answers.lists import AnswerMoment
+from nebula.http.answers.partitions import HistoryAnswer, MapAnswer, MemoryGap, TopicLetters
+from nebula.http.answers.paths import AnswerPage, AnswerThing, ApiPages, ApiThings
 from nebula.http.answers.records import SearchLine
-from nebula.http.source import Query, Tell
-from nebula.model import GroupID, NodeName
+from nebula.http.answers.topics import TopicAnswer
+from nebula.http.source import Event, Query, Tell
+from nebula.model import GroupID, NebulaError, NodeName
 
 PATIENCE_S = 2.0
 """Seconds that one question to another node may take."""
@@ -251,3 +269,358 @@ class Console:
     def stop(self) -> None:
         """Ask the other nodes no more."""
         self._rounds.stop()
+
+
+AnswerBody = dict[str, Any]
+"""An answer of one of the types in `nebula.http.answers`, with what all have. It becomes JSON."""
+
+
+class AnswersByPath:
+    """Answers: which path of the console's API is answered by what. `nebula.http.answers` has their types.
+
+    All that is read once.
+    """
+
+    def __init__(
+        self, snapshot: ClusterSnapshot, events: MergedEvents, links: Links, group: DescribeGroup,
+        rights: Callable[[Caller], ConsoleRights], me: Callable[[Caller], ReaderAnswer], readers: ConsoleUsers,
+        past: ReadArchive, cluster: Callable[[], str], permissions: PermissionAnswers, chaos: Chaos,
+    ) -> None:  # fmt: skip
+        """:param group: asks a coordinator for a group. :param rights: what a reader may do. :param me: the same, and how to connect.
+        :param past: asks a node for its past. :param cluster: gives the cluster's id."""
+        self._snapshot = snapshot
+        self._events = events
+        self._rights = rights
+        self._readers = readers
+        self._id = cluster
+        self._groups = GroupAnswers(snapshot, group)
+        self._cluster = ClusterAnswers(snapshot, links, events.gone)
+        self._topics = TopicAnswers(snapshot, self._groups.readers)
+        history, raft = HistoryAnswers(snapshot, past, time.time), RaftAnswers(snapshot)
+        self._pages: ApiPages = {
+            "cluster": lambda _query, reader: self._overview(reader),
+            "me": lambda _query, reader: me(reader),
+            "stop": lambda query, _reader: self._cluster.stop(self._nodes(query)),
+            "nodes": lambda _query, _reader: self._cluster.nodes(),
+            "map": lambda query, _reader: raft.map(query),
+            "raft": lambda query, _reader: raft.rows(query),
+            "topics": lambda query, reader: self._topics.rows(
+                query, lambda name: readers.sees(reader, Resource.TOPIC, name)
+            ),
+            "groups": lambda query, reader: self._groups.rows(
+                query, lambda name: readers.sees(reader, Resource.GROUP, name)
+            ),
+            "history": lambda query, _reader: history.history(query),
+            "timeline": lambda query, _reader: timeline(events.events(), query),
+            "events": lambda query, _reader: {"entries": [each.told for each in events.after(one(query, "after"))]},
+            "rights": lambda query, _reader: permissions.rights(query),
+            "users": permissions.users,
+            "may": lambda query, _reader: permissions.may(query),
+            "chaos": lambda _query, _reader: chaos.told(),
+        }
+        self._things: ApiThings = {"topics": self._topic, "groups": lambda name, _reader: self._groups.one(name)}
+
+    async def answer(self, path: list[str], query: Query, reader: Caller) -> AnswerBody:
+        """What a path below /api says of the snapshot as it is.
+
+        :raises BadQuestion: there is no such path or thing, or a parameter is not valid.
+        """
+        self._events.settle()
+        page = cast(AnswerPage[AnswerBody] | None, self._pages.get(path[0]))
+        thing = cast(AnswerThing[AnswerBody] | None, self._things.get(path[0]))
+        if len(path) == 1 and page is not None:
+            outcome = page(query, reader)
+            answer = await outcome if isawaitable(outcome) else outcome
+        elif len(path) == 2 and thing is not None:
+            answer = await thing(path[1], reader)
+        else:
+            hint = near(path[0], self._pages) or "The manual lists the paths of the console's API."
+            raise BadQuestion(f"There is no /api/{'/'.join(path)}.", hint, 404)
+        now: AnswerMoment = {"at": round(time.time(), 3), "last_event": self._events.place}
+        return {**now, **answer}
+
+    async def _topic(self, name: str, reader: Caller) -> TopicAnswer:
+        """A topic, with those of its groups that the reader may know of."""
+        answer = await self._topics.one(name)
+        answer["groups"] = [row for row in answer["groups"] if self._readers.sees(reader, Resource.GROUP, row["group"])]
+        answer["may_publish"] = self._rights(reader)["writes"] and self._readers.writes(reader, name)
+        return answer
+
+    def _overview(self, reader: Caller) -> ClusterAnswer:
+        snapshot = self._snapshot
+        return {
+            "cluster": self._id(), "seen_from": snapshot.me, "version": __version__, **self._cluster.cluster(),
+            "history": joined(news.beats for news in snapshot.news.values()), "worst_lag": self._groups.worst(),
+            "groups_incomplete": self._groups.incomplete(),
+            "lately": lately(self._events.events()), "console": self._rights(reader),
+        }  # fmt: skip
+
+    def _nodes(self, query: Query) -> list[NodeName]:
+        names = query.get("node", [])
+        unknown = [name for name in names if name not in self._snapshot.news]
+        if unknown or not names:
+            known = ", ".join(self._snapshot.news)
+            raise BadQuestion(f"There is no node {unknown[0]!r}." if unknown else "Name a node.", f"There are {known}.")
+        return names
+
+
+LONGEST_S = 600
+ReadArchive = Callable[[NodeName, float, float], Awaitable[Any]]
+"""Asks a node what it remembers of a time."""
+
+
+class HistoryAnswers:
+    """What /api/history answers: the cluster at a moment of the past, and what happened from there on, from the memories of all nodes.
+
+    Answers about the past.
+    """
+
+    def __init__(self, snapshot: ClusterSnapshot, ask: ReadArchive, wall_s: Callable[[], float]) -> None:
+        self._snapshot = snapshot
+        self._ask = ask
+        self._wall_s = wall_s
+
+    async def history(self, query: Query) -> HistoryAnswer:
+        """The cluster at `at`, and the events of the seconds after it."""
+        now = self._wall_s()
+        at = moment(query, "at", now)
+        at = round(now - 60 if at is None else at, 3)
+        until = round(min(now, at + number(query, "seconds", 60, 1, LONGEST_S)), 3)
+        names = list(self._snapshot.news)
+        pasts = dict(zip(names, await gatherResults([self._one(name, at, until) for name in names]), strict=True))
+        kept = [past.kept_from for past in pasts.values() if past.kept_from is not None]
+        events = [event for past in pasts.values() for event in past.events]
+        gaps: list[MemoryGap] = [
+            {"node": name, "from": gap[0], "until": gap[1]} for name, past in pasts.items() for gap in past.gaps
+        ]
+        return {
+            "at": at, "until": until, "kept_from": min(kept, default=None), "map": self._map(pasts),
+            "events": sorted(events, key=lambda event: event["ts"]), "gaps": gaps,
+        }  # fmt: skip
+
+    def _one(self, name: NodeName, at: float, until: float) -> Deferred[ArchivedPeriod]:
+        """What a node remembers. One that does not answer leaves a gap."""
+
+        async def ask() -> ArchivedPeriod:
+            try:
+                return ArchivedPeriod(*await self._ask(name, at, until))
+            except NebulaError:
+                return ArchivedPeriod(None, [], [(at, until)], None)
+
+        return Deferred.fromCoroutine(ask())
+
+    def _map(self, pasts: dict[NodeName, ArchivedPeriod]) -> MapAnswer:
+        """Two letters for each partition that there is now, as in /api/map."""
+        whole = all(past.led is not None for past in pasts.values())
+        leaders: dict[tuple[str, int], str] = {}
+        for place, past in enumerate(pasts.values()):
+            for key in ((name, index) for name, indices in (past.led or {}).items() for index in indices):
+                leaders[key] = SEVERAL if key in leaders else DIGITS[place % len(DIGITS)]
+        topics: dict[str, TopicLetters] = {}
+        for name, topic in sorted(self._snapshot.state.topics.topics.items()):
+            if name not in INTERNAL:
+                row = [
+                    leaders.get((name, index), NOBODY if whole else UNHEARD) for index in range(len(topic.partitions))
+                ]
+                states = {NOBODY: LETTERS["leaderless"], UNHEARD: LETTERS["silent"], SEVERAL: LETTERS["disputed"]}
+                topics[name] = {
+                    "leaders": "".join(row),
+                    "states": "".join(states.get(each, LETTERS["ok"]) for each in row),
+                }
+        return {"nodes": list(pasts), "topics": topics}
+
+
+MOST_WATCHED = 8
+AnswerFunction = Callable[[list[str], Query, Caller], Awaitable[AnswerBody]]
+
+
+def split(path: str) -> tuple[list[str], Query]:
+    """The parts of a path below /api, and its parameters. :raises BadQuestion: it is none."""
+    parts = urlsplit(path)
+    words = [unquote(word) for word in parts.path.split("/")]
+    if words[:2] != ["", "api"] or len(words) < 3:
+        raise BadQuestion(f"{path!r} cannot be watched.", "Name a path such as /api/cluster.")
+    return words[2:], parse_qs(parts.query, keep_blank_values=True)
+
+
+class LiveStream:
+    """One stream."""
+
+    def __init__(self, reader: Caller, place: str, kinds: list[str], watched: list[str]) -> None:
+        """:param reader: who follows, and has no more rights here than anywhere.
+        :param place: where in the events to begin. :param kinds: of events; all if there are none."""
+        if len(watched) > MOST_WATCHED:
+            raise BadQuestion(f"{len(watched)} paths are too many for one stream.", f"Watch up to {MOST_WATCHED}.")
+        self.watched = {path: split(path) for path in watched}
+        self.reader = reader
+        self._place = place
+        self._kinds = frozenset(kinds)
+        self.tell: Tell = lambda _name, _place, _data: None
+        self.ended = False
+        self._known: dict[str, AnswerBody] = {}
+
+    def news(self, events: MergedEvents, answers: dict[tuple[str, str], AnswerBody]) -> None:
+        """Tell what is new. Each answer is told of every time, if only to say at which moment it was still right."""
+        for entry in events.after(self._place):
+            if entry.event is None or not self._kinds or entry.event["kind"] in self._kinds:
+                kind, what = entry.told
+                self.tell(kind, entry.place, cast(Mapping[str, Any], what))
+        self._place = events.place
+        for path in self.watched:
+            answer = answers[path, self.reader.principal]
+            if "error" in answer:
+                self._known.pop(path, None)
+                self._answered({"path": path, "error": answer["error"]})
+                continue
+            changes = patch(self._known.get(path, {}), answer)
+            self._known[path] = answer
+            self._answered({"path": path, "patch": changes})
+
+    def _answered(self, answer: WatchedAnswer) -> None:
+        self.tell("answer", "", answer)
+
+
+class LiveStreams:
+    """Streams of events and of answers that change. After each look at the cluster, each follower is told what is new to it.
+
+    An answer that several follow is made once a round.
+
+    All streams of this node.
+    """
+
+    log = Logger()
+
+    def __init__(self, events: MergedEvents, answer: AnswerFunction) -> None:
+        self._events = events
+        self._answer = answer
+        self._all: list[LiveStream] = []
+
+    def add(self, follower: LiveStream) -> None:
+        """Tell it all that is known, and from now on what is new, unless it has ended."""
+        if not follower.ended:
+            self._all.append(follower)
+            Deferred.fromCoroutine(self._news([follower])).addErrback(
+                lambda failure: self.log.failure("the first answers of a stream failed", failure)
+            )
+
+    def remove(self, follower: LiveStream) -> None:
+        """Tell it nothing more."""
+        follower.ended = True
+        if follower in self._all:
+            self._all.remove(follower)
+
+    async def told(self) -> bool:
+        """There was a look at the cluster. True if anybody follows."""
+        await self._news(list(self._all))
+        return bool(self._all)
+
+    async def _news(self, followers: list[LiveStream]) -> None:
+        self._events.settle()
+        wanted = {
+            (path, each.reader.principal): (*what, each.reader)
+            for each in followers
+            for path, what in each.watched.items()
+        }
+        answers = {key: await self._one(*what) for key, what in wanted.items()}
+        for follower in followers:
+            follower.news(self._events, answers)
+
+    async def _one(self, path: list[str], query: Query, reader: Caller) -> AnswerBody:
+        try:
+            return await self._answer(path, query, reader)
+        except NebulaError as wrong:  # the topic was deleted, or its node is gone: the stream goes on
+            error: ErrorText = {"code": wrong.code, "text": str(wrong), "todo": getattr(wrong, "remedy", None) or None}
+            return {"error": error}
+
+
+# Time lines: what happened in a fail-over or a rebalance, step by step, from the events that the nodes keep.
+
+BEFORE_S = 3.0
+"""A fail-over begins no earlier than so many seconds before it is noticed."""
+SILENT = re.compile(r"(\d+\.\d+) s since ")
+ENDED = re.compile(r"the process of |inf s since ")
+"""Why a partition has no leader any more, as events have it. Nodes of version 0.1.0 say "inf s" of a process that has ended."""
+REBALANCE_S = 600.0
+"""A rebalance begins no earlier than so many seconds before its end."""
+
+
+class TimelineStep(NamedTuple):
+    """One thing that happened."""
+
+    ts: float
+    text: str
+
+
+def timeline(events: Iterable[Event], query: Query) -> TimelineAnswer:
+    """What led to a row of "lately", and what came of it.
+
+    :raises BadQuestion: no such row is remembered.
+    """
+    known = list(events)
+    bundles = bundled(known)
+    said = moment(query, "ts", 0.0), one(query, "node")
+    found = next((row for row in bundles.rows if (row.began, row.node) == said), None)
+    if found is None:
+        raise BadQuestion("The nodes do not remember this.", "They keep their newest 5,000 events.", 404)
+    steps = sorted(_rebalance(known, found) if found.kind == "group" else _failover(known, found))
+    return {"text": found.told()["text"], "steps": [{"ts": step.ts, "text": step.text} for step in steps]}
+
+
+def _rebalance(events: list[Event], row: Bundle) -> Iterator[TimelineStep]:
+    """From what caused it until all members have their partitions."""
+    over = row.event
+    mine = [
+        event
+        for event in events
+        if event["group"] == over["group"] and event["kind"] == "group" and -REBALANCE_S < event["ts"] - over["ts"] <= 0
+    ]
+    begins = [event for event in mine if event["type"] == "rebalance" and event["term"] == (over["term"] or 0) - 1]
+    for event in begins[:1]:
+        yield TimelineStep(event["ts"], f"{event['cause']}: {event['group']} rebalances, which had {event['from']}")
+    have = "has its" if (over["to"] or "").startswith("1 ") else "have their"
+    yield TimelineStep(over["ts"], f"{over['to']} {have} partitions")
+
+
+def _failover(events: list[Event], row: Bundle) -> Iterator[TimelineStep]:
+    """From the last sign of life until clients can publish again."""
+    since, until, node = row.began - BEFORE_S, row.newest + BEFORE_S, row.node
+    near = [event for event in events if since <= event["ts"] <= until]
+    raft = [event for event in near if event["kind"] == "raft" and event["group"] in row.moved]
+    for event in near:
+        if event["kind"] == "console" and event["ts"] <= row.ended:
+            yield TimelineStep(event["ts"], f"By the console: {event['cause']}")
+        elif event["kind"] == "gossip" and event["to"] == node:
+            yield TimelineStep(event["ts"], f"{event['node']}, by gossip: {node} is {event['type']}")
+    missed = [event for event in raft if event["type"] == "leaderless" and event["from"] == node]
+    ended = [event for event in missed if ENDED.match(event["cause"] or "")]
+    heard = [event["ts"] - float(found[1]) for event in missed if (found := SILENT.match(event["cause"] or ""))]
+    if heard and row.tellers:  # else it lives, and gave the lead away
+        yield TimelineStep(round(max(heard), 3), f"{node} is heard for the last time")
+    if ended:
+        yield TimelineStep(ended[0]["ts"], f"{ended[0]['node']} notices that the process of {node} has ended")
+    elif missed:
+        first = (
+            f"{missed[0]['node']} misses it, the first of the others" if row.tellers else f"{node} gives up the lead"
+        )
+        yield TimelineStep(missed[0]["ts"], first)
+    yield from _votes(raft, row)
+    served = [event for event in near if event["type"] == "publishes" and event["group"] in row.moved]
+    if served:
+        yield TimelineStep(served[0]["ts"], f"The first publish after that is acknowledged: {served[0]['group']}")
+
+
+def _votes(raft: list[Event], row: Bundle) -> Iterator[TimelineStep]:
+    """The elections."""
+    votes = [event for event in raft if event["type"] == "leaderless" and not event["from"]]
+    elected = [event for event in raft if event["type"] == "elected" and event["node"] != row.node]
+    if votes:
+        again = sum(count > 1 for count in Counter((e["group"], e["node"]) for e in votes).values())
+        more = f"; {counted(again, 'replica')} saw more than one" if again else ""
+        yield TimelineStep(votes[0]["ts"], f"The first vote begins{more}")
+    if elected:
+        first, last = elected[0], elected[-1]
+        yield TimelineStep(first["ts"], f"{first['node']} leads {first['group']}")
+        if len(row.moved) > 1:
+            by = Counter(event["node"] for event in {each["group"]: each for each in elected}.values())
+            shares = ", ".join(f"{name} {count:,}" for name, count in sorted(by.items()))
+            yield TimelineStep(last["ts"], f"All {partitions_in_words(row.moved)} are led: {shares}")

@@ -2,39 +2,43 @@
 
 1. An empty node founds a cluster with others or joins one (`cluster_formation.py`); any other knows its own.
 2. It opens the controller's log (`controller.py`) and holds the replicas that this says (`assigned_replicas.py`).
-3. It registers itself and catches up (`registration.py`). Then it is ready.
+3. It registers itself and catches up (`membership.py`). Then it is ready.
 4. From then on it moves the groups that it leads to where they belong (`replica_mover.py`), lets replicas go on alone whose partners are
 lost
-   (`lone_replicas.py`), and deletes those that have left (`replica_removal.py`).
+   (`membership.py`), and deletes those that have left (`membership.py`).
 """
 
 from __future__ import annotations
 
 import random
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
+from functools import partial
+
+from twisted.internet.defer import gatherResults
+from twisted.logger import Logger
 
 from nebula.broker.control.assigned_replicas import TURN_S, AssignedReplicas
 from nebula.broker.control.cluster_formation import ClusterFormation
 from nebula.broker.control.controller import CONTROLLER_TOPIC, SEGMENT_BYTES, Controller
-from nebula.broker.control.full_disk_handover import FullDiskHandover
-from nebula.broker.control.identity import Identity
-from nebula.broker.control.leader_announcements import LeaderAnnouncements
+from nebula.broker.control.identity import Identity, wished_id
 from nebula.broker.control.links import Addresses, Links
-from nebula.broker.control.lone_replicas import LoneReplicas
-from nebula.broker.control.registration import Registration
 from nebula.broker.control.replica_mover import ReplicaMover
-from nebula.broker.control.replica_removal import ReplicaRemoval
 from nebula.broker.control.view import ClusterView
+from nebula.broker.disk.space import Room
 from nebula.broker.process.clock import Clock
-from nebula.broker.replicas.environment import CONTROLLER, Hello, ServeCall
+from nebula.broker.process.reactor import at_turn_end
+from nebula.broker.replicas.environment import CONTROLLER, CallPeer, Hello, ServeCall
 from nebula.broker.replicas.host import ReplicaHost
 from nebula.broker.replicas.listener import ReplicaListener
 from nebula.broker.replicas.replica import Replica
+from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.rounds import Rounds
 from nebula.broker.settings import NodeSettings
-from nebula.cluster.commands import Command, FinishReassign
+from nebula.cluster.commands import Command, FinishReassign, RegisterNode
 from nebula.cluster.results import Result
-from nebula.cluster.state import ClusterState
-from nebula.model import TERMS, GroupID, NebulaError, NodeName, Offset, Term, Voter
+from nebula.cluster.state import ClusterState, NodeInfo
+from nebula.levels import THIRD, Level
+from nebula.model import TERMS, GroupID, NebulaError, NodeName, Offset, Position, Term, Voter
 
 CROWD_PAUSE_S = 0.2
 """Seconds between two lots of new replicas while many groups are awake: about as long as new ones take to fall asleep."""
@@ -295,3 +299,311 @@ def members(settings: NodeSettings) -> frozenset[NodeName]:
 def everybody(state: ClusterState) -> frozenset[Voter]:
     """All registered nodes: each follows the controller's log, if not as voter then as learner."""
     return frozenset(Voter(name, info.incarnation) for name, info in state.nodes.items())
+
+
+AT_ONCE = 100
+"""Leaderships given away in one look: each is an election."""
+
+
+class FullDiskHandover:
+    """A node whose disk is full lets those lead that have room. Until it has room again, clients publish there.
+
+    One node's part in it. Hellos say whose disk is full.
+    """
+
+    def __init__(self, replicas: Replicas, links: Links, space: Room) -> None:
+        self._replicas = replicas
+        self._links = links
+        self._space = space
+        self._said = False
+
+    def look(self) -> bool:
+        """Called once a second. True if the others must be told of a change."""
+        full = self._space.full
+        if full:
+            self._replicas.hand_over(self.has_room, AT_ONCE)
+        before, self._said = self._said, full
+        return full != before
+
+    def has_room(self, voter: Voter) -> bool:
+        """Is this node there, and does it take records?"""
+        hello = self._links.hellos().get(voter.node)
+        return hello is not None and hello["incarnation"] == voter.incarnation and not hello.get("full", False)
+
+
+class LeaderAnnouncements:
+    """Tells the other nodes which groups this one leads, so that their answers to clients name it.
+
+    Lost messages are sent again when the nodes meet again.
+    """
+
+    def __init__(self, replicas: Replicas, links: Links, reactor: Clock) -> None:
+        self._replicas = replicas
+        self._links = links
+        self._reactor = reactor
+        self._news: list[Replica] = []
+        """Replicas that lead since this turn."""
+
+    def add(self, replica: Replica) -> None:
+        """This node leads `replica` now. The others hear of it at the end of the turn: a node's death moves all that it led at once."""
+        if not self._news:
+            at_turn_end(self._reactor, self._spread)
+        self._news.append(replica)
+
+    def _spread(self) -> None:
+        news, self._news = self._news, []
+        for name in self._links.hellos():
+            self._tell(name, news)
+
+    def tell_all(self, name: NodeName) -> None:
+        """Tell a node that was just met everything: it may have missed some."""
+        self._tell(name, self._replicas.groups.values())
+
+    def _tell(self, name: NodeName, replicas: Iterable[Replica]) -> None:
+        me = self._replicas.me.node
+        rows = [[replica.group, replica.term, me] for replica in replicas if replica.leads]
+        if rows:
+            self._links.call(name, "leads", rows).addErrback(lambda _gone: None)
+
+
+EVERY_S = 1.0
+ASKED_AT_ONCE = 100
+"""Groups that others are asked about in one look; the rest has its turn when these are led."""
+
+
+def lost_partner(state: ClusterState, me: Voter, replica: Replica) -> tuple[Voter, list[NodeName]] | None:
+    """The other voter of two, if its disk is gone and this replica may go on without it; and who is to be asked before."""
+    members = replica.members
+    if replica.leads or len(members.voters) != 2 or not members.may_stand:
+        return None
+    other = next(voter for voter in members.voters if voter != me)
+    known, place = state.nodes.get(other.node), state.topics.by_group.get(replica.group)
+    if known is None or known.incarnation == other.incarnation or place is None:
+        return None
+    info = state.topics.topics[place[0]].partitions[place[1]]
+    is_one_of_two = len(info.replicas) > 1 and me.node in info.replicas and me.node in info.goal
+    if not is_one_of_two and info.goal != (me.node,):
+        return None
+    return other, [name for name in info.hosts if name not in {me.node, other.node}]
+
+
+def votes(replicas: Replicas, group: GroupID, since: list[int]) -> bool:
+    """May this node's replica vote by members that came after those of `since`? One that is not open may."""
+    replica = replicas.groups.get(group)
+    if replica is None:
+        return True
+    members = replica.members
+    return replicas.me in members.voters and members.since > Position(*since)
+
+
+class LoneReplicas:
+    """The one replica that is left of two, when the other one's disk is gone for good.
+
+    Two voters decide only together, so whoever is left is never elected by itself. But each of them has all that they ever
+    committed: the one that is left can go on alone, once these are certain.
+
+    1. The other will not come back: the controller knows its node with a new disk.
+    2. Nobody else votes. While a partition moves, the lost one may have made a voter of a third node without this replica's
+       help; so every other node that may hold files of it is asked whether by its own log it votes, and since when.
+    3. The lost one had not gone on alone itself, as it does at the end of a move to it. That cannot be known. Where the
+       partition is to stay here alone, because the move was given up say, its owner has decided that this replica is what is left.
+
+    Looked after when all that the controller had decided before this node's start is applied.
+    """
+
+    log = Logger()
+
+    def __init__(self, replicas: Replicas, ask: CallPeer) -> None:
+        """`ask` calls another node; "votes" is answered by `votes`."""
+        self._replicas = replicas
+        self._ask = ask
+        self._rounds = Rounds(replicas.groups)
+        self._next = 0.0
+
+    def serve_peers(self, serve: ServeCall) -> None:
+        """Register what other nodes ask before a replica goes on alone."""
+        serve("votes", partial(votes, self._replicas), (int, (int, int)))
+
+    def look(self, now: float, state: ClusterState) -> None:
+        """Once in `EVERY_S`, however often it is called. Dormant groups are looked at too."""
+        if now < self._next:
+            return
+        self._next = now + EVERY_S
+        asked = 0
+        for replica in self._rounds.some():
+            found = lost_partner(state, self._replicas.me, replica)
+            if found is None:
+                continue
+            lost, others = found
+            if not others:
+                self._go_on(replica, lost)
+            elif asked < ASKED_AT_ONCE:
+                asked += 1
+                question = [replica.group, list(replica.members.since)]
+                calls = [self._ask(name, "votes", question) for name in others]
+                gatherResults(calls, consumeErrors=True).addCallbacks(
+                    lambda answers, replica=replica, lost=lost: None if any(answers) else self._go_on(replica, lost),
+                    lambda _unreachable: None,
+                )
+
+    def _go_on(self, replica: Replica, lost: Voter) -> None:
+        if replica.stopped or replica.leads:
+            return  # it took a while to ask
+        self.log.warn("{name}: the disk of {other}, its only other replica, is gone: this one goes on alone",
+                      name=replica.name, other=lost.node)  # fmt: skip
+        replica.members.continue_without(lost)
+
+
+class Registration:
+    """The cluster's state says who this node is and how it is reached; then the node catches up, and is ready.
+
+    Looked after regularly, for it may be needed again: addresses change, and nodes are unregistered.
+    """
+
+    def __init__(
+        self, view: ClusterView, addresses: Addresses, reactor: Clock, caught_up: Callable[[], None],
+        founded: Callable[[], Level], rack: str = "",
+    ) -> None:  # fmt: skip
+        """`caught_up` is called once, when all that was decided before this node's start is applied here. `founded`: at which level this
+        node founded the cluster with others; 0 if it joined."""
+        self._view = view
+        self._addresses = addresses
+        self._reactor = reactor
+        self._caught_up = caught_up
+        self._founded = founded
+        self._rack = rack
+        self._stopped = False
+        self._forgotten = False
+        """A peer says that this node was unregistered while it was away; its own copy of the log may not know yet."""
+        self._asking = False
+        """Something is on its way to the controller."""
+        self._read_point: Offset | None = None
+        """How far the controller's log was committed, as its leader said after this start."""
+
+    def look(self) -> None:
+        """Register if the state says otherwise, or go on catching up."""
+        controller, wanted = self._view.controller, self._wanted()
+        if controller is None or wanted is None or self._stopped:
+            return
+        known = controller.state.nodes.get(wanted.name)
+        if known is not None and _says(known, wanted) and not self._forgotten:
+            if not self._view.caught_up:
+                self._catch_up(controller)
+        elif not self._asking:
+            self._asking = True
+            controller.submit(wanted).addCallback(self._registered).addBoth(self._answered)
+
+    def _wanted(self) -> RegisterNode | None:
+        """How this node is to be known; None as long as it does not listen everywhere."""
+        me, at = self._view.me, self._addresses
+        if at.client_addresses is None:
+            return None
+        host, port = at.gossip
+        wish = wished_id(me.node)
+        return RegisterNode(
+            me.node, me.incarnation, host, port, at.client_addresses, wish, at.raft_address, self._founded(),
+            self._rack if self._view.finalized(THIRD) else "",
+        )  # fmt: skip
+
+    def _registered(self, _outcome: object) -> None:
+        self._forgotten = False
+
+    def _answered(self, _outcome: object) -> None:
+        self._asking = False
+
+    def _catch_up(self, controller: Controller) -> None:
+        """Ready once everything that was decided before this start is applied here: a client must not miss a topic."""
+        if self._read_point is None and not self._asking:
+            self._asking = True
+            asked = controller.read_point().addCallback(self._told)
+            asked.addErrback(lambda failure: failure.trap(NebulaError)).addBoth(self._answered)
+        if self._read_point is not None and controller.applied >= self._read_point:
+            self._caught_up()
+
+    def _told(self, point: Offset) -> None:
+        self._read_point = point
+        self.look_soon()
+
+    def look_soon(self) -> None:
+        """The next step of a start may be possible: a leader, an answer, or our own registration came. It need not wait for a look."""
+        if not self._view.caught_up:
+            at_turn_end(self._reactor, self._go_on)
+
+    def _go_on(self) -> None:
+        if not self._view.caught_up:
+            self.look()
+
+    def applied(self, command: Command) -> None:
+        """The cluster's state has changed."""
+        if isinstance(command, RegisterNode) and command.name == self._view.me.node:
+            self.look_soon()
+
+    def forgotten(self) -> None:
+        """A peer says that this node was unregistered: register it again."""
+        self._forgotten = True
+
+    def stop(self) -> None:
+        """Begin nothing any more."""
+        self._stopped = True
+
+
+def _says(known: NodeInfo, wanted: RegisterNode) -> bool:
+    """Is the node registered as it wants to be?"""
+    return (known.incarnation, known.host, known.port, known.client_addresses, known.raft, known.rack) == (
+        wanted.incarnation, wanted.host, wanted.port, wanted.clients, wanted.raft, wanted.rack,
+    )  # fmt: skip
+
+
+class ReplicaRemoval:
+    """Replicas that are not this node's any more: closed and their files deleted, once the controller's leader says so too.
+
+    A node that starts applies old commands again. At one of them a replica may have left it that came back later; deleted
+    then, a voter would have forgotten what it acknowledged. So the leader is asked, whose state knows all that was decided.
+
+    Whoever leads a group keeps it, whatever the controller says: a node that knew an old goal only may have moved the group back
+    here, and this may be the only replica. As its leader, this node first moves it to where it belongs.
+
+    Looked after once a second; does nothing until `due` is set.
+    """
+
+    def __init__(self, replicas: Replicas, ask: CallPeer) -> None:
+        """`ask` calls another node; "departed" is answered by the controller."""
+        self._replicas = replicas
+        self._ask = ask
+        self.due = True
+        """Something may have left: at a start, and whenever a reassignment to other nodes has ended."""
+        self._asking = False
+
+    def applied(self, command: Command) -> None:
+        """The controller has decided `command`. Each new partition is reported as settled, too: to look at all replicas for each of
+        thousands takes long."""
+        if isinstance(command, FinishReassign) and self._replicas.me.node not in command.goal:
+            self.due = True
+
+    def look(self, controller: Controller) -> None:
+        if not self.due or self._asking:
+            return
+        me, state = self._replicas.me.node, controller.state
+        gone = state.departed(me, self._replicas.held())
+        groups = [group for group in gone if not self._leads(state, group)][:AT_ONCE]
+        if not groups:
+            self.due = bool(gone)
+        elif controller.replica.serving:
+            self._delete(groups, controller)
+        elif controller.leader is not None:
+            self._asking = True
+            asked = self._ask(controller.leader, "departed", [me, groups])
+            asked.addCallbacks(self._delete, lambda _gone: None, (controller,)).addBoth(self._over)
+
+    def _over(self, _outcome: object) -> None:
+        self._asking = False
+
+    def _delete(self, groups: list[GroupID], controller: Controller) -> None:
+        """The leader has answered. Meanwhile some may have been moved back here, and are open again."""
+        gone = controller.state.departed(self._replicas.me.node, groups)
+        self._replicas.delete(*(group for group in gone if not self._leads(controller.state, group)))
+
+    def _leads(self, state: ClusterState, group: GroupID) -> bool:
+        """Is this node the leader of a partition that there still is?"""
+        replica = self._replicas.groups.get(group)
+        return replica is not None and replica.leads and group in state.topics.by_group

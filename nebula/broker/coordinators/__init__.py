@@ -4,15 +4,14 @@ what share groups have done in `__share_group_state`.
 Each partition of such a topic is a shard. Whichever node leads the partition loads the shard from its log, answers for it, and lets go of
 it when the leadership goes.
 
-- `shard`, `loading`, `shards`: that life, whatever the records mean. A state machine's own shard says what a record means
+- `shard`, `shards`: that life, whatever the records mean. A state machine's own shard says what a record means
   (`Shard.take_up`) and what happens when the leadership is lost (`Shard.abandon`).
 - `coordinated_topic`: which keys of such a topic this node answers for.
 - `group_shard`, `group_shards`: the state machine of consumer groups. `group_topics`: the topics whose partitions they share.
-- `sweep`: old offsets are deleted.
 - `consumer_groups`: which groups this node coordinates. Kafka's calls about groups begin there.
-- `transaction_shard`, `transaction_shards`: the state machine of transactional ids (`nebula.cluster.transactions`).
-- `transaction_coordinators`: which of them this node coordinates. Kafka's calls about transactions begin there.
-- `marker_sender`: tells partitions how transactions have ended. `marker_writer`: writes that into those of this node.
+- `transaction_coordinators`: the state machine of transactional ids (`nebula.cluster.transactions`). Kafka's calls about transactions
+  begin there, and partitions are told from there how transactions have ended.
+- `marker_writer`: writes those ends into the partitions of this node.
 - `share_states`, `share_state_shard`: what share groups have done with partitions, as it outlives the leaders of those.
   `share_group_states`: groups begin and end with partitions.
 - `led_share_partitions`, `led_share_partition`: partitions that this node leads, as share groups read them (`nebula.cluster.shares`).

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import heapq
-from collections import Counter
-from collections.abc import Callable
+from collections import Counter, deque
+from collections.abc import Callable, Generator, Iterable, Iterator
+from itertools import islice
+from typing import NamedTuple
 
 from twisted.logger import Logger
 
@@ -12,10 +14,11 @@ from nebula.broker.coordinators.group_shard import AnyGroup, GroupShard
 from nebula.broker.coordinators.group_topics import GroupTopics
 from nebula.broker.coordinators.shards import Shards
 from nebula.broker.coordinators.share_group_states import NoStates, StateKeeper
-from nebula.broker.coordinators.sweep import Sweeps
 from nebula.broker.process.clock import DatedClock
-from nebula.cluster.groups import Cause, GroupSettings, Rebalance, RebalanceLog
+from nebula.cluster.groups import Cause, Committed, GroupSettings, Rebalance, RebalanceLog
 from nebula.cluster.groups.consumer import ConsumerGroupSettings
+from nebula.cluster.groups.offsets.expiry import expired
+from nebula.cluster.groups.share import ShareGroup
 from nebula.cluster.groups.streams import StreamsGroupSettings
 
 CONSUMER_DEFAULTS, STREAMS_DEFAULTS = ConsumerGroupSettings(), StreamsGroupSettings()
@@ -87,3 +90,101 @@ class GroupShards(Shards[GroupShard]):
                 group=row.group, seconds=row.over - row.began, members=row.ended_with,
             )  # fmt: skip
         self._heard(row)
+
+
+# Sweep: deletes what groups no longer need from their log, a little at each tick.
+#
+# Offsets expire, topics are deleted, and groups are left with nothing. This may concern ten thousand groups at once, and each takes a
+# batch in the log. So the work is spread over many turns.
+
+UNITS = 1_000
+"""Units of work in one tick, each some 10 µs."""
+WRITE = 15
+"""Units of a batch; and one more for each of its records, or for twenty offsets looked at."""
+EXPIRED_MAX = 1_000
+"""Offsets that expire in one batch: some milliseconds to write."""
+
+
+class DeletedTopics(NamedTuple):
+    """Topics whose offsets are still to be deleted."""
+
+    ids: set[bytes]
+    until_ms: dict[str, int]
+    """When each name was deleted last."""
+
+    def had(self, name: str, row: Committed) -> bool:
+        """Was this offset committed for one of them?"""
+        return row.topic_id in self.ids if any(row.topic_id) else row.time_ms <= self.until_ms.get(name, -1)
+
+
+class Sweeps:
+    """`look` is to be called at every tick, with the shards that are led and loaded here."""
+
+    def __init__(self, every_s: float, now: float) -> None:
+        self._every_s = every_s
+        self._next = now + every_s
+        self._work: deque[Iterator[int]] = deque()
+        self._deleted = DeletedTopics(set(), {})
+
+    def topic_deleted(self, name: str, topic_id: bytes, now_ms: int) -> None:
+        """Delete the offsets that were committed for this topic. A later topic of the same name has its own.
+
+        `now_ms`: of offsets that do not say for which topic they are, as the first release wrote them, those until then go.
+        """
+        self._deleted.ids.add(topic_id)
+        self._deleted.until_ms[name] = now_ms
+
+    def look(self, now: float, shards: Callable[[], Iterable[GroupShard]]) -> None:
+        """Do some of what there is to do."""
+        if not self._work and self._deleted.ids:
+            self._work.extend(_forget(shard, self._deleted) for shard in shards())
+            self._deleted = DeletedTopics(set(), {})
+        elif not self._work and now >= self._next:
+            self._next = now + self._every_s
+            self._work.extend(_sweep(shard) for shard in shards())
+        left = UNITS
+        while self._work and left > 0:
+            units = next(self._work[0], None)
+            if units is None:
+                self._work.popleft()
+            else:
+                left -= units
+
+
+def _forget(shard: GroupShard, deleted: DeletedTopics) -> Iterator[int]:
+    """Delete the offsets of deleted topics."""
+    for name in list(shard.groups):
+        group = shard.groups.get(name)
+        if group is None or not shard.alive:
+            continue
+        yield 1 + len(group.offsets) // 20
+        gone = [place for place, row in group.offsets.items() if deleted.had(place[0], row)]
+        if gone:
+            shard.forget(group, gone, lambda _code: None)  # else they expire
+            yield WRITE + len(gone)
+        if isinstance(group, ShareGroup):
+            yield WRITE * shard.end_deleted(group, deleted.ids)
+
+
+def _sweep(shard: GroupShard) -> Iterator[int]:
+    """Delete offsets that have expired, and groups of which nothing is left."""
+    for name in list(shard.groups):
+        while shard.alive and name in shard.groups and (yield from _expire(shard, shard.groups[name])):
+            pass
+
+
+def _expire(shard: GroupShard, group: AnyGroup) -> Generator[int, None, bool]:
+    """Delete one batch of a group's expired offsets. True if there are more, and they can be deleted now."""
+    yield 1 + len(group.offsets) // 20
+    old = list(islice(expired(group, shard.wall_ms() - shard.settings.retention_ms), EXPIRED_MAX))
+    if not old and not group.idle:
+        return False
+    codes: list[int] = []
+    if not group.unused or len(old) < len(group.offsets):
+        shard.forget(group, old, codes.append)
+    elif group.blank:
+        shard.tidy(group)
+    else:
+        shard.delete(group, codes.append)
+    yield WRITE + len(old)
+    return len(old) == EXPIRED_MAX and not any(codes)

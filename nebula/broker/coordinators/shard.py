@@ -8,16 +8,19 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
+from typing import NamedTuple
 
-from nebula.broker.coordinators.loading import Loading
+from twisted.logger import Logger
+
 from nebula.broker.replicas.appends import ReplicasLost, ReplicasUnreachable
 from nebula.broker.replicas.replica import Replica
 from nebula.cluster.producers import InvalidProducerEpoch, ProducerError
 from nebula.cluster.transactions import ProducerEpoch
-from nebula.model import DiskFull, NotLeading, Offset
+from nebula.model import Buffer, DecodeError, DiskFull, InvalidBatch, NotLeading, Offset
 from nebula.raft import Overloaded
-from nebula.records.batch import TRANSACTIONAL, read_header
-from nebula.records.record import build_batch
+from nebula.records.batch import TRANSACTIONAL, Header, crc_ok, read_header, walk
+from nebula.records.record import build_batch, read_records
+from nebula.records.transaction_ends import ends_transaction, read_end
 from nebula.storage import DamagedLog
 from nebula.wire import errors
 
@@ -117,3 +120,129 @@ class Shard(ABC):
     @abstractmethod
     def abandon(self) -> None:
         """The leadership is lost: whoever waits for an answer asks the next coordinator."""
+
+
+ROW_COST = 64
+"""What taking up one key costs beside its bytes, in bytes of reading."""
+
+
+class OpenValue(NamedTuple):
+    """A value that an open transaction has written."""
+
+    offset: Offset
+    value: bytes | None
+    """None: another one has replaced it already."""
+
+
+class Loading:
+    """The newest value of every key of a log, a slice at a time, so that a big one never holds the reactor up.
+
+    First the newest values are gathered, undecoded. Then they are taken up. Both in slices. Values that were written in a transaction
+    count once that is committed, but never in the place of a value that follows them in the log.
+
+    The way of one shard from nothing to loaded. Only its own leader writes there, and not before it is loaded.
+    """
+
+    log = Logger()
+
+    def __init__(
+        self, replica: Replica, take_up: Callable[[bytes, bytes], None],
+        take_up_open: Callable[[int, bytes, bytes | None], None],
+    ) -> None:  # fmt: skip
+        """`take_up` is called with each key and its newest value, and `take_up_open` after it with what open transactions have written:
+        producer id, key and value. They raise DecodeError for what they do not understand."""
+        self._replica = replica
+        self._take_up = take_up
+        self._at = replica.log_start
+        self._until = replica.high_watermark
+        self._newest: dict[bytes, bytes] = {}
+        self._take_up_open = take_up_open
+        self._open: dict[int, dict[bytes, OpenValue]] = {}
+        """By producer id."""
+
+    def go_on(self, budget: int) -> tuple[int, bool]:
+        """Work off about `budget` bytes; returns what was used up, and whether that was all.
+
+        :raises DamagedLog, OSError: the log cannot be read; tell the replica.
+        """
+        if self._at < self._until:
+            return self._read(budget), False
+        used = 0
+        while self._newest and used < budget:
+            key = next(iter(self._newest))
+            value = self._newest.pop(key)
+            used += ROW_COST + len(value)
+            try:
+                self._take_up(key, value)
+            except DecodeError as bad:  # a client may have written here; the rest must not suffer
+                self._warn(bad)
+        if not self._newest:
+            self._take_up_transactions()
+        return used, not self._newest
+
+    def _take_up_transactions(self) -> None:
+        """In the log's order. They are few: a transaction is open for some minutes at most."""
+        rows = [
+            (row.offset, number, key, row.value) for number, rows in self._open.items() for key, row in rows.items()
+        ]
+        for _offset, number, key, value in sorted(rows, key=lambda row: row[0]):
+            try:
+                self._take_up_open(number, key, value)
+            except DecodeError as bad:
+                self._warn(bad)
+        self._open.clear()
+
+    def _read(self, budget: int) -> int:
+        replica = self._replica
+        chunks = replica.read(self._at, budget)
+        try:
+            for chunk in chunks:
+                self._replay(chunk)
+        except InvalidBatch as bad:
+            raise DamagedLog(f"{replica.name} at {self._at}: {bad}") from bad
+        if not chunks:  # nothing committed is left: what ends the log holds no record
+            self._at = self._until
+        return sum(map(len, chunks))
+
+    def _replay(self, chunk: Buffer) -> None:
+        for at, header in walk(chunk):
+            if not crc_ok(chunk, at):
+                raise InvalidBatch(f"the checksum of the batch at offset {header.base_offset} is wrong")
+            if header.end_offset <= self._until:
+                if ends_transaction(header):
+                    self._end(header.producer_id, read_end(chunk[at : at + header.size]).committed)
+                elif not header.is_control:
+                    self._gather(chunk, at, header)
+            self._at = header.end_offset
+
+    def _end(self, producer_id: int, committed: bool) -> None:
+        for key, row in self._open.pop(producer_id, {}).items():
+            if committed and row.value is not None:
+                self._newest[key] = row.value
+                self._replace(key, row.offset)
+
+    def _replace(self, key: bytes, offset: Offset) -> None:
+        """The value of `key` at `offset` counts, and no earlier one of an open transaction will."""
+        for rows in self._open.values():
+            if key in rows and rows[key].offset < offset:
+                rows[key] = rows[key]._replace(value=None)
+
+    def _gather(self, chunk: Buffer, at: int, header: Header) -> None:
+        try:
+            records = read_records(chunk, at)
+        except InvalidBatch as bad:  # as it was produced, its checksum says: a client's doing
+            self._warn(bad)
+            return
+        for record in records:
+            key, value = bytes(record.key or b""), record.value
+            if header.is_transactional:
+                self._open.setdefault(header.producer_id, {})[key] = OpenValue(record.offset, value)
+            elif value is None:
+                self._newest.pop(key, None)
+            else:
+                self._newest[key] = value
+                if self._open:
+                    self._replace(key, record.offset)
+
+    def _warn(self, bad: Exception) -> None:
+        self.log.warn("{name} holds a record that does not belong there: {bad}", name=self._replica.name, bad=bad)

@@ -2,20 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from functools import partial
+from itertools import islice
+from typing import Any
 
-from twisted.internet.defer import Deferred, TimeoutError
+from twisted.internet.defer import Deferred, TimeoutError, fail, succeed
+from twisted.logger import Logger
 
 from nebula.broker.control.links import Links
 from nebula.broker.control.producer_ids import ProducerIds
 from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.coordinated_topic import CoordinatedTopic
-from nebula.broker.coordinators.marker_sender import CALL as MARKERS_CALL
-from nebula.broker.coordinators.marker_sender import MarkerSender
-from nebula.broker.coordinators.marker_writer import MARKER_FORM, MarkerWriter, TransactionalOffsets
-from nebula.broker.coordinators.transaction_shard import TransactionShard
-from nebula.broker.coordinators.transaction_shards import TransactionShards
+from nebula.broker.coordinators.marker_writer import MARKER_FORM, MarkerRow, MarkerWriter, TransactionalOffsets
+from nebula.broker.coordinators.shard import Shard
+from nebula.broker.coordinators.shards import Shards
 from nebula.broker.process.clock import DatedClock, pause, within
 from nebula.broker.replicas.environment import ServeCall
 from nebula.broker.replicas.replica import Replica
@@ -26,12 +27,139 @@ from nebula.cluster.transactions import (
     Transaction,
     TransactionPartition,
     TransactionRefused,
+    TransactionStatus,
     transitions,
 )
+from nebula.cluster.transactions import records as formats
 from nebula.cluster.transactions.records import TOPIC
 from nebula.cluster.transactions.transaction import NO_ID, ProducerIdNeeded
-from nebula.model import NebulaError, NotLeading, TopicPartition
+from nebula.model import NebulaError, NodeName, NotLeading, Offset, TopicPartition
 from nebula.wire import errors
+
+ROW, PLACE = 900, 150
+"""Bytes of memory that an id takes beside its name, and each partition of its transaction."""
+MOST = 256 << 20
+"""Bytes that the ids of one shard may take: some 250,000 ids. No new ones are taken then; those that are not used go after a week."""
+PARTITIONS_MOST = 10_000
+"""Partitions of one transaction: as many as a topic may have."""
+Transition = Callable[[Transaction | None], Transaction]
+
+
+class TransactionShard(Shard):
+    """The transactional ids of one partition of ``__transaction_state``.
+
+    Rows by transactional id. A row changes once its record is committed; until then, other changes of it are refused.
+    """
+
+    def __init__(self, index: int, replica: Replica, clock: DatedClock) -> None:
+        super().__init__(index, replica, clock.wall_ms)
+        self._now = clock.seconds
+        self.rows: dict[str, Transaction] = {}
+        self.ongoing: dict[str, float] = {}
+        """Ids with an open transaction, and when that has been open for too long. The wall clock, which somebody may set, does not count
+        while this node coordinates."""
+        self.ending: set[str] = set()
+        """Ids whose transactions still need markers."""
+        self._changing: set[str] = set()
+        self._waiting: dict[str, list[Deferred[None]]] = {}
+        """Who waits for an id to be settled."""
+        self.nbytes = 0
+        """What the rows take, about."""
+
+    def take_up(self, key: bytes, value: bytes) -> None:
+        self._keep(formats.read_key(key), formats.read_value(value))
+
+    def take_up_open(self, producer_id: int, key: bytes, value: bytes | None) -> None:
+        """Nothing is written here in transactions."""
+
+    def abandon(self) -> None:
+        self.ending.clear()
+        for name in list(self._waiting):
+            self._tell_settled(name)
+
+    def _keep(self, name: str, row: Transaction | None) -> None:
+        before = self.rows.pop(name, None)
+        self.nbytes -= _size(name, before)
+        self.ending.discard(name)
+        until = self.ongoing.pop(name, None)
+        if row is not None:
+            self.rows[name] = row
+            self.nbytes += _size(name, row)
+            if row.status is TransactionStatus.ONGOING:
+                self.ongoing[name] = until if until is not None else self._now() + self._left_ms(row) / 1000
+            elif row.status.ending:
+                self.ending.add(name)
+
+    def _left_ms(self, row: Transaction) -> int:
+        """How long a transaction may be open yet, that this coordinator has found or has seen begin."""
+        return row.timeout_ms - min(max(self.wall_ms() - row.started_ms, 0), row.timeout_ms)
+
+    def change(self, name: str, transition: Transition) -> Deferred[Transaction]:
+        """Make a transition of one id; fires with its new row once that is committed.
+
+        :raises ProducerIdNeeded: by the transition; nothing was changed.
+        :raises TransactionRefused: (as failure) the transition refuses, another change is under way, or the log does not take it now.
+        """
+        before = self.rows.get(name)
+        if name in self._changing:
+            return fail(
+                TransactionRefused(errors.CONCURRENT_TRANSACTIONS, "another request about this id is under way")
+            )
+        if before is None and self.nbytes > MOST:
+            return fail(TransactionRefused(errors.POLICY_VIOLATION, "there are too many transactional ids"))
+        try:
+            row = transition(before)
+        except TransactionRefused as refused:
+            return fail(refused)
+        if row is before:
+            return succeed(row)
+        if len(row.partitions) > PARTITIONS_MOST:
+            text = f"a transaction may have {PARTITIONS_MOST} partitions"
+            return fail(TransactionRefused(errors.POLICY_VIOLATION, text))
+        return self._store(name, row).addCallback(lambda _none: row)
+
+    def settled(self, name: str) -> Deferred[None]:
+        """Fires when no change of the id is under way, and its last transaction has all its markers. It may never fire."""
+        done: Deferred[None] = Deferred()
+        if name in self._changing or name in self.ending:
+            self._waiting.setdefault(name, []).append(done)
+        else:
+            done.callback(None)
+        return done
+
+    def _tell_settled(self, name: str) -> None:
+        for done in self._waiting.pop(name, ()):
+            if not done.called:
+                done.callback(None)
+
+    def _store(self, name: str, row: Transaction | None) -> Deferred[None]:
+        done: Deferred[None] = Deferred()
+        self._changing.add(name)
+
+        def stored(code: int) -> None:
+            self._changing.discard(name)
+            if code:
+                done.errback(TransactionRefused(code))
+            else:
+                self._keep(name, row)
+                done.callback(None)
+            if name in self._waiting and name not in self.ending and name not in self._changing:
+                self._tell_settled(name)
+
+        self.write([(formats.transaction_key(name), None if row is None else formats.transaction_value(row))], stored)
+        return done
+
+    def forget(self, names: Iterable[str], before_ms: int) -> None:
+        """Delete those of these ids that were not used since a time (wall clock). What cannot be deleted now is for the next time."""
+        for name in names:
+            row = self.rows.get(name)
+            if row is not None and row.expired(before_ms) and name not in self._changing:
+                self._store(name, None).addErrback(lambda failure: failure.trap(TransactionRefused) and None)
+
+
+def _size(name: str, row: Transaction | None) -> int:
+    return 0 if row is None else ROW + len(name) + PLACE * len(row.partitions)
+
 
 ENTER_CALL = "enter_transaction"
 ENTER_S, ENTER_AGAIN_S = 2.0, 0.02
@@ -232,3 +360,211 @@ def _begin(
     asker: ProducerEpoch | None, timeout_ms: int, now_ms: int, row: Transaction | None, fresh_id: int
 ) -> Transaction:
     return transitions.begin(row, asker, timeout_ms, now_ms, fresh_id)
+
+
+AGAIN_S = 0.1
+"""Seconds between two tries: an election takes as long."""
+IN_ONE_CALL = 5_000
+"""Markers in one call to a node."""
+MARKERS_CALL = "end_transactions"
+"""The name of the call between nodes."""
+FENCED = frozenset((errors.INVALID_PRODUCER_EPOCH,))
+"""The partition knows a later epoch of the producer: it has had this marker, or another that stood for it."""
+
+
+class Ending:
+    """A decided transaction, and the partitions that still need its marker."""
+
+    __slots__ = ("flying", "left", "name", "row", "shard")
+
+    def __init__(self, shard: TransactionShard, name: str, row: Transaction) -> None:
+        self.shard, self.name, self.row = shard, name, row
+        self.left = set(row.partitions)
+        self.flying: set[TransactionPartition] = set()
+
+    def marker(self, place: TransactionPartition) -> MarkerRow:
+        row = self.row
+        return (*place, row.producer_id, row.epoch, row.status.committed, self.shard.term)
+
+
+class MarkerSender:
+    """Tells the partitions of decided transactions how those have ended, until each partition has its marker.
+
+    The markers of many transactions for partitions that one node leads travel in one call. A transaction is complete when all its
+    partitions have theirs. Partitions whose topics were deleted meanwhile need none.
+
+    `send` may be called for the same transactions again and again.
+    """
+
+    log = Logger()
+
+    def __init__(
+        self,
+        cluster: ClusterView,
+        links: Links,
+        clock: DatedClock,
+        here: Callable[[list[MarkerRow]], Deferred[list[int]]],
+    ) -> None:
+        """`here` writes the markers for partitions that this node leads, and fires with Kafka's code for each."""
+        self._cluster = cluster
+        self._links = links
+        self._clock = clock
+        self._wall_ms = clock.wall_ms
+        self._here = here
+        self._endings: dict[tuple[int, str], Ending] = {}
+        self._again_at = 0.0
+        self._soon = False
+
+    def send(self, shard: TransactionShard, names: Iterable[str]) -> None:
+        """These transactions are decided: see that they end."""
+        for name in names:
+            known = self._endings.get((shard.index, name))
+            if known is None or known.shard is not shard or known.row is not shard.rows[name]:
+                self._endings[shard.index, name] = Ending(shard, name, shard.rows[name])
+                if not self._soon:
+                    self._soon = True
+                    self._clock.callLater(0, self._round)
+
+    def look(self, now: float) -> None:
+        """Time passes: try again what could not be sent."""
+        if self._endings and now >= self._again_at and not self._soon:
+            self._round()
+
+    def _round(self) -> None:
+        self._soon = False
+        self._again_at = self._clock.seconds() + AGAIN_S
+        calls: dict[NodeName, list[tuple[Ending, TransactionPartition]]] = {}
+        missing: list[tuple[Ending, TransactionPartition]] = []
+        for key, ending in list(self._endings.items()):
+            if not ending.shard.alive:
+                del self._endings[key]  # the next coordinator sends them
+                continue
+            if not ending.left:
+                self._complete(ending)
+            for place in ending.left - ending.flying:
+                leader = self._leader(place)
+                if leader is None:
+                    missing.append((ending, place))
+                elif leader and len(calls.setdefault(leader, [])) < IN_ONE_CALL:
+                    calls[leader].append((ending, place))
+                    ending.flying.add(place)
+        for leader, sent in calls.items():
+            self._call(leader, [ending.marker(place) for ending, place in sent]).addCallbacks(
+                partial(self._answered, sent), partial(self._failed, sent)
+            )
+        if missing:
+            self._find(missing)
+
+    def _leader(self, place: TransactionPartition) -> NodeName | None:
+        """Who leads the partition; "" if nobody does right now, None if there seems to be no such partition."""
+        topic = self._cluster.topic(place[0])
+        if topic is None or place[1] >= len(topic.partitions):
+            return None
+        return self._cluster.live_leader(topic.partitions[place[1]].group)[0] or ""
+
+    def _call(self, leader: NodeName, rows: list[MarkerRow]) -> Deferred[Any]:
+        if leader == self._cluster.me.node:
+            return self._here(rows)
+        return self._links.call(leader, MARKERS_CALL, rows)
+
+    def _answered(self, sent: list[tuple[Ending, TransactionPartition]], codes: list[int]) -> None:
+        for (ending, place), code in zip(sent, codes, strict=True):
+            ending.flying.discard(place)
+            if not code or code in FENCED:
+                self._done(ending, place)
+
+    def _failed(self, sent: list[tuple[Ending, TransactionPartition]], failure: Any) -> None:
+        for ending, place in sent:
+            ending.flying.discard(place)
+        failure.trap(NebulaError)
+
+    def _done(self, ending: Ending, place: TransactionPartition) -> None:
+        ending.left.discard(place)
+        if not ending.left:
+            self._complete(ending)
+
+    def _find(self, missing: list[tuple[Ending, TransactionPartition]]) -> None:
+        """Their topics are deleted, or this node has not heard of them yet: the controller knows."""
+        controller = self._cluster.controller
+        if controller is None:
+            return
+
+        def told(decided: Offset) -> None:
+            for ending, place in missing:
+                if controller.applied >= decided and self._leader(place) is None:
+                    self._done(ending, place)
+
+        controller.read_point().addCallbacks(told, lambda failure: failure.trap(NebulaError) and None)
+
+    def _complete(self, ending: Ending) -> None:
+        """All partitions have their markers. If that cannot be written now, it is tried again with the next round."""
+        shard, name, row = ending.shard, ending.name, ending.row
+        if not shard.alive or shard.rows.get(name) is not row:
+            self._endings.pop((shard.index, name), None)
+            return
+
+        def stored(_row: Transaction) -> None:
+            if self._endings.get((shard.index, name)) is ending:
+                del self._endings[shard.index, name]
+
+        done = shard.change(name, lambda _row: transitions.complete(row, self._wall_ms()))
+        done.addCallbacks(stored, lambda failure: failure.trap(TransactionRefused) and None)
+
+
+LATE_S, EXPIRY_S = 10.0, 3600.0
+"""Seconds between two looks at whose transactions are open for too long, and at which ids are not used any more."""
+EXPIRY_MS = 7 * 24 * 3_600_000
+"""transactional.id.expiration.ms: ids go so long after their last use."""
+PORTION = 1_000
+"""Ids looked at in one tick."""
+
+
+class TransactionShards(Shards[TransactionShard]):
+    """All transactional ids that this node coordinates, and what time does to them.
+
+    `sender` ends their transactions in the partitions.
+    """
+
+    def __init__(self, clock: DatedClock, sender: MarkerSender) -> None:
+        super().__init__(lambda index, replica: TransactionShard(index, replica, clock), clock)
+        self._wall_ms = clock.wall_ms
+        self._sender = sender
+        self._late_at = self._expiry_at = 0.0
+        self._old: Iterator[None] = iter(())
+
+    def tick(self) -> None:
+        """Abort what is open for too long, send markers that could not be sent before, and forget ids that nobody uses."""
+        super().tick()
+        now = self.now()
+        if now >= self._late_at:
+            self._late_at = now + LATE_S
+            for shard in self.all():
+                self._abort_late(shard, now)
+        for shard in [each for each in self._shards.values() if each.ending]:
+            if shard.alive and shard.loaded:
+                self._sender.send(shard, shard.ending)
+        self._sender.look(now)
+        if now >= self._expiry_at:
+            self._expiry_at = now + EXPIRY_S
+            self._old = self._forget_old()
+        next(self._old, None)
+
+    def _abort_late(self, shard: TransactionShard, now: float) -> None:
+        for name in [name for name, until in shard.ongoing.items() if until <= now]:
+            done = shard.change(name, partial(_abort, self._wall_ms()))
+            done.addErrback(lambda failure: failure.trap(TransactionRefused) and None)  # it is looked at again
+
+    def _forget_old(self) -> Iterator[None]:
+        """Goes on a little at each step."""
+        for shard in self.all():
+            names = iter(list(shard.rows))
+            while some := list(islice(names, PORTION)):
+                if shard.alive:
+                    shard.forget(some, self._wall_ms() - EXPIRY_MS)
+                yield
+
+
+def _abort(now_ms: int, row: Transaction | None) -> Transaction:
+    if row is None or row.status is not TransactionStatus.ONGOING:
+        raise TransactionRefused(errors.INVALID_TXN_STATE)
+    return transitions.fence(row, now_ms)

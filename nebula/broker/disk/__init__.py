@@ -6,6 +6,6 @@ failed once is final. Nothing is acknowledged after it.
 - `data_directory`: a node's directory, its lock, and the threads that work on it.
 - `files`: the `Disk` and `File` of `nebula.storage.disk` on the real file system, and the lock on a data directory.
 - `system`: what all of it asks of the operating system, real or simulated.
-- `commit`: one round of syncs for many requests. `syncs` and `syncfs`: the quickest way to make many files durable.
-- `descriptors`: which files are open. `space`: what happens on a full disk. `file_worker`: the thread for files that nobody waits for.
+- `commit`: one round of syncs for many requests, and the thread for files that nobody waits for.
+- `descriptors`: which files are open. `space`: what happens on a full disk.
 """

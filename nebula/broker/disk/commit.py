@@ -17,16 +17,17 @@ this object, so that a slow disk never stops the reactor. Rounds of many files a
 
 from __future__ import annotations
 
+import threading
 from collections.abc import Callable, Collection, Iterable, Sequence
+from concurrent.futures import Executor
 
 from twisted.logger import Logger
 
-from nebula.broker.disk.syncs import Sync, Syncs
 from nebula.broker.disk.system import SYSTEM, System
 from nebula.broker.process.counters import Histogram
 from nebula.broker.process.worker import ReaderReactor
 from nebula.model import DiskFailed
-from nebula.storage.background import ErrorCallback
+from nebula.storage.background import ErrorCallback, Work
 from nebula.storage.disk import NONE_LEFT, PARKED, Syncable, has_none_left
 
 INLINE_FILES = 8
@@ -286,3 +287,174 @@ class GroupCommit:
             done(error)
         except Exception:  # one caller's bug must not lose the others' answers
             self.log.failure("a call after a sync round failed")
+
+
+class _Task:
+    """One piece of work; its fields are guarded by the thread's lock."""
+
+    __slots__ = ("_lock", "done", "error", "state", "work")
+
+    def __init__(self, work: Work, done: ErrorCallback, lock: threading.Condition) -> None:
+        self.work = work
+        self.done = done
+        self.error: BaseException | None = None
+        self.state = "waiting"
+        """waiting → running → over → reported; or withdrawn."""
+        self._lock = lock
+
+    def withdraw(self) -> None:
+        """See `nebula.storage.background.BackgroundJob`."""
+        with self._lock:
+            while self.state == "running":
+                self._lock.wait()
+            self.state = "withdrawn"
+
+
+class FileWorker:
+    """The thread for files that nobody waits for: checkpoints, indexes, the next segments' files.
+
+    One thread, so that what is given first is done first, and so that this work never takes more than one of the disk's
+    lanes from the sync rounds.
+
+    A `nebula.storage.background.Background`; started by the first work, ended by `stop`.
+    """
+
+    log = Logger()
+
+    def __init__(
+        self, reactor: ReaderReactor, failed: Callable[[BaseException], None], system: System = SYSTEM
+    ) -> None:
+        """Calls `failed(error)` if a `done` raises, which means that the disk failed."""
+        self._failed = failed
+        self._lock = threading.Condition()
+        self._thread = system.worker(reactor, "background", self._run, self._over)
+        self._stopped = False
+
+    def submit(self, work: Work, done: ErrorCallback) -> _Task:
+        """Queue `work`; after `stop` nothing is begun any more, and nothing called."""
+        task = _Task(work, done, self._lock)
+        if self._stopped:
+            task.state = "withdrawn"
+        else:
+            self._thread.give(task)
+        return task
+
+    def stop(self) -> None:
+        """End the thread after what is queued; nothing of it is reported."""
+        self._stopped = True
+        self._thread.stop()
+
+    def _run(self, task: _Task) -> None:
+        """On the thread."""
+        with self._lock:
+            if task.state == "withdrawn":
+                return
+            task.state = "running"
+        try:
+            task.work()
+        except BaseException as error:  # reported to the one who gave the work; the thread must live on
+            task.error = error
+        with self._lock:
+            task.state = "over"
+            self._lock.notify_all()
+
+    def _over(self, task: _Task) -> None:
+        """The work is over: report it."""
+        if task.state != "over":
+            return
+        task.state = "reported"
+        try:
+            task.done(task.error)
+        except OSError as error:
+            self._failed(error)
+        except Exception as error:  # a bug: nobody knows what the work left behind
+            self.log.failure("work in the background failed")
+            self._failed(error)
+
+
+PARALLEL = 8
+"""Threads: from there on more of them gain nothing, for the file system joins what waits."""
+WHOLE_FROM = 4
+"""Files before `syncfs` is worth a thought."""
+EXPLORE = 64
+"""Every so many rounds the way that seems slower is tried: disks and neighbours change."""
+WEIGHT = 0.25
+"""Of the newest round in the averages: a change is believed after some ten rounds."""
+
+Sync = Callable[[int], object]
+
+
+class Syncs:
+    """Making many files durable in one round: in parallel, or the whole file system at once, whichever is quicker here.
+
+    One fdatasync after the other costs as many journal commits as there are files; in parallel the file system joins them.
+    `syncfs` is one call however many files there are, but it also waits for what others left in the page cache. Which is
+    quicker depends on disk and neighbours, so both are measured all the time.
+
+    Rules:
+
+    1. Every file's own fdatasync decides, except where `syncfs` said that all is well: `system.py` says where that is known to include
+       failed writes of any file. If it fails, somebody else's file may be the reason: the round goes on with its own files, whose
+       failures their own fdatasync reports, and `syncfs` is not used again.
+    2. All calls of a round are over before its result is known: the descriptors are closed then.
+
+    To be used by one thread at a time.
+    """
+
+    def __init__(
+        self, sync: Sync, whole: Sync | None = None, system: System = SYSTEM,
+        clock: Callable[[], float] | None = None, device: Callable[[int], int] | None = None,
+    ) -> None:  # fmt: skip
+        """`whole` makes durable all of the file system that a descriptor is in; None: there is no such call."""
+        self._sync = sync
+        self._whole = whole
+        self._system = system
+        self._clock = clock or system.monotonic
+        self._device = device or (lambda fd: system.files.fstat(fd).st_dev)
+        self._pool: Executor | None = None
+        self._file_s = self._whole_s = 0.0
+        """Recent averages: for each file in parallel, and for the whole; 0 while it was never tried."""
+        self.rounds = self.whole_rounds = 0
+
+    def run(self, fds: Sequence[int]) -> None:
+        """:raises OSError: one of them is not durable."""
+        self.rounds += 1
+        whole = self._whole
+        if whole is not None and len(fds) >= WHOLE_FROM and self._prefers_whole(len(fds)):
+            began = self._clock()
+            try:
+                for fd in {self._device(fd): fd for fd in fds}.values():
+                    whole(fd)
+            except OSError:
+                self._whole = None
+            else:
+                self.whole_rounds += 1
+                self._whole_s = self._average(self._whole_s, self._clock() - began)
+                return
+        began = self._clock()
+        self._each(fds)
+        self._file_s = self._average(self._file_s, (self._clock() - began) / len(fds))
+
+    def _prefers_whole(self, files: int) -> bool:
+        if not self._file_s or not self._whole_s:
+            return bool(self._file_s)
+        return (self._whole_s < self._file_s * files) != (self.rounds % EXPLORE == 0)
+
+    @staticmethod
+    def _average(known: float, newest: float) -> float:
+        return known + (newest - known) * WEIGHT if known else newest
+
+    def _each(self, fds: Sequence[int]) -> None:
+        if self._pool is None:
+            self._pool = self._system.pool(PARALLEL, "nebula-sync")
+        running = [self._pool.submit(self._sync, fd) for fd in fds]
+        errors = [error for error in [future.exception() for future in running] if error is not None]
+        if errors:
+            raise errors[0]
+
+    def stop(self) -> None:
+        """End the threads."""
+        self._whole = None  # it has a descriptor of its own
+        if self._pool is not None:
+            self._pool.shutdown()
+            self._pool = None

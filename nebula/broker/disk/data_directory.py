@@ -5,9 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
-from nebula.broker.disk.commit import GroupCommit
+from nebula.broker.disk.commit import FileWorker, GroupCommit
 from nebula.broker.disk.descriptors import Descriptors, chosen, duplicates
-from nebula.broker.disk.file_worker import FileWorker
 from nebula.broker.disk.files import RealDisk, lock_directory
 from nebula.broker.disk.space import Space
 from nebula.broker.disk.system import SYSTEM, System

@@ -3,26 +3,22 @@ of the administrator."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from hmac import compare_digest
 from time import monotonic
-from typing import Any
+from typing import Any, NamedTuple
 
 from twisted.logger import Logger
+from twisted.python.failure import Failure
 
 from nebula.broker.control.change_refusals import ConfigRefused
 from nebula.broker.control.identity import Identity
 from nebula.broker.control.securing import beyond_loopback, secret_path
 from nebula.broker.control.view import ClusterView
-from nebula.broker.guard.distrust_check import DistrustCheck
-from nebula.broker.guard.first_login import FirstLogin
-from nebula.broker.guard.invitations import Invitations
-from nebula.broker.guard.previous_certificate import PreviousCertificate
-from nebula.broker.guard.rotation import Rotation
-from nebula.broker.guard.rotation_order import RotationOrder
-from nebula.broker.guard.security_report import security_report
-from nebula.broker.kafka.broker import Caller
+from nebula.broker.guard.rotation import Rotation, RotationOrder
+from nebula.broker.kafka.broker import ANONYMOUS, Caller
 from nebula.broker.kafka.login.logins import Logins
-from nebula.broker.kafka.server import NodeServer
+from nebula.broker.kafka.server import ClientProtocol, NodeServer
 from nebula.broker.network.changeover import Changeover
 from nebula.broker.network.gossip import GossipProtocol
 from nebula.broker.network.listeners import Listeners
@@ -30,12 +26,14 @@ from nebula.broker.network.peers import Peers
 from nebula.broker.network.rekeying import Rekeying
 from nebula.broker.process.audit import Audit
 from nebula.broker.process.limited_warnings import LimitedWarnings
-from nebula.broker.replicas.environment import CONTROLLER, ServeCall
+from nebula.broker.replicas.environment import CONTROLLER, CallPeer, ServeCall
 from nebula.broker.settings import NodeSettings
+from nebula.broker.trust.client_trust import ClientTrust, client_authorities
 from nebula.broker.trust.node_trust import NodeTrust
-from nebula.broker.trust.secret import Secret
+from nebula.broker.trust.secret import Secret, admin_password
 from nebula.broker.trust.stage import SecurityStage
-from nebula.broker.trust.token import digest_of
+from nebula.broker.trust.token import LASTS_S, authority_of, digest_of
+from nebula.model import NebulaError, NodeName
 
 DIGEST = 64
 """Letters of a token's digest."""
@@ -182,3 +180,201 @@ class NodeSecurity:
             "waits": self._waits(),
             "first_login": self.trust is not None and self._first.counts(self.trust.secrets),
         }  # fmt: skip
+
+
+AFTER_S = 5.0
+"""Seconds without trust: longer than it takes all nodes to read a new secret file."""
+
+
+class DistrustCheck:
+    """A node that the others do not trust any more serves no clients. They would hear old news from it, and stay with it.
+
+    A node that merely cannot reach the others goes on: it is asked most when half of a cluster is down.
+
+    One node's look at how the others see it.
+    """
+
+    log = Logger()
+
+    def __init__(self, clients: NodeServer, distrusted: Callable[[], bool], seconds: Callable[[], float]) -> None:
+        """:param distrusted: do others answer, and none of them trust this node?"""
+        self._clients = clients
+        self._distrusted = distrusted
+        self._seconds = seconds
+        self._since: float | None = None
+
+    def look(self) -> None:
+        """Called about once a second."""
+        places = self._clients.connections
+        if not self._distrusted():
+            self._since = None
+            if places.closed:
+                places.closed = ""
+                self.log.info("other nodes trust this one again: it serves clients")
+            return
+        if self._since is None:
+            self._since = self._seconds()
+        if not places.closed and self._seconds() - self._since >= AFTER_S:
+            places.closed = "the other nodes do not trust this one"
+            self._clients.close_all()
+            self.log.critical(
+                "this node serves no clients: the other nodes do not trust it, for the secret was replaced. Give it the present one"
+                " (--secret-file), or an empty --data-dir and a token (--join)"
+            )
+
+
+class FirstLogin:
+    """The password of `admin` is computed from the secret, and changes with it, until somebody chooses another.
+
+    One node's care for it. The node that leads the controller replaces the password; the others would do it if that node ended.
+    """
+
+    def __init__(self, logins: Logins, leads: Callable[[], bool]) -> None:
+        self._logins = logins
+        self._leads = leads
+        self._previous_certificate: set[str] = set()
+        """Passwords that must not open the cluster any more."""
+        self._now = ""
+        self._counted = float("-inf"), False
+        """When `counts` was computed last, and what came out."""
+
+    def changed(self, before: Sequence[Secret], now: Sequence[Secret]) -> None:
+        """The node uses other secrets."""
+        self._now = admin_password(now[0])
+        self._previous_certificate = (
+            self._previous_certificate | {admin_password(each) for each in (*before, *now)}
+        ) - {self._now}
+        self.look()
+
+    def look(self) -> None:
+        """Called about once a second, until no former password counts."""
+        if self._previous_certificate:
+            found = self._logins.first_with(self._previous_certificate)
+            if not found:
+                self._previous_certificate.clear()
+            elif self._leads():
+                self._logins.replace_first(found, self._now)
+
+    @property
+    def pending(self) -> bool:
+        """May a former password count still?"""
+        return bool(self._previous_certificate)
+
+    def counts(self, secrets: Sequence[Secret]) -> bool:
+        """Has `admin` a password from one of these secrets? It takes milliseconds, and any client may ask: once a second is enough."""
+        if monotonic() - self._counted[0] >= 1:
+            self._counted = monotonic(), bool(self._logins.first_with(map(admin_password, secrets)))
+        return self._counted[1]
+
+
+MOST = 100
+"""Tokens at a time. For one more, the oldest goes."""
+
+
+class Invitation(NamedTuple):
+    """What is known of one token."""
+
+    digest: str
+    until: float
+
+
+class Invitations:
+    """The invitations that this node honours. They are kept in memory: each node is told of them, and forgets them when it
+    ends.
+
+    One node's.
+    """
+
+    def __init__(self, seconds: Callable[[], float]) -> None:
+        self._seconds = seconds
+        self._known: dict[str, Invitation] = {}
+
+    def add(self, number: str, digest: str) -> None:
+        """Honour the token with this id and digest for an hour."""
+        self._look()
+        if len(self._known) >= MOST:
+            del self._known[next(iter(self._known))]
+        self._known[number] = Invitation(digest, self._seconds() + LASTS_S)
+
+    def revoke(self, number: str) -> bool:
+        """Honour it no more. False: it was not known."""
+        return self._known.pop(number, None) is not None
+
+    def clear(self) -> None:
+        """Honour none."""
+        self._known.clear()
+
+    def admits(self, number: str, digest: str) -> bool:
+        """Is whoever shows this invited?"""
+        self._look()
+        known = self._known.get(number)
+        return known is not None and compare_digest(known.digest.encode(), digest.encode())
+
+    def rows(self) -> list[dict[str, Any]]:
+        """All of them, for people."""
+        self._look()
+        now = self._seconds()
+        return [{"id": number, "left_s": round(each.until - now)} for number, each in self._known.items()]
+
+    def _look(self) -> None:
+        now = self._seconds()
+        self._known = {number: each for number, each in self._known.items() if each.until > now}
+
+
+class PreviousCertificate:
+    """Clients may trust a certificate that the cluster had before its secret was replaced. What proves that they may go
+    on, a node that joined later has not seen: it asks the others.
+
+    One node's part in it.
+    """
+
+    def __init__(self, trust: ClientTrust, connected: Callable[[], Iterable[NodeName]], ask: CallPeer) -> None:
+        self._trust = trust
+        self._connected = connected
+        self._ask = ask
+        self._asked: set[NodeName] = set()
+
+    def serve_peers(self, serve: ServeCall) -> None:
+        """Register what other nodes ask."""
+        serve("former", lambda: self._trust.former, None)
+
+    def look(self) -> None:
+        """Called about once a second: ask each node once, until one has something."""
+        if self._trust.former:
+            return
+        for name in set(self._connected()) - self._asked:
+            self._asked.add(name)
+            self._ask(name, "former", None).addCallback(self._trust.adopt).addErrback(self._failed, name)
+
+    def _failed(self, failure: Failure, name: NodeName) -> None:
+        """Ask it again."""
+        failure.trap(NebulaError)
+        self._asked.discard(name)
+
+
+# Security report: how well a node is secured, as `nebula doctor` asks for it.
+
+SHOWN = 3
+"""Addresses of clients that are named."""
+
+
+def security_report(
+    trust: NodeTrust | None, others: Mapping[NodeName, SecurityStage], clients: Iterable[ClientProtocol], *, guarded: bool, reached_at: str
+) -> dict[str, Any]:  # fmt: skip
+    """``{"stage", "secret", "accepts", "number", "certificate", "authority", "without", "guarded", "open_clients", "from", "reached_at"}``.
+
+    :param others: how far the other registered nodes are, as far as they have proved it. :param guarded: do clients have to log in?
+    :param reached_at: an address that other machines may reach; empty if there is none.
+    """
+    bare = [each for each in clients if each.certificate is None or each.principal == ANONYMOUS]
+    return {
+        "stage": trust.stage if trust is not None else SecurityStage.OPEN,
+        "secret": trust.secrets[0].name if trust is not None else None,
+        "accepts": [secret.name for secret in trust.secrets[1:]] if trust is not None else [],
+        "number": max(secret.number for secret in trust.secrets) if trust is not None else 0,
+        "certificate": client_authorities(trust.secrets[:1]).decode() if trust is not None else None,
+        "authority": authority_of(trust.secrets[0]) if trust is not None else None,
+        "without": sorted(name for name, stage in others.items() if stage is SecurityStage.OPEN) if trust is not None else [],
+        "guarded": guarded, "open_clients": len(bare), "from": sorted({each.address for each in bare})[:SHOWN],
+        "reached_at": reached_at,
+    }  # fmt: skip

@@ -12,7 +12,8 @@ cluster is closed on. A node that joins with a token has no certificate yet: it 
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
+from itertools import count
 from typing import Any
 
 from twisted.internet.defer import Deferred, maybeDeferred
@@ -20,8 +21,7 @@ from twisted.internet.protocol import Factory
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from nebula.broker.network.duplicate_names import find_twin
-from nebula.broker.network.hellos import newest, numbered
+from nebula.broker.network.duplicate_names import GreetedConnection, find_twin
 from nebula.broker.network.peer_frames import LENGTH, MessageEncoder
 from nebula.broker.network.peer_link import PeerGone, PeerLink
 from nebula.broker.network.peer_protocol import PeerProtocol, StepReplica
@@ -305,3 +305,38 @@ class Peers:
                 link.stop()
         for protocol in list(self.accepted):
             protocol.transport.abortConnection()
+
+
+# Hellos in the order in which they were said.
+#
+# A node says hello on each connection, and again when something about it changes. Connections may overtake each other. So the hello
+# that was said last counts, not the one that comes last. Otherwise an empty node could miss that its cluster has been created, and wait
+# for ever.
+
+
+def numbered(hello: Callable[[], Hello]) -> Callable[[], Hello]:
+    """The same, with a number that grows each time."""
+    said = count(1)
+
+    def say() -> Hello:
+        return {**hello(), "said": next(said)}
+
+    return say
+
+
+def newest(hello: Hello, connections: Iterable[GreetedConnection]) -> Hello:
+    """The last word of the process that has just said `hello`: this one, or a later one that came by another of the connections."""
+    known = [
+        other
+        for each in connections
+        if (other := each.remote) is not None
+        and other["node"] == hello["node"]
+        and other.get("run") == hello.get("run")
+    ]
+    return max([hello, *known], key=_number)
+
+
+def _number(hello: Hello) -> int:
+    """Earlier versions say none."""
+    said = hello.get("said", 0)
+    return said if isinstance(said, int) else 0

@@ -11,10 +11,10 @@ from dataclasses import replace
 from typing import Any
 
 from twisted.internet.defer import Deferred
+from twisted.logger import Logger
 
 from nebula.broker.process.counters import Traffic
 from nebula.broker.replicas.appends import Appends
-from nebula.broker.replicas.damage_reports import DamageReports
 from nebula.broker.replicas.drain import Drain
 from nebula.broker.replicas.listener import ReplicaListener, StateMachine
 from nebula.broker.replicas.log_start_agreement import LogStartAgreement
@@ -28,7 +28,7 @@ from nebula.raft import RaftNode
 from nebula.raft.messages import Append, AppendReply, HeartbeatReply
 from nebula.records.control import without_voters
 from nebula.records.entries import Entry
-from nebula.storage import NebulaLog
+from nebula.storage import DamagedLog, NebulaLog
 from nebula.storage.disk import is_full
 
 
@@ -69,7 +69,7 @@ class Replica:
         self.dormant = False
         """The group sleeps, by agreement of its members, and is not ticked. `wake` comes before anything else that happens to it."""
         self.doubted = False
-        """This replica led, and the group may have another leader by now (`doubted_leaders.py`)."""
+        """This replica led, and the group may have another leader by now (`host.py`)."""
         self.first_choice = False
         """This replica should lead if no other does."""
         self.led_before = False
@@ -494,3 +494,43 @@ class Replica:
         self._fail_waiting()
         self._wake()
         self.log.close(save)
+
+
+class DamageReports:
+    """What is said, and done, when a replica's records turn out to be damaged or lost.
+
+    One replica's.
+    """
+
+    log = Logger()
+
+    def __init__(self, replica: Replica, drain: Drain) -> None:
+        self._replica = replica
+        self._drain = drain
+        self._told = ""
+        """The latest damage that was logged. Consumers ask for the same bytes again and again; one line is enough."""
+
+    def found(self, error: Exception) -> None:
+        """Reading failed with `error`. A damaged replica stops, and is repaired from the others.
+
+        The only replica of a group goes on and serves what is whole. An error of the disk alone does not prove damage.
+        """
+        replica = self._replica
+        if not isinstance(error, DamagedLog):
+            return
+        if not replica.log.is_alone:
+            self._drain.stop_replica(replica, error)
+        elif str(error) != self._told:
+            self._told = str(error)
+            self.log.critical(
+                "NEB-1303 {name}: {error}. There is no other replica to fetch it from; the rest is served.",
+                name=replica.name, error=error,
+            )  # fmt: skip
+
+    def lost(self, before: Position, now: Position) -> None:
+        """Records that were committed are gone: the price of write.caching after a power cut."""
+        self.log.critical(
+            "NEB-1307 {name}: a power cut took what a majority had only in its page caches (write.caching): the high"
+            " watermark goes back from {before} to {now}. Records between them are lost on every replica.",
+            name=self._replica.name, before=before, now=now,
+        )  # fmt: skip

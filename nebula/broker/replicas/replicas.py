@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 from heapq import nlargest
@@ -13,22 +13,23 @@ from typing import Any
 from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 
+from nebula.broker.disk.space import with_room
 from nebula.broker.replicas.drain import Drain
-from nebula.broker.replicas.early_messages import EarlyMessages
 from nebula.broker.replicas.environment import CONTROLLER, ReplicaEnvironment
-from nebula.broker.replicas.file_removal import FileRemoval
-from nebula.broker.replicas.files import HalfMade, ReplicaFiles
 from nebula.broker.replicas.listener import ReplicaListener
 from nebula.broker.replicas.presence import Presence
 from nebula.broker.replicas.repair import Repairs
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.rounds import Rounds
-from nebula.model import GroupID, NebulaError, NodeName, Term, TopicPartition, Voter
+from nebula.model import START, DecodeError, GroupID, NebulaError, NodeName, Position, Term, TopicPartition, Voter
 from nebula.raft import Ballot, RaftNode, RaftSettings
-from nebula.raft.messages import PreVote
+from nebula.raft.messages import Append, Install, PreVote, RaftMessage
 from nebula.raft.quorum import majority
-from nebula.storage import BallotJournal, DamagedLog
+from nebula.records.start import StartRecord
+from nebula.storage import BallotJournal, DamagedLog, NebulaLog, Spares, SyncMarks
+from nebula.storage.creation import is_half_made, log_exists, remove_log
 from nebula.storage.disk import is_full
+from nebula.storage.layout import NodeLayout, is_cut, name_file
 from nebula.storage.log import SEGMENT_BYTES
 
 CHECKPOINT_BYTES = 1 << 20
@@ -398,7 +399,7 @@ class Replicas(ReplicaListener):
     def suspect(self, node: NodeName) -> None:
         """There is evidence that `node`'s process is gone: the groups that it led may begin a pre-vote early.
 
-        Sleeping groups are left to `election_queue.py`.
+        Sleeping groups are left to `dormancy.py`.
         """
         for replica in list(self.active.values()):
             leader = replica.raft.leader
@@ -481,3 +482,218 @@ class Replicas(ReplicaListener):
         for replica in self.groups.values():
             replica.close(save=False)
         self._files.close()
+
+
+GROUPS, MESSAGES = 1000, 8
+"""A topic with many partitions, and the last few messages for each."""
+BYTES = 16 << 20
+"""Memory for the records in all held messages: enough for the first publishes to a new topic. It needs a bound, because a node that comes
+back after partitions were made without it is sent up to 4 MiB for each at once."""
+
+EarlyMessage = tuple[Voter, RaftMessage]
+
+
+class EarlyMessages:
+    """Messages about groups that are not here yet: a peer may have applied a group's creation sooner than this node.
+
+    They are kept until the replica is made, because a lost vote would cost the group an election timeout without leader. Whatever does
+    not fit is dropped, as a network may do: Raft sends it again.
+
+    Messages about groups whose creation this node has not applied yet.
+    """
+
+    def __init__(self) -> None:
+        self._rows: dict[GroupID, list[EarlyMessage]] = {}
+        self.size = 0
+        """Bytes of records."""
+
+    def keep(self, sender: Voter, group: GroupID, message: RaftMessage) -> None:
+        """Keep `message` for `group`. If there is no room, the oldest messages go."""
+        if isinstance(message, Install):
+            return  # its snapshot may be large, and no replica that is new needs it at once
+        if isinstance(message, Append):
+            if message.run.size > BYTES // 4:
+                return
+            # A copy: what came is a view into a frame, which may hold many more messages, and would stay for this one.
+            run = message.run._replace(chunks=tuple(bytes(chunk) for chunk in message.run.chunks))
+            message = replace(message, run=run)
+            self.size += run.size
+        rows = self._rows.setdefault(group, [])
+        rows.append((sender, message))
+        if len(rows) > MESSAGES:
+            self.size -= _size(rows.pop(0))
+        while len(self._rows) > GROUPS or self.size > BYTES:
+            self.take(next(iter(self._rows)))
+
+    def take(self, group: GroupID) -> list[EarlyMessage]:
+        """Remove and return the messages for `group`, oldest first."""
+        rows = self._rows.pop(group, [])
+        self.size -= sum(map(_size, rows))
+        return rows
+
+    def forget_before(self, group: GroupID) -> None:
+        """Drop the messages for groups below `group`. Groups are created in order, so these will never be on this node."""
+        while self._rows and (oldest := next(iter(self._rows))) < group:
+            self.take(oldest)
+
+
+def _size(row: EarlyMessage) -> int:
+    message = row[1]
+    return message.run.size if isinstance(message, Append) else 0
+
+
+AT_ONCE = 50
+"""Directories in one turn: each takes about a millisecond, and ten on a disk that is busy."""
+
+
+class FileRemoval:
+    """Deletes the files of closed replicas, some at a time. A topic may have thousands of partitions, and to remove all their
+    directories in one turn would take longer than an election timeout.
+
+    A process that ends meanwhile leaves the others. The next start finds them, and that they are not to be here.
+
+    One node's.
+    """
+
+    def __init__(self, files: ReplicaFiles, ballots: BallotJournal) -> None:
+        self._files = files
+        self._ballots = ballots
+        self._waiting: dict[GroupID, None] = {}
+        """Groups whose files are still here, oldest first."""
+        self._forgotten: set[GroupID] = set()
+        """Groups whose ballots go when no files wait: a replica without its ballot must not be found at a start."""
+
+    def __contains__(self, group: GroupID) -> bool:
+        return group in self._waiting
+
+    def __len__(self) -> int:
+        return len(self._waiting)
+
+    def add(self, group: GroupID) -> None:
+        """The group's replica is closed, and its files are to go."""
+        self._waiting[group] = None
+
+    def forget(self, groups: Iterable[GroupID]) -> None:
+        """This node's ballots in these groups are to go, too."""
+        self._forgotten.update(groups)
+        self._forget()
+
+    def look(self) -> None:
+        """Delete the next files. To be called until there are none."""
+        self._remove(list(islice(self._waiting, AT_ONCE)))
+        self._forget()
+
+    def _forget(self) -> None:
+        if self._forgotten and not self._waiting:
+            self._ballots.forget(self._forgotten)
+            self._forgotten.clear()
+
+    def finish(self, group: GroupID) -> None:
+        """The replica comes back. Delete the old files at once, if they are still here."""
+        if group in self._waiting:
+            self._remove([group])
+
+    def _remove(self, groups: list[GroupID]) -> None:
+        if groups:
+            self._files.remove(groups)
+        for group in groups:
+            del self._waiting[group]
+
+
+class HalfMade(Exception):
+    """A directory that is no log: half of a creation, which will be done again, or of a deletion."""
+
+
+class ReplicaFiles:
+    """The files of all replicas in a node's data directory. They are created, opened and removed here.
+
+    One node's.
+    """
+
+    def __init__(self, environment: ReplicaEnvironment) -> None:
+        self._environment = environment
+        self._disk = environment.disk
+        self._layout = NodeLayout(environment.directory)
+        self._spares = Spares(environment.disk, self._layout.spares, environment.background, environment.spare_bytes)
+        self._marks = SyncMarks(environment.disk, self._layout.marks)
+
+    def exist(self, group: GroupID, name: str) -> bool:
+        """Has this node a log of `group`, whole or not?"""
+        return log_exists(self._disk, self._layout.log(group, name))
+
+    def here(self) -> Iterator[tuple[GroupID, TopicPartition]]:
+        """The partitions that have a directory here, some of them maybe half made. The controller's replica is not among them."""
+        for _path, group, place in self._layout.replicas(self._disk):
+            if place.topic:
+                yield group, place
+
+    def groups(self) -> set[GroupID]:
+        """Groups that have any files here, also of half a creation or deletion."""
+        return {found.group for found in self._layout.replicas(self._disk)}
+
+    def open(self, group: GroupID, name: str, voters: tuple[Voter, ...] | None, segment_bytes: int) -> NebulaLog:
+        """Open a replica's log. If there is none, create it, with `voters` as the group's first members.
+
+        :raises HalfMade: there is none, and no `voters` were given.
+        """
+        path = self._layout.log(group, name)
+        if log_exists(self._disk, path):
+            try:
+                return self._open(path, group, segment_bytes)
+            except DecodeError:
+                if not is_half_made(self._disk, path, self._marks.read(group)):
+                    raise
+        if voters is None:
+            raise HalfMade(path)
+        self._create(path, group, name, voters)
+        return self._open(path, group, segment_bytes)
+
+    def _open(self, path: str, group: GroupID, segment_bytes: int) -> NebulaLog:
+        environment = self._environment
+        return with_room(environment.space, lambda: NebulaLog.open(
+            self._disk, path, segment_bytes=segment_bytes, background=environment.background, spares=self._spares,
+            verify=environment.verify, mark=self._marks.of(group),
+        ))  # fmt: skip
+
+    def _create(self, path: str, group: GroupID, name: str, voters: tuple[Voter, ...]) -> None:
+        """Create an empty log.
+
+        A replica that was moved away and comes back has forgotten what it acknowledged. It may not vote until it has caught up: a
+        candidate with an outdated list of members would still count its vote.
+        """
+        self._disk.makedirs(self._layout.partitions)
+        known = self._marks.read(group)
+        had = known[1] if known is not None and known[1] > START else None
+        if is_cut(path):  # before the start file, which makes a log of the directory
+            self._disk.makedirs(path)
+            with_room(self._environment.space, self._disk.replace_file, name_file(path), name.encode())
+        start = StartRecord(START, (), voters, (), b"", b"")
+        with_room(self._environment.space, NebulaLog.create, self._disk, path, start, had)
+        self._marks.of(group).clear()
+
+    def remove(self, groups: Collection[GroupID]) -> None:
+        """Delete all files of these groups, also what a crash left of an earlier deletion."""
+        for path in self._layout.logs(self._disk, groups):
+            remove_log(self._disk, path)
+
+    def to_repair(self, group: GroupID, name: str) -> tuple[str, tuple[int, Position] | None]:
+        """Where a damaged replica's log is, and its mark (see `storage.marks`)."""
+        return self._layout.log(group, name), self._marks.read(group)
+
+    @contextmanager
+    def together(self) -> Iterator[None]:
+        """Files that are created within become durable together, at the end."""
+        self._disk.makedirs(self._layout.partitions)
+        with self._marks.held(), self._disk.together(self._layout.partitions):
+            yield
+
+    def write_marks(self) -> None:
+        """Write the marks that have moved."""
+        self._marks.write_moved()
+
+    def sync_marks(self) -> None:
+        """Make the marks durable, in the background."""
+        self._marks.sync_soon(self._environment.background)
+
+    def close(self) -> None:
+        self._marks.close()

@@ -2,8 +2,6 @@
 
 All of it runs beside the traffic, in short steps, on threads of its own.
 
-- `upkeep`: all of it, joined. Begin there.
+- `upkeep`: all of it, joined. Begin there. It also finds rot before a reader does, and drops the states of old producers.
 - `retention`, `compaction`: the rounds, and which log is next. `cleaner` carries out what they decide.
-- `scrubber`: reads every segment again, slowly, and finds rot before a reader does.
-- `producer_expiry`: when a producer's state is dropped.
 """

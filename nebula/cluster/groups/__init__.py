@@ -10,9 +10,8 @@ A group's coordinator is the leader of one partition of ``__consumer_offsets``, 
 - `group_error`: how a group refuses a request.
 """
 
-from nebula.cluster.groups.classic.group import Group
+from nebula.cluster.groups.classic.group import Group, GroupSettings, Host
 from nebula.cluster.groups.classic.group_description import describe_group
-from nebula.cluster.groups.classic.host import GroupSettings, Host
 from nebula.cluster.groups.classic.image import restore
 from nebula.cluster.groups.classic.member import GroupMember, JoinAnswer, JoinRequest, SyncAnswer
 from nebula.cluster.groups.classic.rebalances import Cause, Rebalance, RebalanceLog

@@ -31,9 +31,6 @@ and requests whose outcome nobody knows. They need no clock, socket, process or 
     values.py       records that say who wrote them
     evidence.py     what the judge gets, by partition
     judge.py        the judge, and the table of all rules
-    logs.py         the rules for what is stored
-    readers.py      the rules for what was read and seen
-    case.py         what several rules need to know of a partition
     transactions.py what producers know of their transactions, and the rule for these
     tasks.py        what the workers of a queue did, and the rules for that
 """

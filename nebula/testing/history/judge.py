@@ -2,12 +2,179 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from bisect import bisect_left, bisect_right
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from itertools import pairwise
+from operator import itemgetter
 from typing import NamedTuple
 
-from nebula.testing.history import logs, readers
-from nebula.testing.history.case import Case, Found
-from nebula.testing.history.evidence import PartitionHistory, Writer
+from nebula.testing.history.evidence import KnownRecord, Name, PartitionHistory, ReaderRun, Writer
+
+# The rules for logs: what was acknowledged is there once, in order, and nothing else is.
+
+
+def lost(case: Case) -> Iterator[Found]:
+    """An acknowledged record is still there, unless its deletion was asked for or a newer one has its key."""
+    for record in case.acknowledged():
+        if record.name not in case.places and not case.replaceable(record):
+            yield Found(record.offset, f"{_told(record)} and is not there")
+
+
+def renumbered(case: Case) -> Iterator[Found]:
+    """A record has the offset that was acknowledged."""
+    for record in case.history.acknowledged:
+        places = case.places.get(record.name)
+        if places and record.offset not in places and not case.replaceable(record):
+            yield Found(record.offset, f"{_told(record)} and lies at {places}")
+
+
+def doubled(case: Case) -> Iterator[Found]:
+    """A record of an idempotent producer is stored only once in each epoch of it."""
+    twice = {name for name, places in case.places.items() if len(places) > 1}
+    first: dict[tuple[Name, int], int] = {}
+    for record in case.log if twice else ():
+        if record.name in twice and record.writer in case.writers and case.writers[record.writer].once:
+            place = first.setdefault((record.name, record.epoch), record.offset)
+            if place != record.offset:
+                yield Found(record.offset, f"{record} is stored at offset {place} and again at {record.offset}")
+
+
+def reordered(case: Case) -> Iterator[Found]:
+    """A producer's records are stored in the order in which it sent them. A second copy of one does not count.
+
+    Compaction may have removed the first copy. So there the rule is for producers that store a record once.
+    """
+    seen: set[Name] = set()
+    newest: dict[str, KnownRecord] = {}
+    for record in case.log:
+        writer = case.writers.get(record.writer)
+        free = writer is not None and not (writer.ordered and (writer.once or not case.history.compacted))
+        if record.name in seen or free:
+            continue
+        seen.add(record.name)
+        before = newest.get(record.writer)
+        if before is not None and before.number > record.number:
+            yield Found(record.offset, f"{record} lies at offset {record.offset}, behind {before} at {before.offset}")
+        else:
+            newest[record.writer] = record
+
+
+def never_sent(case: Case) -> Iterator[Found]:
+    """Each record was sent, and to this topic."""
+    for record in case.log:
+        writer = case.writers.get(record.writer)
+        if writer is None or not 0 <= record.number < len(writer.sent):
+            yield Found(record.offset, f"{record} at offset {record.offset} was never sent")
+        elif writer.sent[record.number] != case.history.topic:
+            yield Found(record.offset, f"{record} at offset {record.offset} was sent to {writer.sent[record.number]}")
+
+
+def refused(case: Case) -> Iterator[Found]:
+    """A record whose producer was told that it is not stored is not stored."""
+    for record in case.log:
+        writer = case.writers.get(record.writer)
+        if writer is not None and record.number in writer.refused:
+            yield Found(record.offset, f"{record} was refused, and lies at offset {record.offset}")
+
+
+def deleted_unasked(case: Case) -> Iterator[Found]:
+    """Nothing is deleted that nobody asked to delete."""
+    start, trimmed = case.history.start, case.history.trimmed
+    if start > trimmed and not case.history.retained:
+        yield Found(trimmed, f"the log begins at offset {start}, and deletion was asked for up to {trimmed}")
+
+
+def _told(record: KnownRecord) -> str:
+    return f"{record} was acknowledged at offset {record.offset}{when(record)}"
+
+
+# The rules for what readers, groups and observers saw: everything, once, in order, and never less than before.
+
+
+def skipped(case: Case) -> Iterator[Found]:
+    """A reader gets every record between the first and the last that it got, in order."""
+    offsets = case.lasting() if case.history.reads else []
+    for run in case.history.reads:
+        if run.first is not None and run.records:
+            yield from _between(offsets, run, run.first - 1, run.records[0])
+        for before, record in pairwise(run.records):
+            if record.offset <= before.offset:
+                yield Found(
+                    record.offset, f"{run.reader} got offset {record.offset}{when(record)} after {before.offset}"
+                )
+            elif record.offset > before.offset + 1:
+                yield from _between(offsets, run, before.offset, record)
+
+
+def _between(offsets: list[int], run: ReaderRun, before: int, record: KnownRecord) -> Iterator[Found]:
+    missing = offsets[bisect_right(offsets, before) : bisect_left(offsets, record.offset)]
+    if missing:
+        text = f"{run.reader} got offset {record.offset}{when(record)} after {before}; {some(missing)} between them"
+        yield Found(missing[0], text)
+
+
+def again(case: Case) -> Iterator[Found]:
+    """A reader does not get what was deleted, or committed by its group, before it began."""
+    for run in case.history.reads:
+        if run.records and run.records[0].offset < run.after:
+            first = run.records[0]
+            text = f"{run.reader} began with offset {first.offset}{when(first)}; what lies before {run.after} was done with"
+            yield Found(first.offset, text)
+
+
+def unseen(case: Case) -> Iterator[Found]:
+    """A reader that had the time to read everything has got the last record."""
+    offsets = case.lasting() if any(run.finished for run in case.history.reads) else []
+    for run in case.history.reads:
+        last = run.records[-1].offset if run.records else (run.first or 0) - 1
+        missing = offsets[bisect_right(offsets, last) :] if run.finished else []
+        if missing:
+            yield Found(missing[0], f"{run.reader} got nothing after offset {last}; {some(missing)} are there")
+
+
+def changed(case: Case) -> Iterator[Found]:
+    """An offset has the same record for everybody and for ever."""
+    known = {record.offset: record for record in case.log}
+    told = (record for record in case.history.acknowledged if case.deleted(record.offset))
+    for records, verb in ((told, "acknowledged"), (case.history.seen(), "read")):
+        for record in {(record.offset, record.name): record for record in records}.values():
+            found = known.get(record.offset)
+            if found is not None and found.name != record.name:
+                text = f"{record} was {verb} at offset {record.offset}{when(record)}, where {found} lies"
+                yield Found(record.offset, text)
+
+
+def gone(case: Case) -> Iterator[Found]:
+    """A record that a reader got is still there, unless its deletion was asked for or a newer one has its key."""
+    kept = {record.offset for record in case.log}
+    for record in {record.offset: record for record in case.history.seen()}.values():
+        if record.offset not in kept and not case.replaceable(record):
+            yield Found(record.offset, f"{record} was read at offset {record.offset}{when(record)} and is gone")
+
+
+def missed(case: Case) -> Iterator[Found]:
+    """A group has got every record before the offset that it committed, and retention deletes nothing that it still needs."""
+    history = case.history
+    offsets = case.lasting() if history.groups else []
+    for group in history.groups:
+        needs = group.committed >= 0 and not group.over and not group.late
+        if needs and history.start > max(group.committed, group.asked, history.trimmed):
+            text = f"group {group.name} has committed {group.committed}, and the log begins at offset {history.start}"
+            yield Found(group.committed, text)
+        missing = [
+            offset for offset in offsets if group.since <= offset < group.committed and offset not in group.offsets
+        ]
+        if missing:
+            yield Found(missing[0], f"group {group.name} has committed {group.committed} and never got {some(missing)}")
+
+
+def went_back(case: Case) -> Iterator[Found]:
+    """End offsets, high watermarks, log starts and committed offsets never go back."""
+    for view in case.history.views:
+        for before, look in pairwise(view.looks):
+            if look.value < before.value:
+                times = "" if look.at is None or before.at is None else f" ({before.at:.3f} s, {look.at:.3f} s)"
+                yield Found(look.value, f"{view.observer} saw the {view.what} {before.value}, then {look.value}{times}")
 
 
 class Violation(NamedTuple):
@@ -22,20 +189,20 @@ class Violation(NamedTuple):
 
 
 RULES: dict[str, Callable[[Case], Iterator[Found]]] = {
-    "lost": logs.lost,
-    "renumbered": logs.renumbered,
-    "doubled": logs.doubled,
-    "reordered": logs.reordered,
-    "never sent": logs.never_sent,
-    "refused and stored": logs.refused,
-    "deleted unasked": logs.deleted_unasked,
-    "skipped": readers.skipped,
-    "read again": readers.again,
-    "unseen": readers.unseen,
-    "changed": readers.changed,
-    "gone": readers.gone,
-    "missed": readers.missed,
-    "went back": readers.went_back,
+    "lost": lost,
+    "renumbered": renumbered,
+    "doubled": doubled,
+    "reordered": reordered,
+    "never sent": never_sent,
+    "refused and stored": refused,
+    "deleted unasked": deleted_unasked,
+    "skipped": skipped,
+    "read again": again,
+    "unseen": unseen,
+    "changed": changed,
+    "gone": gone,
+    "missed": missed,
+    "went back": went_back,
 }
 
 
@@ -48,3 +215,93 @@ def judge(histories: Iterable[PartitionHistory], writers: Mapping[str, Writer]) 
         for rule, check in RULES.items()
         for found in check(case)
     ]
+
+
+# What several rules need to know of one partition. It is put together once, in time that grows with the number of records.
+
+
+class Found(NamedTuple):
+    """What a rule finds wrong."""
+
+    offset: int
+    what: str
+
+
+class Case:
+    """One partition's history, with the log as far as anybody knows it."""
+
+    def __init__(self, history: PartitionHistory, writers: Mapping[str, Writer]) -> None:
+        self.history = history
+        self.writers = writers
+        self.log = [*self._beginning(), *(history.stored or ())]
+        """All known records by offset: those that are stored, and before them those that somebody knew before they were deleted."""
+        self.places: dict[Name, list[int]] = {}
+        """The offsets of each record in `log`."""
+        for record in self.log:
+            self.places.setdefault(record.name, []).append(record.offset)
+        self._newest = self._last_of_each_key() if history.compacted else {}
+
+    def _beginning(self) -> list[KnownRecord]:
+        """The part that is not there any more, from what was read and acknowledged."""
+        gone = {record.offset: record for record in self.history.seen() if self.deleted(record.offset)}
+        read = {record.name for record in gone.values() if self._is_stored_once(record)}
+        for record in self.history.acknowledged:
+            if self.deleted(record.offset) and record.name not in read:
+                gone.setdefault(record.offset, record)
+        return sorted(gone.values(), key=itemgetter(0))
+
+    def _is_stored_once(self, record: KnownRecord) -> bool:
+        """A record that may be stored twice may have been read at one offset and acknowledged at another."""
+        writer = self.writers.get(record.writer)
+        return writer is None or writer.once
+
+    def _last_of_each_key(self) -> dict[bytes | None, int]:
+        newest: dict[bytes | None, int] = {}
+        for records in (self.log, self.history.acknowledged, self.history.seen()):
+            for record in records:
+                newest[record.key] = max(newest.get(record.key, -1), record.offset)
+        return newest
+
+    def deleted(self, offset: int) -> bool:
+        """Does it lie before what is there in the end?"""
+        return self.history.stored is None or offset < self.history.start
+
+    def replaceable(self, record: KnownRecord) -> bool:
+        """May compaction have removed it? It keeps the newest record of each key, and removes records without a key."""
+        return self.history.compacted and (
+            record.key is None
+            or record.tombstone
+            or record.key in self.history.doubtful
+            or self._newest[record.key] > record.offset
+        )
+
+    def lasting(self) -> list[int]:
+        """The offsets that no reader may pass over. Replicas compact at different times, and a reader may change between them."""
+        history, records = self.history, history_or_log(self)
+        if history.compacted:
+            return [record.offset for record in records if not self.replaceable(record)]
+        return [record.offset for record in records]
+
+    def acknowledged(self) -> Iterator[KnownRecord]:
+        """The acknowledged records that must be there in the end, unless compaction took them."""
+        for record in self.history.acknowledged:
+            if not self.deleted(record.offset):
+                yield record
+
+
+def history_or_log(case: Case) -> Sequence[KnownRecord]:
+    """What is stored. Of a topic that was never read back, what is known of it, if nothing but the topic was ever deleted."""
+    history = case.history
+    if history.stored is not None:
+        return history.stored
+    return [] if history.trimmed or history.retained else case.log
+
+
+def when(record: KnownRecord) -> str:
+    """The time of it, for people."""
+    return "" if record.at is None else f" at {record.at:.3f} s"
+
+
+def some(offsets: Sequence[int]) -> str:
+    """Many offsets in a few words."""
+    return f"{len(offsets)} records from offset {offsets[0]} to {offsets[-1]}"

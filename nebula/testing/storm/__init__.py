@@ -9,26 +9,21 @@ records are read back, and the judge checks them.
     shelter.py      processes, mounts and a network that end with the storm
     machines.py     the nodes and their network
     plan.py         what a storm consists of, drawn from its seed
-    storm.py        one storm from its beginning to its verdict
+    storm.py        one storm from its beginning to its verdict: it writes, plays, and reads everything back
     operations.py   the operations, which simulated clusters play too: one function each
-    node_operations.py  those that need real processes
     awaited.py      runs operations on threads that may block
     faults.py       the faults of nodes and networks, and how one is played
     disk_faults.py  the faults of disks
     atlas.py        which nodes may have a fault at the same time
-    images.py       disks that can lose their power
     tampering.py    what a node sees in its own process: slow disks, failing disks, wrong clocks
     topics.py       the topics of the moment, and what may be expected of each
     world.py        what operations and faults need to know of the cluster
     producers.py    producers, one class for each library
-    writers.py      threads that write bursts of numbered records
     consumers.py    consumers, one class for each library
     readers.py      threads that read, alone and in groups
     transactors.py  programs that write in transactions
-    queues.py       a queue and how its workers work, which simulated clusters have too
-    queue_users.py  threads that use the queue
+    queue_users.py  a queue and how its workers work, which simulated clusters have too
     nodes.py        checks of processes, logs and files
-    reading_back.py reads everything that is stored in the end
     timeline.py     a log of the operations and faults, for people
     outcome.py      the result
     report.py       the result, for people

@@ -2,34 +2,41 @@
 
 from __future__ import annotations
 
+import signal
 import time
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
+from contextlib import suppress
+from functools import partial
 from random import Random
-from threading import Event, Thread
+from threading import Event, Lock, Thread
+from typing import Any
 
 from nebula.client import NebulaClient
 from nebula.model import NebulaError
+from nebula.records.batch import Header, walk
+from nebula.records.record import read_records
+from nebula.testing.history.evidence import KnownRecord
 from nebula.testing.history.judge import Violation
-from nebula.testing.history.recorder import History
+from nebula.testing.history.recorder import History, RecordedSender
+from nebula.testing.history.values import decode, encode
 from nebula.testing.processes import eventually
-from nebula.testing.storm import faults, nodes
+from nebula.testing.storm import faults, nodes, operations
 from nebula.testing.storm.atlas import Atlas
 from nebula.testing.storm.awaited import finished
 from nebula.testing.storm.machines import Machines
-from nebula.testing.storm.node_operations import OPERATIONS
 from nebula.testing.storm.operations import create, create_kept
 from nebula.testing.storm.outcome import Outcome
 from nebula.testing.storm.plan import Plan
-from nebula.testing.storm.producers import DELIVERY_S
+from nebula.testing.storm.producers import DELIVERY_S, PRODUCERS, StormProducer
 from nebula.testing.storm.queue_users import StormQueue
 from nebula.testing.storm.readers import Reading
-from nebula.testing.storm.reading_back import CALM_S, ask_group, ask_offsets, read_back, write_last
 from nebula.testing.storm.timeline import Timeline
-from nebula.testing.storm.topics import OperatedTopics
+from nebula.testing.storm.topics import OperatedTopic, OperatedTopics
 from nebula.testing.storm.transactors import StormLedger
 from nebula.testing.storm.world import READY_S, World
-from nebula.testing.storm.writers import Writing
+from nebula.testing.wireclient import WireClient
+from nebula.wire import errors
 
 
 class Storm:
@@ -186,3 +193,272 @@ class Storm:
         ]
         found += [Violation("exit code", "cluster", text) for text in self._world.exits]
         return [*found, *nodes.from_logs(cluster, self._plan.reported), *nodes.from_files(cluster, replicas)]
+
+
+# The operations of a storm that need real processes. Those that every cluster knows are in `operations.py`.
+
+RESTARTED_S = 60.0
+"""A restarted node is ready after this time at the latest, even on a busy cluster."""
+
+
+async def restart(world: World, dice: Random) -> None:
+    """Stop one node as a supervisor does, and start it again, as in a rolling restart."""
+    names = world.atlas.take(dice, alone=True)
+    if not names:
+        return
+    (name,) = names
+    try:
+        with world.timeline.doing("restart", name):
+            for each in world.cluster.names:
+                _wait_until_ready(world, each)
+            began = time.monotonic()
+            code = world.end(name, signal.SIGTERM)
+            world.timeline.note(f"   {name} ended with {code} after {time.monotonic() - began:.1f} s")
+            if code:
+                world.exits.append(f"{name} ended with {code} after SIGTERM")
+            time.sleep(dice.choice((0.0, 1.0, 5.0)))
+            world.cluster.spawn(name)
+            _wait_until_ready(world, name)
+    finally:
+        world.atlas.give(names)
+
+
+def _wait_until_ready(world: World, name: str) -> None:
+    """Wait for a node's `readyz` page, as a rolling restart does. If that takes long, the time line says why."""
+    began, reason = time.monotonic(), "it does not listen yet"
+
+    def is_ready() -> bool:
+        nonlocal reason
+        missing = world.missing(name)
+        reason = missing or reason
+        return not missing
+
+    try:
+        eventually(f"{name} ready", is_ready, RESTARTED_S)
+    finally:
+        if time.monotonic() - began > 1:
+            world.timeline.note(f"   waited {time.monotonic() - began:.1f} s for {name}; the last reason was: {reason}")
+
+
+async def measure(world: World, _dice: Random) -> None:
+    """Ask all nodes for their metrics, as a monitor does."""
+    with world.timeline.doing("measure", "all nodes"):
+        for name in world.cluster.names:
+            if not world.atlas.has(name):
+                with suppress(OSError):  # its fault began just now
+                    world.cluster.page(name, "metrics")
+
+
+OPERATIONS: dict[Callable[[Any, Random], Coroutine[Any, Any, None]], int] = {
+    **operations.OPERATIONS,
+    restart: 2,
+    measure: 2,
+}
+"""All operations of a storm, and how often each is drawn, in relation to the others."""
+
+
+# Asks the cluster what is stored, during the storm and after it, and tells the judge.
+
+CALM_S = 180.0
+"""How many seconds a cluster at rest may need until every partition has a leader and answers, on a busy machine."""
+
+
+def write_last(world: World) -> None:
+    """Write a record to each partition. A cluster that was healed takes them all.
+
+    :raises NebulaError: it does not.
+    """
+    sender = world.history.writer("last")
+    waiting = []
+    for topic in world.topics.live():
+        for partition in _offsets(world, topic):
+            number = sender.send(topic.told, b"last")
+            value = encode("last", number, 20)
+            waiting.append(
+                (number, partition, world.client.publish_later(topic.name, b"last", value, partition=partition))
+            )
+    for number, partition, stored in waiting:
+        sender.stored(number, partition, stored.result()["offset"])
+
+
+def _offsets(world: World, topic: OperatedTopic) -> dict[int, tuple[int, int]]:
+    """Where the partitions begin and end, once each has a leader that says so."""
+
+    def known() -> dict[int, tuple[int, int]] | None:
+        found = world.client.offsets(topic.name)
+        return found if all(min(row) >= 0 for row in found.values()) else None
+
+    found: dict[int, tuple[int, int]] = eventually(f"each partition of {topic.name} has a leader", known, CALM_S)
+    return found
+
+
+def read_back(world: World) -> int:
+    """Tell the judge everything that is stored, and how far groups are. Returns the number of records.
+
+    :raises ClusterFailed: a partition has no leader, or cannot be read to its end.
+    """
+    count = 0
+    for topic in world.topics.live():
+        ask_group(world, topic, "the last reader")
+        for partition, (low, high) in sorted(_offsets(world, topic).items()):
+            low, stored = read_all(world, topic.name, partition, low, high)
+            topic.told.read_back(partition, low, high, stored)
+            count += len(stored)
+    return count
+
+
+def ask_group(world: World, topic: OperatedTopic, who: str) -> None:
+    """Ask how far a topic's group is, and tell the judge."""
+    with topic.setting:
+        group = topic.group
+        if not topic.read:
+            return
+        for partition in range(topic.partitions):
+            group.ask(who, partition)
+        for place, offset in world.client.group_offsets(group.name).items():
+            if place.topic == topic.name:
+                group.fetched(who, place.partition, offset)
+
+
+def ask_offsets(world: World, topic: OperatedTopic, who: str) -> None:
+    """Ask where a topic's partitions begin and end, and tell the judge."""
+    observers = {partition: topic.told.observer(who, partition) for partition in range(topic.partitions)}
+    for observer in observers.values():
+        observer.ask()
+    for partition, (low, high) in world.client.offsets(topic.name).items():
+        if partition in observers and low >= 0 and high >= 0:
+            observers[partition].starts(low)
+            observers[partition].ends(high)
+
+
+def read_all(world: World, topic: str, partition: int, low: int, high: int) -> tuple[int, list[KnownRecord]]:
+    """Read the records from offset `low` to `high` from the leader.
+
+    Also returns where they begin, because retention may delete some of them meanwhile.
+    """
+    found: list[KnownRecord] = []
+    at = low
+
+    def more() -> bool:
+        nonlocal at, low
+        leader = world.cluster.leader_of(topic, partition, CALM_S)
+        with WireClient(world.cluster.client_address(leader)) as client:
+            while at < high:
+                row = client.fetch(topic, partition, at)
+                if row["error_code"] == errors.OFFSET_OUT_OF_RANGE and row["log_start_offset"] > at:
+                    low = at = row["log_start_offset"]
+                    found.clear()
+                elif row["error_code"]:
+                    return False
+                for start, header in walk(row["records"] or b""):
+                    if not header.is_control:
+                        records = [r for r in read_records(row["records"], start) if r.offset >= at]
+                        found.extend(_record(decode(r.offset, r.key, r.value or b""), header) for r in records)
+                    at = max(at, header.end_offset)
+        return True
+
+    eventually(f"{topic}-{partition} read from {low} to {high}", more, CALM_S)
+    return low, found
+
+
+def _record(record: KnownRecord, header: Header) -> KnownRecord:
+    """librdkafka begins a new epoch whenever it gives a record up, such as one for a deleted topic (docs/clients.md)."""
+    return record._replace(epoch=header.producer_epoch) if record.writer.startswith("librdkafka") else record
+
+
+MOST_WAITING = 2000
+"""How many unanswered records a writer may have. With more it waits, as a program with a bounded buffer does."""
+HOPELESS = 50
+"""After so many refused records in a row, for topics that exist, a producer counts as broken and is replaced."""
+KEYS = 40
+PAUSES_S = (0.01, 1.0, 2.0, 3.0)
+"""Pauses between two bursts."""
+
+
+class Writing(Thread):
+    """Threads that write bursts of numbered records to random topics.
+
+    One writer. It replaces its producer when that has ended for good.
+    """
+
+    def __init__(
+        self, kind: str, name: str, history: History, bootstrap: str, topics: OperatedTopics, timeline: Timeline, dice: Random
+    ) -> None:  # fmt: skip
+        super().__init__(name=f"writer {name}", daemon=True)
+        self.kind = kind
+        self.stop = Event()
+        self.stored = 0
+        """How many records were acknowledged."""
+        self.refused: Counter[str] = Counter()
+        """Errors of records for topics that exist: the client's text, and how often."""
+        self.waiting = 0
+        self._name = name
+        self._history = history
+        self._senders: list[tuple[str, RecordedSender]] = []
+        """One for each producer that it had, oldest first, with its name."""
+        self._brokers = bootstrap
+        self._topics = topics
+        self._timeline = timeline
+        self._dice = dice
+        self._lock = Lock()
+        self._row = 0
+        """How many records were refused since the last one that was stored."""
+
+    def run(self) -> None:
+        producer = self._open()
+        closing: list[Thread] = []
+        while not self.stop.is_set():
+            topic = self._topics.pick(self._dice)
+            if topic is not None:
+                self._burst(producer, topic)
+            producer.serve(self._dice.choice(PAUSES_S))
+            while self.waiting > MOST_WAITING and not self.stop.is_set():
+                producer.serve(0.05)
+            if self._row > HOPELESS:
+                self._timeline.note(f"{self.kind} {self._senders[-1][0]} has ended for good and is replaced")
+                closing.append(Thread(target=producer.close, daemon=True))
+                closing[-1].start()
+                producer = self._open()
+        producer.close()
+        for thread in closing:
+            thread.join()
+
+    def _open(self) -> StormProducer:
+        make, idempotent, _module = PRODUCERS[self.kind]
+        self._row = 0
+        name = f"{self._name}.{len(self._senders)}"
+        # What a plain producer sends again to another leader may come later than what it sent afterwards.
+        self._senders.append((name, self._history.writer(name, once=idempotent, ordered=idempotent)))
+        return make(self._brokers, idempotent)
+
+    def _burst(self, producer: StormProducer, topic: OperatedTopic) -> None:
+        """Send some records: mostly a few small ones, sometimes many, sometimes large ones."""
+        count, size = self._dice.choice(
+            ((1, 100), (5, 200), (20, 200), (20, 200), (100, 500), (400, 100), (20, 50_000))
+        )
+        name, sender = self._senders[-1]
+        rows = []
+        for _ in range(count):
+            key = b"k%d" % self._dice.randrange(KEYS)
+            number = sender.send(topic.told, key)
+            rows.append((key, encode(name, number, size), partial(self._answered, topic, sender, number)))
+        with self._lock:
+            self.waiting += count
+        producer.send(topic.name, rows)
+
+    def _answered(
+        self, topic: OperatedTopic, sender: RecordedSender, number: int, partition: int, offset: int, error: str
+    ) -> None:
+        """A record was stored, or the producer gave it up. Then it may be stored all the same."""
+        with self._lock:
+            self.waiting -= 1
+        if not error:
+            self._row = 0
+            self.stored += 1
+            if offset is not None and offset >= 0:  # a client may learn only that the record was stored before
+                sender.stored(number, partition, offset)
+        elif topic.ended is None and not (
+            topic.again and "_UNKNOWN_TOPIC" in error
+        ):  # librdkafka has not asked again yet
+            self._row += 1
+            self.refused[f"{topic.name}{' (made again)' if topic.again else ''}: {error}"] += 1

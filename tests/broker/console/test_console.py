@@ -29,8 +29,7 @@ from nebula.broker.console.tables import BadQuestion
 from nebula.broker.console.traffic_history import TrafficHistory, TrafficSample, joined
 from nebula.broker.control.controller import ControllerUnreachable
 from nebula.broker.coordinators.lag import LagWatch
-from nebula.broker.kafka.login.failures import EACH, PERIOD_S
-from nebula.broker.kafka.login.logins import Logins
+from nebula.broker.kafka.login.logins import EACH, PERIOD_S, Logins
 from nebula.broker.kafka.login.passwords import credential
 from nebula.broker.kafka.publish import InProcessPublisher
 from nebula.broker.watch.events import EventLog

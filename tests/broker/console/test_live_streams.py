@@ -7,7 +7,7 @@ from typing import Any, cast
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.console.live_streams import MOST_WATCHED, LiveStream, LiveStreams, split
+from nebula.broker.console.console import MOST_WATCHED, LiveStream, LiveStreams, split
 from nebula.broker.console.merged_events import MergedEvents
 from nebula.broker.console.tables import BadQuestion
 from nebula.broker.kafka.broker import Caller

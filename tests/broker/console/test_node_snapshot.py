@@ -10,9 +10,9 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.broker.console.bundles import lately
 from nebula.broker.console.group_reports import _newer, _partition
 from nebula.broker.console.merged_events import MergedEvents
+from nebula.broker.console.node_report import VersionedRows
 from nebula.broker.console.node_snapshot import NodeSnapshot, Rate
 from nebula.broker.console.tables import BadQuestion, patch, table
-from nebula.broker.console.versioned_rows import VersionedRows
 from nebula.broker.coordinators.lag import PartitionLag
 
 

@@ -10,11 +10,10 @@ from typing import Any, cast
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.console.cluster import ClusterAnswers
+from nebula.broker.console.cluster import ClusterAnswers, NodeSeen, may_stop, remedy, verdict
 from nebula.broker.console.node_report import ReplicaRow
 from nebula.broker.console.partition_health import ExpectedPartition, PartitionHealth, Totals, judge, letters
 from nebula.broker.console.partition_words import partitions_in_words
-from nebula.broker.console.verdict import NodeSeen, may_stop, remedy, verdict
 
 NODES = ("n1", "n2", "n3")
 PLACES = {name: place for place, name in enumerate(NODES)}

@@ -7,8 +7,8 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.console.bundles import lately
+from nebula.broker.console.console import timeline
 from nebula.broker.console.tables import BadQuestion
-from nebula.broker.console.timelines import timeline
 
 
 def event(ts: float, node: str, kind: str, what: str, **more: Any) -> dict[str, Any]:

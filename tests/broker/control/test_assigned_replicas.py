@@ -11,8 +11,7 @@ from typing import Any
 from twisted.logger import Logger, LogLevel
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.control.assigned_replicas import OPENED_A_TURN, TURN_S, AssignedReplicas
-from nebula.broker.control.wanted_voters import WantedVoters
+from nebula.broker.control.assigned_replicas import OPENED_A_TURN, TURN_S, AssignedReplicas, WantedVoters
 from nebula.broker.disk.space import Space
 from nebula.broker.replicas.replicas import Replicas
 from nebula.cluster.commands import (

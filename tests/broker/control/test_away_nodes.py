@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.control.away_nodes import AWAY_S, AwayNodes
+from nebula.broker.control.view import AWAY_S, AwayNodes
 
 
 class AwayNodesTests(SynchronousTestCase):

@@ -8,7 +8,7 @@ from twisted.internet.defer import Deferred
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.control.bounded_waits import DECISION_S, MAX_WAITS, NOTICE_S, BoundedWaits, PeerCheck
+from nebula.broker.control.view import DECISION_S, MAX_WAITS, NOTICE_S, BoundedWaits, PeerCheck
 
 
 class BoundedWaitsTests(SynchronousTestCase):

@@ -6,7 +6,7 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.control.full_disk_handover import FullDiskHandover
+from nebula.broker.control.membership import FullDiskHandover
 from nebula.broker.replicas.environment import Hello
 from nebula.model import NodeName
 from tests.broker.control.test_cluster_formation import hello

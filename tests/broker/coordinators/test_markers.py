@@ -7,7 +7,7 @@ from typing import Any
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.coordinators.marker_sender import CALL
+from nebula.broker.coordinators.transaction_coordinators import MARKERS_CALL
 from nebula.broker.network.peer_link import PeerGone
 from nebula.cluster.groups.records import TOPIC as OFFSETS
 from nebula.cluster.transactions import ProducerEpoch, TransactionStatus
@@ -25,7 +25,7 @@ class SharedOut(BrokerInHand):
 
     def call(self, name: str, method: str, params: Any) -> Deferred[Any]:
         done: Deferred[Any] = Deferred()
-        if method == CALL:
+        if method == MARKERS_CALL:
             self.asked.append((name, params, done))
         return done
 

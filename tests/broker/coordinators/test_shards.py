@@ -9,7 +9,7 @@ from typing import Any
 from crc32c import crc32c
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.coordinators import group_shard, sweep
+from nebula.broker.coordinators import group_shard, group_shards
 from nebula.broker.coordinators import shards as shards_module
 from nebula.broker.coordinators.group_shard import GroupShard
 from nebula.broker.coordinators.group_shards import GroupShards
@@ -368,7 +368,7 @@ class DeletionTests(ShardTestCase):
             (joined,) = self.join(shard, f"g{number}")
             shard.group(f"g{number}").leave(joined.member_id, None, self.time)
         self.node.run()
-        self.patch(sweep, "UNITS", 20)
+        self.patch(group_shards, "UNITS", 20)
         self.time += SWEEP_S
         for left in (3, 1, 0, 0):
             self.shards.tick()
@@ -424,7 +424,7 @@ class ExpiryTests(ShardTestCase):
 
     def test_more_than_a_batch(self) -> None:
         """If this failed, a group of many partitions would stop the node when it expires, or never be gone."""
-        self.patch(sweep, "EXPIRED_MAX", 3)
+        self.patch(group_shards, "EXPIRED_MAX", 3)
         shard = self.loaded()
         for partition in range(8):
             self.commit(shard, "g", 1, partition)
@@ -435,7 +435,7 @@ class ExpiryTests(ShardTestCase):
 
     def test_while_nothing_can_be_written(self) -> None:
         """If this failed, a sweep without a majority would try the same offsets again and again within one turn."""
-        self.patch(sweep, "EXPIRED_MAX", 1)
+        self.patch(group_shards, "EXPIRED_MAX", 1)
         shard = self.loaded()
         self.commit(shard, "g", 1, 0)
         self.commit(shard, "g", 1, 1)

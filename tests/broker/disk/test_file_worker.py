@@ -7,7 +7,7 @@ from functools import partial
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.disk.file_worker import FileWorker
+from nebula.broker.disk.commit import FileWorker
 from tests.broker.disk.test_commit import Readers
 
 

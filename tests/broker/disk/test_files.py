@@ -10,7 +10,7 @@ from types import SimpleNamespace
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.disk import syncfs
+from nebula.broker.disk import system
 from nebula.broker.disk.files import RealDisk, lock_directory
 from nebula.broker.disk.system import SYSTEM
 from nebula.model import Buffer, StartRefused
@@ -68,7 +68,7 @@ class DiskTests(SynchronousTestCase):
         self.patch(os, "sync", lambda: synced.append("it reports no failure"))
         self.patch(os, "fsync", lambda _fd: synced.append("one"))
         self.patch(os, "fdatasync", lambda _fd: synced.append("one"))
-        self.patch(syncfs, "KNOWN", frozenset())
+        self.patch(system, "KNOWN", frozenset())
         with self.disk.together(self.root):
             self.disk.replace_file(os.path.join(self.root, "start"), b"x")
             self.assertEqual(synced, ["one", "one"])  # the file and its name

@@ -9,8 +9,8 @@ import threading
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.disk import syncfs as module
-from nebula.broker.disk.syncs import EXPLORE, Syncs
+from nebula.broker.disk import system as module
+from nebula.broker.disk.commit import EXPLORE, Syncs
 
 
 class SyncsTests(SynchronousTestCase):

@@ -6,7 +6,7 @@ import json
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.guard.invitations import MOST, Invitations
+from nebula.broker.guard.node_security import MOST, Invitations
 from nebula.broker.trust.secret import Secret
 from nebula.broker.trust.token import LASTS_S, JoinToken, NoToken, authority_of, digest_of
 

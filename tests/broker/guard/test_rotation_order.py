@@ -10,8 +10,7 @@ from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.control.change_refusals import ConfigRefused
-from nebula.broker.guard.rotation import Rotation
-from nebula.broker.guard.rotation_order import LEAVES_S, RotationOrder
+from nebula.broker.guard.rotation import LEAVES_S, Rotation, RotationOrder
 from nebula.broker.trust.secret import Secret, read_secrets, successor, write_secrets
 from nebula.model import NebulaError
 

@@ -7,7 +7,7 @@ from typing import Any
 from twisted.internet.defer import Deferred, fail
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.coordinators.transaction_shards import EXPIRY_MS, EXPIRY_S, LATE_S
+from nebula.broker.coordinators.transaction_coordinators import EXPIRY_MS, EXPIRY_S, LATE_S
 from nebula.cluster.groups.records import TOPIC as OFFSETS
 from nebula.cluster.transactions.records import TOPIC as STATES
 from nebula.model import NotLeading, TopicPartition

@@ -16,8 +16,7 @@ from twisted.logger import capturedLogs
 from twisted.trial.unittest import SynchronousTestCase, TestCase
 
 from nebula.broker.kafka.server import NodeServer
-from nebula.broker.network.listeners import Listeners, parse_address, parse_udp
-from nebula.broker.network.tls_endpoints import parse_tls_endpoint
+from nebula.broker.network.listeners import Listeners, parse_address, parse_tls_endpoint, parse_udp
 from nebula.broker.network.transport import GatherTransport
 from nebula.broker.settings import NodeSettings, load_settings
 from nebula.model import StartRefused

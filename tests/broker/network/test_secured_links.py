@@ -13,7 +13,7 @@ from twisted.internet.ssl import optionsForClientTLS
 from twisted.internet.threads import deferToThread
 from twisted.trial.unittest import TestCase
 
-from nebula.broker.control.joining import NotJoined, ask
+from nebula.broker.control.securing import NotJoined, ask
 from nebula.broker.network.peer_frames import LENGTH
 from nebula.broker.network.peers import Peers, raft_factory
 from nebula.broker.network.tls import TLSFactory

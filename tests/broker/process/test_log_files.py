@@ -8,7 +8,7 @@ import signal
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.process.log_files import append_only, shared_log_file
+from nebula.broker.process.logs import append_only, shared_log_file
 
 
 class SharedLogFileTests(SynchronousTestCase):

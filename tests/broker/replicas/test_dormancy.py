@@ -10,9 +10,9 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.network.peer_calls import PeerCalls
 from nebula.broker.replicas.appends import ReplicasLost
+from nebula.broker.replicas.host import PATIENCE_S
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import CROWD, CROWD_BEAT
-from nebula.broker.replicas.sleeping_reads import PATIENCE_S
 from nebula.model import DecodeError, InvariantBroken, NebulaError, NotLeading, Voter
 from nebula.records.batch import read_header
 from nebula.records.record import build_batch

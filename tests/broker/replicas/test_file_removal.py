@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.replicas.file_removal import AT_ONCE
+from nebula.broker.replicas.replicas import AT_ONCE
 from nebula.model import TopicPartition
 from nebula.records.batch import read_header
 from nebula.records.record import build_batch

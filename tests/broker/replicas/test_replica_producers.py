@@ -6,8 +6,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.kafka.apis import describe
 from nebula.broker.replicas.replica import Replica
-from nebula.broker.upkeep import producer_expiry
-from nebula.broker.upkeep.producer_expiry import EVERY_S, ProducerExpiry
+from nebula.broker.upkeep import upkeep
+from nebula.broker.upkeep.upkeep import EVERY_S, ProducerExpiry
 from nebula.cluster.config_edits import PRODUCER_EXPIRATION
 from nebula.cluster.producers import MAX_BYTES
 from nebula.model import TopicPartition
@@ -95,7 +95,7 @@ class ExpiryTests(SynchronousTestCase):
             for producer in range(count):
                 publish(self.node, self.partitions[number], producer)
         each = self.partitions[0].producers.state.size // 5
-        self.patch(producer_expiry, "MAX_BYTES", 165 * each)
+        self.patch(upkeep, "MAX_BYTES", 165 * each)
         self.wait(EVERY_S)
         self.assertEqual([len(self.known(number)) for number in range(4)], [5, 40, 60, 60])
         self.assertEqual(self.known(2), set(range(40, 100)))

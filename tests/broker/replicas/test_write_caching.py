@@ -9,7 +9,7 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.control.assigned_replicas import caches
-from nebula.broker.replicas import write_caching
+from nebula.broker.replicas import drain
 from nebula.cluster.topics import Topic
 from nebula.records.batch import read_header
 from nebula.records.record import build_batch
@@ -58,7 +58,7 @@ class WriteCachingTests(SynchronousTestCase):
 
     def test_much_is_not_left_for_later(self) -> None:
         """Broken: at 100 MB/s a second's worth is synced at once, and everybody's acknowledgement waits behind it."""
-        self.patch(write_caching, "ROUND_BYTES", 500)
+        self.patch(drain, "ROUND_BYTES", 500)
         before = self.syncs()
         for _ in range(10):
             self.publish(100)

@@ -11,7 +11,7 @@ from cryptography.hazmat.primitives.serialization.pkcs12 import serialize_key_an
 from twisted.logger import capturedLogs
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.network.tls_endpoints import parse_tls_endpoint
+from nebula.broker.network.listeners import parse_tls_endpoint
 from nebula.broker.trust.own_certificates import OwnCertificates
 from nebula.certificate_files import UnusableFile
 from tests.authorities import pem, sign

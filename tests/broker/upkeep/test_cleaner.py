@@ -18,7 +18,7 @@ from nebula.model import NotLeading
 from nebula.records.batch import read_header
 from nebula.records.record import build_batch, read_records
 from nebula.storage import NebulaLog
-from nebula.storage.log_start import SLICE_SEGMENTS
+from nebula.storage.log import SLICE_SEGMENTS
 from tests.broker.replicas.test_replica import batch
 from tests.simulator.disk import SimulatedDisk
 from tests.simulator.host import HostInHand

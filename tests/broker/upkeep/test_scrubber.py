@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.upkeep import scrubber
-from nebula.broker.upkeep.scrubber import BYTES_PER_LOOK, SAVED_LOOKS, Scrubber
+from nebula.broker.upkeep import upkeep
+from nebula.broker.upkeep.upkeep import BYTES_PER_LOOK, SAVED_LOOKS, Scrubber
 from nebula.records.batch import read_header
 from nebula.storage import NebulaLog
 from nebula.storage.scrub import STEP_BYTES, scrub
@@ -127,7 +127,7 @@ class ScrubberTests(SynchronousTestCase):
 
     def test_small_batches(self) -> None:
         """Broken: a node whose producers send single records reads them again and again, with a third of a core."""
-        self.patch(scrubber, "BATCH_BYTES", BYTES_PER_LOOK)
+        self.patch(upkeep, "BATCH_BYTES", BYTES_PER_LOOK)
         self.scrubber.look()
         self.scrubber.look()
         self.steps.finish()

@@ -362,7 +362,7 @@ class SimulatedFiles:
     fdatasync = fsync
 
     def syncfs(self, fd: int) -> Callable[[int], None]:
-        """`nebula.broker.disk.syncfs.syncfs` for this file system, whose syncfs tells the truth."""
+        """`nebula.broker.disk.system.syncfs` for this file system, whose syncfs tells the truth."""
         return self._sync_all
 
     def syncfs_from_now(self, path: str) -> Callable[[int], None]:

@@ -1,4 +1,4 @@
-"""Programs that share a queue in a simulated cluster, as in storms (`nebula.testing.storm.queues`): some write tasks, some work on them."""
+"""Programs that share a simulated queue, as in storms (`nebula.testing.storm.queue_users`): some write tasks, some work on them."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from nebula.errors.client import ClientError
 from nebula.testing.history.tasks import RecordedTasks
-from nebula.testing.storm.queues import GROUP, TOPIC, GivesUp, finish, shift
+from nebula.testing.storm.queue_users import GROUP, TOPIC, GivesUp, finish, shift
 from tests.simulator.cluster.operator import OperatorClient
 from tests.simulator.cluster.users import User
 

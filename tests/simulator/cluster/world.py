@@ -12,7 +12,7 @@ import random
 
 from nebula.testing.history.tasks import RecordedTasks
 from nebula.testing.history.transactions import RecordedTransactions
-from nebula.testing.storm.queues import make_queue
+from nebula.testing.storm.queue_users import make_queue
 from tests.simulator.cluster.cluster import SimulatedCluster
 from tests.simulator.cluster.faults import SCRUBBED_S, Faults
 from tests.simulator.cluster.operator import PATIENCE_S, Operator

@@ -3,19 +3,20 @@
 from __future__ import annotations
 
 import hmac
-from collections.abc import Callable, Iterable
+import re
+from collections import Counter
+from collections.abc import Callable, Hashable, Iterable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
 
+from cryptography import x509
 from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from nebula.broker.control.cluster_listener import ClusterListener
 from nebula.broker.kafka.connection import KafkaConnection
-from nebula.broker.kafka.login.certificates import parse_rules, user_of
 from nebula.broker.kafka.login.exchange import Exchange, LoginFailed, Proved
-from nebula.broker.kafka.login.failures import Failures
 from nebula.broker.kafka.login.machine import Login
 from nebula.broker.kafka.login.passwords import credential, fits
 from nebula.broker.kafka.login.plain import PlainExchange
@@ -216,3 +217,102 @@ class Logins(ClusterListener):
         return caught_up.addCallback(lambda _none: cluster.wait_for_seen_topics()).addCallback(
             lambda _none: cluster.caught_up
         )
+
+
+# Users by certificate: which name in a client's certificate is the user's.
+#
+# A rule is written like the name itself, with ``{user}`` for the user: ``CN={user},OU=services`` or ``DNS={user}.clients.example``. Each
+# part of a rule must fit one name of the certificate from its first letter to its last, and a certificate that fits no rule is refused.
+# Rules see names that `cryptography` has parsed, never text in which a comma may belong to a name.
+
+SUBJECT = {
+    "CN": x509.NameOID.COMMON_NAME, "OU": x509.NameOID.ORGANIZATIONAL_UNIT_NAME, "O": x509.NameOID.ORGANIZATION_NAME,
+    "UID": x509.NameOID.USER_ID, "EMAIL": x509.NameOID.EMAIL_ADDRESS,
+}  # fmt: skip
+OTHERS: dict[str, type[x509.DNSName] | type[x509.UniformResourceIdentifier]] = {
+    "DNS": x509.DNSName, "URI": x509.UniformResourceIdentifier,
+}  # fmt: skip
+USER = "{user}"
+NameRule = tuple[tuple[str, re.Pattern[str]], ...]
+
+
+def parse_rules(texts: Sequence[str]) -> tuple[NameRule, ...]:
+    """:raises StartRefused: a rule is not valid."""
+    return tuple(map(_rule, texts))
+
+
+def _rule(text: str) -> NameRule:
+    parts = [part.strip().partition("=")[::2] for part in text.split(",")]
+    if text.count(USER) != 1 or any(name not in (*SUBJECT, *OTHERS) or not value for name, value in parts):
+        names = ", ".join((*SUBJECT, *OTHERS))
+        raise StartRefused(f"NEB-1206 certificate_users: {text!r} is not like CN={USER},OU=services; names are {names}")
+    return tuple((name, re.compile(re.escape(value).replace(re.escape(USER), "([^/,]+)"))) for name, value in parts)
+
+
+def user_of(certificate: x509.Certificate, rules: Sequence[NameRule]) -> Proved:
+    """Who a certificate belongs to. :raises LoginFailed: no rule fits."""
+    for rule in rules:
+        found = [_fit(pattern, _names(certificate, name)) for name, pattern in rule]
+        if None not in found:
+            (user,) = [group for groups in found if groups is not None for group in groups]
+            return Proved(user, int(certificate.not_valid_after_utc.timestamp() * 1000))
+    raise LoginFailed(f"no rule fits its certificate for {certificate.subject.rfc4514_string()[:200]}")
+
+
+def _names(certificate: x509.Certificate, name: str) -> list[str]:
+    if name in SUBJECT:
+        return [str(each.value) for each in certificate.subject.get_attributes_for_oid(SUBJECT[name])]
+    try:
+        others = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+    except x509.ExtensionNotFound:
+        return []
+    return [str(each) for each in others.get_values_for_type(OTHERS[name])]
+
+
+def _fit(pattern: re.Pattern[str], names: list[str]) -> tuple[str, ...] | None:
+    """What the only name that fits has for the user. Two that fit name two users: then nobody is meant."""
+    fits = [match.groups() for match in map(pattern.fullmatch, names) if match is not None]
+    return fits[0] if len(fits) == 1 else None
+
+
+EACH, ALL = 10, 100
+"""Failures a minute from one address: of one user, and of all."""
+PERIOD_S = 60.0
+MOST = 50_000
+"""Names that are counted in a period: some megabytes. Beyond, only addresses that are known already are."""
+
+
+class Failures:
+    """Who fails to log in again and again from one address has to wait, even with the right password.
+
+    The name counts with the address, so that one program with an old password does not lock out others on its machine. All names
+    together count too, for whoever tries one password with many names.
+
+    Each password has its own count. While it is replaced, a program that knows the new one already fails at nodes that do not: it must
+    not have to wait once they do.
+
+    Those of the present minute.
+    """
+
+    def __init__(self, seconds: Callable[[], float]) -> None:
+        self._seconds = seconds
+        self._counts: Counter[tuple[str, int]] = Counter()
+        """By address and the hash of what was tried: whoever fails chooses how long the name is. 0 stands for all."""
+        self._until = 0.0
+
+    def count(self, address: str, tried: Hashable) -> None:
+        """A login has failed. `tried` is the user, and which password that user has now."""
+        self._renew()
+        for key in {(address, 0), (address, hash(tried))}:
+            if key in self._counts or len(self._counts) < MOST:
+                self._counts[key] += 1
+
+    def too_many(self, address: str, tried: Hashable) -> bool:
+        """Has this user to wait?"""
+        self._renew()
+        return self._counts[address, hash(tried)] >= EACH or self._counts[address, 0] >= ALL
+
+    def _renew(self) -> None:
+        if self._seconds() >= self._until:
+            self._counts.clear()
+            self._until = self._seconds() + PERIOD_S

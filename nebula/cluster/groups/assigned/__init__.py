@@ -14,9 +14,9 @@ A *place* is what is assigned: a partition to read, or a task of Kafka Streams.
 
 - `group`: the state machine. `host`: what it needs of its coordinator, and its limits.
 - `member`: what is known of one member. `heartbeat`: what it asks, and what it is answered.
-- `reconciliation`: the next step of a member towards its goal. `roster`: the members, and who has which place.
+- `roster`: the members, who has which place, and the next step of a member towards its goal.
 - `consumed_topics`: what groups know of topics.
-- `journal`: changes that the log does not have yet, and the answers that wait for them. `formats`: the frame of its records.
+- `formats`: the frame of its records.
 - `description`: what people are told of such a group.
 
 Rules:

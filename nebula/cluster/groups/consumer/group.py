@@ -3,21 +3,84 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from typing import Any
+from dataclasses import dataclass
+from enum import IntEnum
+from typing import Any, ClassVar, Protocol
 
 from nebula.assignors import SERVER_ASSIGNORS
 from nebula.cluster.groups.assigned import AssignedGroup
-from nebula.cluster.groups.assigned.formats import RecordName
-from nebula.cluster.groups.assigned.member import PAUSES
+from nebula.cluster.groups.assigned.formats import RecordFormats, RecordKinds, RecordName
+from nebula.cluster.groups.assigned.host import AssignedGroupHost, AssignedGroupSettings
+from nebula.cluster.groups.assigned.member import PAUSES, ReconciliationState
+from nebula.cluster.groups.assigned.roster import AssignedRoster
 from nebula.cluster.groups.classic.consumer import CONSUMER
 from nebula.cluster.groups.consumer.assignment import Goal, PartitionAssignment, preferred
-from nebula.cluster.groups.consumer.formats import CONSUMER_RECORDS, KINDS, RecordKind
 from nebula.cluster.groups.consumer.heartbeat import ConsumerHeartbeat, check_heartbeat
-from nebula.cluster.groups.consumer.host import ConsumerGroupHost, ConsumerGroupSettings
-from nebula.cluster.groups.consumer.image import body_of, take_record
-from nebula.cluster.groups.consumer.member import ConsumerMember, TopicIdPartition
-from nebula.cluster.groups.consumer.roster import ConsumerRoster
-from nebula.model import TopicPartition
+from nebula.cluster.groups.consumer.member import ClassicPart, ConsumerMember, TopicIdPartition
+from nebula.model import DecodeError, TopicPartition
+
+
+class RecordKind(IntEnum):
+    """The records of a group of the consumer protocol, in the formats of Kafka 4.3.
+
+    What a record is about.
+    """
+
+    GROUP = 3
+    MEMBER = 5
+    GOAL = 6
+    MEMBER_GOAL = 7
+    CURRENT = 8
+    PATTERN = 16
+    """The topics that a regular expression was found to match."""
+
+
+KINDS = RecordKinds(RecordKind.GROUP, RecordKind.MEMBER, RecordKind.GOAL, RecordKind.MEMBER_GOAL, RecordKind.CURRENT)
+CONSUMER_RECORDS = RecordFormats(
+    """
+response 3 ConsumerGroupValue 0
+  epoch int32
+  metadata_hash int64 0+ tag 0 0+
+response 5 ConsumerMemberValue 0
+  instance_id string null 0+
+  rack string null 0+
+  client_id string
+  client_host string
+  topics string[]
+  pattern string null 0+
+  rebalance_ms int32 = -1
+  assignor string null 0+
+  classic {} null 0+ tag 0 0+
+    session_ms int32
+    protocols []
+      name string
+      metadata bytes
+response 6 ConsumerGoalValue 0
+  epoch int32
+  computed_ms int64 0+ tag 0 0+
+response 7 ConsumerMemberGoalValue 0
+  places []
+    topic_id uuid
+    partitions int32[]
+response 8 ConsumerCurrentValue 0
+  epoch int32
+  previous_epoch int32
+  state int8
+  assigned []
+    topic_id uuid
+    partitions int32[]
+    epochs int32[] tag 0 0+
+  revoking []
+    topic_id uuid
+    partitions int32[]
+    epochs int32[] tag 0 0+
+response 16 ConsumerPatternValue 0
+  topics string[]
+  version int64
+  resolved_ms int64
+""",
+    (*KINDS.of_member, RecordKind.PATTERN),
+)
 
 
 class ConsumerGroup(AssignedGroup[ConsumerHeartbeat, ConsumerMember, TopicIdPartition]):
@@ -167,3 +230,145 @@ class ConsumerGroup(AssignedGroup[ConsumerHeartbeat, ConsumerMember, TopicIdPart
     def take_record(self, name: RecordName, body: Mapping[str, Any], now: float) -> None:
         """Fill the group from one of its records. They may come in any order. :raises DecodeError: the record contradicts itself."""
         take_record(self, name, body, now)
+
+
+# What a group of the consumer protocol gets from its coordinator.
+
+
+@dataclass(frozen=True, slots=True)
+class ConsumerGroupSettings(AssignedGroupSettings):
+    """Kafka calls these broker settings group.consumer.session.timeout.ms, .heartbeat.interval.ms, and so on."""
+
+    CONFIGS: ClassVar[Mapping[str, tuple[str, int]]] = {
+        "consumer.session.timeout.ms": ("session_s", 1000),
+        "consumer.heartbeat.interval.ms": ("heartbeat_s", 1000),
+    }
+
+
+class ConsumerGroupHost(AssignedGroupHost, Protocol):
+    """A coordinator that has classic groups, too."""
+
+    def downgrade(self, group: ConsumerGroup) -> None:
+        """All members speak the classic protocol: put a classic group into the place of this one."""
+
+
+# A group of the consumer protocol as records: what each record holds now, and the group that they make together.
+
+
+def body_of(group: ConsumerGroup, name: RecordName, wall_ms: int) -> dict[str, Any] | None:
+    """What the record has to hold now; None if it has to go."""
+    kind, detail = name
+    member = group.roster.get(detail)
+    if kind == RecordKind.GROUP:
+        return {"epoch": group.epoch, "metadata_hash": group.topics_hash}
+    if kind == RecordKind.GOAL:
+        return {"epoch": group.goal_epoch, "computed_ms": wall_ms}
+    if kind == RecordKind.PATTERN:
+        topics = group.patterns.get(detail)
+        return None if topics is None else {"topics": sorted(topics), "version": 0, "resolved_ms": wall_ms}
+    if kind == RecordKind.MEMBER_GOAL:
+        goal = group.goals.get(detail)
+        return None if goal is None else {"places": _grouped(dict.fromkeys(goal, -1))}
+    if member is None:
+        return None
+    return _current(member) if kind == RecordKind.CURRENT else _member(member)
+
+
+def _member(member: ConsumerMember) -> dict[str, Any]:
+    classic = None
+    if member.classic is not None:
+        protocols = [{"name": name, "metadata": metadata} for name, metadata in member.classic.protocols]
+        classic = {"session_ms": member.classic.session_ms, "protocols": protocols}
+    return {
+        "instance_id": member.instance_id, "rack": member.rack, "client_id": member.client_id,
+        "client_host": member.client_host, "topics": sorted(member.topics), "pattern": member.pattern,
+        "rebalance_ms": member.rebalance_ms, "assignor": member.assignor,
+        "classic": classic,
+    }  # fmt: skip
+
+
+def _current(member: ConsumerMember) -> dict[str, Any]:
+    return {
+        "epoch": member.epoch, "previous_epoch": member.previous_epoch, "state": member.state,
+        "assigned": _grouped(member.assigned), "revoking": _grouped(member.revoking),
+    }  # fmt: skip
+
+
+def _grouped(places: Mapping[TopicIdPartition, int]) -> list[dict[str, Any]]:
+    """Partitions by topic. Their epochs, if they have any, are in the same order."""
+    topics: dict[bytes, dict[str, Any]] = {}
+    for place in sorted(places):
+        row = topics.setdefault(place.topic_id, {"topic_id": place.topic_id, "partitions": [], "epochs": []})
+        row["partitions"].append(place.partition)
+        row["epochs"].append(places[place])
+    return list(topics.values())
+
+
+def _places(rows: Iterable[Mapping[str, Any]], epoch: int = -1) -> dict[TopicIdPartition, int]:
+    """Partitions with their epochs; `epoch` for those that have none."""
+    found = {}
+    for row in rows:
+        epochs = row.get("epochs") or [epoch] * len(row["partitions"])
+        for number, since in zip(row["partitions"], epochs, strict=True):
+            found[TopicIdPartition(bytes(row["topic_id"]), number)] = since
+    return found
+
+
+def take_record(group: ConsumerGroup, name: RecordName, body: Mapping[str, Any], now: float) -> None:
+    """Fill a group from one of its records. They may come in any order. :raises DecodeError: the record contradicts itself."""
+    kind, detail = name
+    try:
+        if kind == RecordKind.GROUP:
+            group.epoch, group.topics_hash = body["epoch"], body.get("metadata_hash", 0)
+        elif kind == RecordKind.GOAL:
+            group.goal_epoch = body["epoch"]
+        elif kind == RecordKind.PATTERN:
+            group.patterns[detail] = frozenset(body["topics"])
+        elif kind == RecordKind.MEMBER_GOAL:
+            group.restore_goal(detail, frozenset(_places(body["places"])))
+        else:
+            read = _said if kind == RecordKind.MEMBER else _reached
+            group.restore_member(detail, read(body), now)
+    except ValueError as bad:
+        raise DecodeError(f"a record of group {group.name} that contradicts itself: {bad}") from bad
+
+
+def _said(body: Mapping[str, Any]) -> dict[str, Any]:
+    """A member's fields, by its record `MEMBER`."""
+    classic = body.get("classic")
+    if classic is not None:
+        protocols = tuple((row["name"], bytes(row["metadata"])) for row in classic["protocols"])
+        classic = ClassicPart(classic["session_ms"], protocols)
+    return {**body, "topics": frozenset(body["topics"]), "pattern": body["pattern"] or "", "classic": classic}
+
+
+def _reached(body: Mapping[str, Any]) -> dict[str, Any]:
+    """A member's fields, by its record `CURRENT`."""
+    epoch = body["epoch"]
+    return {
+        **body, "state": ReconciliationState(body["state"]), "assigned": _places(body["assigned"], epoch),
+        "revoking": _places(body["revoking"], epoch),
+    }  # fmt: skip
+
+
+class ConsumerRoster(AssignedRoster[ConsumerMember, TopicIdPartition]):
+    """The members of a group of the consumer protocol, and who has which partition.
+
+    A partition has one owner at most: who may read it, or has not given it up yet.
+    """
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._owners: dict[TopicIdPartition, str] = {}
+
+    def free(self, member: ConsumerMember, place: TopicIdPartition) -> bool:
+        """Has no other member this partition?"""
+        return self._owners.get(place, member.member_id) == member.member_id
+
+    def _take(self, member: ConsumerMember, places: Iterable[TopicIdPartition]) -> None:
+        self._owners |= dict.fromkeys(places, member.member_id)
+
+    def _release(self, member: ConsumerMember, places: Iterable[TopicIdPartition]) -> None:
+        for place in places:
+            if self._owners.get(place) == member.member_id:
+                del self._owners[place]

@@ -4,9 +4,8 @@
 all groups have read. `waiting_offsets` belong to transactions that are still open. `limits` bounds them.
 """
 
-from nebula.cluster.groups.offsets.group_offsets import GroupOffsets
+from nebula.cluster.groups.offsets.group_offsets import GroupOffsets, OffsetsOwner
 from nebula.cluster.groups.offsets.limits import OffsetLimits
-from nebula.cluster.groups.offsets.owner import OffsetsOwner
 from nebula.cluster.groups.offsets.waiting_offsets import PartitionKey
 
 __all__ = ["GroupOffsets", "OffsetLimits", "OffsetsOwner", "PartitionKey"]

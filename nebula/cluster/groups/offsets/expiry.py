@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from nebula.cluster.groups.offsets.owner import OffsetsOwner
+from nebula.cluster.groups.offsets.group_offsets import OffsetsOwner
 from nebula.cluster.groups.offsets.waiting_offsets import PartitionKey
 
 

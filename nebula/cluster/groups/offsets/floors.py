@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from typing import NamedTuple
 
-from nebula.cluster.groups.offsets.owner import OffsetsOwner
+from nebula.cluster.groups.offsets.group_offsets import OffsetsOwner
 from nebula.cluster.groups.offsets.waiting_offsets import PartitionKey
 from nebula.cluster.groups.records import Committed
 

@@ -6,9 +6,8 @@ The group begins with a partition before members hear of it: only then has it a 
 out (`nebula.cluster.shares`).
 
 - `member`: what is known of a member, and what it asks.
-- `assignment`: who reads where.
-- `group`: the state machine, on that of all groups whose coordinator assigns (`nebula.cluster.groups.assigned`).
-- `formats`: the records of such a group, and how it becomes records and is made of them.
+- `group`: the state machine, on that of all groups whose coordinator assigns (`nebula.cluster.groups.assigned`), who reads where,
+  and the records of such a group.
 """
 
 from nebula.cluster.groups.share.group import ShareGroup, ShareGroupHost, ShareGroupSettings

@@ -2,23 +2,114 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Any
+from collections.abc import Collection, Iterable, Mapping
+from dataclasses import dataclass
+from enum import IntEnum
+from heapq import heappop, heappush
+from typing import Any, ClassVar, NamedTuple
 
 from nebula.cluster.groups.assigned import AssignedGroup, MembershipAnswer
-from nebula.cluster.groups.assigned.formats import RecordName
-from nebula.cluster.groups.assigned.host import AssignedGroupHost, AssignmentTask
+from nebula.cluster.groups.assigned.formats import RecordFormats, RecordKinds, RecordName
+from nebula.cluster.groups.assigned.host import AssignedGroupHost, AssignedGroupSettings, AssignmentTask
+from nebula.cluster.groups.assigned.member import ReconciliationState
+from nebula.cluster.groups.assigned.roster import AssignedRoster
 from nebula.cluster.groups.group_error import GroupError
-from nebula.cluster.groups.streams.formats import STREAMS_KINDS, STREAMS_RECORDS, StreamsRecordKind
 from nebula.cluster.groups.streams.heartbeat import StreamsHeartbeat, check_streams_heartbeat
-from nebula.cluster.groups.streams.host import StreamsGroupSettings, TaskAssignment
-from nebula.cluster.groups.streams.image import body_of, take_record
-from nebula.cluster.groups.streams.member import StreamsMember, StreamsTask, TaskRole, by_subtopology
-from nebula.cluster.groups.streams.roster import StreamsRoster
-from nebula.cluster.groups.streams.sticky_assignor import TaskClient
+from nebula.cluster.groups.streams.member import StreamsEndpoint, StreamsMember, StreamsTask, TaskRole, by_subtopology
 from nebula.cluster.groups.streams.topic_check import StatusRow, StreamsStatus, TopicCheck, check_topics
-from nebula.cluster.groups.streams.topology import StreamsTopology
+from nebula.cluster.groups.streams.topology import StreamsTopology, read_topology, topology_body
+from nebula.model import DecodeError
 from nebula.wire import errors
+
+
+class StreamsRecordKind(IntEnum):
+    """The records of a streams group, in the formats of Kafka 4.3.
+
+    What a record is about.
+    """
+
+    GROUP = 17
+    MEMBER = 19
+    GOAL = 20
+    MEMBER_GOAL = 21
+    CURRENT = 22
+    TOPOLOGY = 23
+    """What the application is made of."""
+
+
+STREAMS_KINDS = RecordKinds(
+    StreamsRecordKind.GROUP, StreamsRecordKind.MEMBER, StreamsRecordKind.GOAL, StreamsRecordKind.MEMBER_GOAL,
+    StreamsRecordKind.CURRENT,
+)  # fmt: skip
+_TASKS = """
+    subtopology_id string
+    partitions int32[]"""
+_CURRENT_TASKS = f"""{_TASKS}
+    assignment_epochs int32[] null 0+ tag 0 0+"""
+_TOPICS = """
+      name string
+      partitions int32
+      replication_factor int16
+      topic_configs []
+        key string
+        value string"""
+STREAMS_RECORDS = RecordFormats(
+    f"""
+response 17 StreamsGroupValue 0
+  epoch int32
+  metadata_hash int64
+  validated_topology_epoch int32 0+ tag 0 0+ = -1
+  last_assignment_configs [] null 0+ tag 1 0+
+    key string
+    value string
+response 19 StreamsMemberValue 0
+  instance_id string null 0+
+  rack string null 0+
+  client_id string
+  client_host string
+  rebalance_ms int32 = -1
+  topology_epoch int32
+  process_id string
+  endpoint {{}} null 0+
+    host string
+    port uint16
+  tags []
+    key string
+    value string
+response 20 StreamsGoalValue 0
+  epoch int32
+  computed_ms int64 0+ tag 0 0+
+response 21 StreamsMemberGoalValue 0
+  active []{_TASKS}
+  standby []{_TASKS}
+  warmup []{_TASKS}
+response 22 StreamsCurrentValue 0
+  epoch int32
+  previous_epoch int32
+  state int8
+  active []{_CURRENT_TASKS}
+  standby []{_CURRENT_TASKS}
+  warmup []{_CURRENT_TASKS}
+  active_revoking []{_CURRENT_TASKS}
+  standby_revoking []{_CURRENT_TASKS}
+  warmup_revoking []{_CURRENT_TASKS}
+response 23 StreamsTopologyValue 0
+  epoch int32
+  subtopologies []
+    subtopology_id string
+    source_topics string[]
+    source_topic_regex string[]
+    state_changelog_topics []{_TOPICS}
+    repartition_sink_topics string[]
+    repartition_source_topics []{_TOPICS}
+    copartition_groups []
+      source_topics int16[]
+      source_topic_regex int16[]
+      repartition_source_topics int16[]
+""",
+    STREAMS_KINDS.of_member,
+)
+
 
 STREAMS = "streams"
 
@@ -223,3 +314,352 @@ class StreamsGroup(AssignedGroup[StreamsHeartbeat, StreamsMember, StreamsTask]):
     def take_record(self, name: RecordName, body: Mapping[str, Any], now: float) -> None:
         """Fill the group from one of its records. They may come in any order. :raises DecodeError: the record contradicts itself."""
         take_record(self, name, body, now)
+
+
+# What a streams group gets from its coordinator: limits, and one computation of who shall have which task.
+
+
+@dataclass(frozen=True, slots=True)
+class StreamsGroupSettings(AssignedGroupSettings):
+    """Kafka calls these broker settings group.streams.session.timeout.ms, .heartbeat.interval.ms, and so on."""
+
+    CONFIGS: ClassVar[Mapping[str, tuple[str, int]]] = {
+        "streams.session.timeout.ms": ("session_s", 1000),
+        "streams.heartbeat.interval.ms": ("heartbeat_s", 1000),
+        "streams.assignment.interval.ms": ("interval_s", 1000),
+        "streams.initial.rebalance.delay.ms": ("initial_delay_s", 1000),
+        "streams.num.standby.replicas": ("standbys", 1),
+    }
+    initial_delay_s: float = 3.0
+    """How long the first member of an empty group waits for others, before tasks are assigned."""
+    standbys: int = 0
+    """How many copies the state of a task has beside the active one."""
+
+
+@dataclass(frozen=True, slots=True)
+class TaskAssignment:
+    """One computation. It shares nothing with the group that can change."""
+
+    epoch: int
+    members: Mapping[str, TaskClient]
+    tasks: Mapping[str, int]
+    """How many each subtopology has; none if some topic is missing."""
+    stateful: frozenset[str]
+    standbys: int
+
+    @property
+    def size(self) -> int:
+        """Members and tasks together; the work grows with them."""
+        return len(self.members) + sum(self.tasks.values()) * (1 + self.standbys)
+
+    def run(self) -> dict[str, frozenset[StreamsTask]]:
+        """What each member shall have, by its id."""
+        return assign_tasks(self.members, self.tasks, self.stateful, self.standbys)
+
+
+# A streams group as records: what each record holds now, and the group that they make together.
+
+STANDBYS = "num.standby.replicas"
+"""The config that assignments depend on, as records name it."""
+_STABLE = 1
+"""The number of the first state in the log."""
+
+
+def body_of(group: StreamsGroup, name: RecordName, wall_ms: int) -> dict[str, Any] | None:
+    """What the record has to hold now; None if it has to go."""
+    kind, detail = name
+    member = group.roster.get(detail)
+    if kind == StreamsRecordKind.GROUP:
+        configs = [{"key": STANDBYS, "value": str(group.standbys)}]
+        return {
+            "epoch": group.epoch, "metadata_hash": group.topics_hash, "validated_topology_epoch": group.validated,
+            "last_assignment_configs": configs,
+        }  # fmt: skip
+    if kind == StreamsRecordKind.GOAL:
+        return {"epoch": group.goal_epoch, "computed_ms": wall_ms}
+    if kind == StreamsRecordKind.TOPOLOGY:
+        return topology_body(group.topology) if group.topology is not None else None
+    if kind == StreamsRecordKind.MEMBER_GOAL:
+        goal = group.goals.get(detail)
+        return None if goal is None else _grouped(dict.fromkeys(goal, 0))
+    if member is None:
+        return None
+    return _current(member) if kind == StreamsRecordKind.CURRENT else _member(member)
+
+
+def _member(member: StreamsMember) -> dict[str, Any]:
+    return {
+        "instance_id": member.instance_id, "rack": member.rack, "client_id": member.client_id,
+        "client_host": member.client_host, "rebalance_ms": member.rebalance_ms, "topology_epoch": member.topology_epoch,
+        "process_id": member.process_id, "endpoint": member.endpoint._asdict() if member.endpoint is not None else None,
+        "tags": [{"key": key, "value": value} for key, value in member.tags],
+    }  # fmt: skip
+
+
+def _current(member: StreamsMember) -> dict[str, Any]:
+    return {
+        "epoch": member.epoch, "previous_epoch": member.previous_epoch, "state": member.state + _STABLE,
+        **_grouped(member.assigned), **_grouped(member.revoking, "_revoking"),
+    }  # fmt: skip
+
+
+def _grouped(tasks: Mapping[StreamsTask, int], suffix: str = "") -> dict[str, list[dict[str, Any]]]:
+    """Tasks by role and subtopology. Only active ones have epochs in the log."""
+    found: dict[str, list[dict[str, Any]]] = {}
+    for role in TaskRole:
+        rows = found[role.name.lower() + suffix] = []
+        for part, numbers in by_subtopology(tasks, role).items():
+            epochs = [tasks[StreamsTask(role, part, number)] for number in numbers] if role is TaskRole.ACTIVE else None
+            rows.append({"subtopology_id": part, "partitions": numbers, "assignment_epochs": epochs})
+    return found
+
+
+def _tasks(body: Mapping[str, Any], epoch: int, suffix: str = "") -> dict[StreamsTask, int]:
+    """Tasks with their epochs; `epoch` for those that have none."""
+    return {
+        StreamsTask(role, row["subtopology_id"], number): since
+        for role in TaskRole
+        for row in body[role.name.lower() + suffix]
+        for number, since in _dated(row["partitions"], row.get("assignment_epochs"), epoch)
+    }
+
+
+def _dated(numbers: list[int], epochs: list[int] | None, epoch: int) -> Iterable[tuple[int, int]]:
+    return zip(numbers, epochs if epochs is not None else [epoch] * len(numbers), strict=True)
+
+
+def take_record(group: StreamsGroup, name: RecordName, body: Mapping[str, Any], now: float) -> None:
+    """Fill a group from one of its records. They may come in any order. :raises DecodeError: the record contradicts itself."""
+    kind, detail = name
+    try:
+        if kind == StreamsRecordKind.GROUP:
+            group.epoch, group.topics_hash = body["epoch"], body["metadata_hash"]
+            group.validated = body.get("validated_topology_epoch", -1)
+            configs = {row["key"]: row["value"] for row in body.get("last_assignment_configs") or ()}
+            group.standbys = int(configs.get(STANDBYS, 0))
+        elif kind == StreamsRecordKind.GOAL:
+            group.goal_epoch = body["epoch"]
+        elif kind == StreamsRecordKind.TOPOLOGY:
+            group.adopt(read_topology(body))
+        elif kind == StreamsRecordKind.MEMBER_GOAL:
+            group.restore_goal(detail, frozenset(_tasks(body, 0)))
+        else:
+            read = _said if kind == StreamsRecordKind.MEMBER else _reached
+            group.restore_member(detail, read(body), now)
+    except (ValueError, IndexError) as bad:
+        raise DecodeError(f"a record of group {group.name} that contradicts itself: {bad}") from bad
+
+
+def _said(body: Mapping[str, Any]) -> dict[str, Any]:
+    """A member's fields, by its record `MEMBER`."""
+    endpoint = body["endpoint"]
+    return {
+        **body, "endpoint": StreamsEndpoint(endpoint["host"], endpoint["port"]) if endpoint is not None else None,
+        "tags": tuple((row["key"], row["value"]) for row in body["tags"]),
+    }  # fmt: skip
+
+
+def _reached(body: Mapping[str, Any]) -> dict[str, Any]:
+    """A member's fields, by its record `CURRENT`."""
+    epoch = body["epoch"]
+    return {
+        "epoch": epoch, "previous_epoch": body["previous_epoch"], "state": ReconciliationState(body["state"] - _STABLE),
+        "assigned": _tasks(body, epoch), "revoking": _tasks(body, epoch, "_revoking"),
+    }  # fmt: skip
+
+
+class StreamsRoster(AssignedRoster[StreamsMember, StreamsTask]):
+    """The members of a streams group, and who has which task.
+
+    A task is active at one member at most. And a process has it once, whatever the role, for its members share one folder of state.
+    """
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._holders: dict[tuple[str, int], set[tuple[str, TaskRole]]] = {}
+        """(subtopology, partition) -> ids of the members that have it, with its role there."""
+
+    def free(self, member: StreamsMember, place: StreamsTask) -> bool:
+        """May the member have this task in this role?"""
+        for member_id, role in self._holders.get(place[1:], ()):
+            other = self.members.get(member_id)
+            if other is None or other is member:
+                continue
+            if other.process_id == member.process_id or TaskRole.ACTIVE == role == place.role:
+                return False
+        return True
+
+    def _take(self, member: StreamsMember, places: Iterable[StreamsTask]) -> None:
+        for place in places:
+            self._holders.setdefault(place[1:], set()).add((member.member_id, place.role))
+
+    def _release(self, member: StreamsMember, places: Iterable[StreamsTask]) -> None:
+        for place in places:
+            holders = self._holders.get(place[1:], set())
+            holders.discard((member.member_id, place.role))
+            if not holders:
+                self._holders.pop(place[1:], None)
+
+
+# The sticky assignor of tasks, with the outcome of Kafka's: members keep what they have, and all have about equally much.
+#
+# Active tasks come first, in three rounds: back to who had them, to who had a copy of their state, and to who has least to do. Copies
+# follow in the same way. No process gets a task twice: its members share a disk.
+
+TaskId = tuple[str, int]
+"""Subtopology and partition."""
+
+
+class TaskClient(NamedTuple):
+    """A member, as the assignor sees it."""
+
+    process_id: str
+    had: frozenset[StreamsTask]
+    """Its goal until now."""
+
+
+class _Process:
+    """An instance: its members, and what they have got."""
+
+    def __init__(self) -> None:
+        self.members: dict[str, int] = {}
+        """Member id -> how many tasks it has got."""
+        self.tasks: set[TaskId] = set()
+
+    @property
+    def load(self) -> float:
+        """Tasks per member."""
+        return len(self.tasks) / len(self.members)
+
+    def idlest(self) -> str:
+        """The member that has got least; the first of several."""
+        return min(self.members, key=self.members.__getitem__)
+
+
+class _Quota:
+    """How many tasks a member may get. When one has as many, the others share what is left."""
+
+    def __init__(self, tasks: int, members: int) -> None:
+        self._tasks = tasks
+        self._members = members
+
+    @property
+    def each(self) -> int:
+        return -(-self._tasks // self._members) if self._members else 0
+
+    def got(self, number: int) -> None:
+        """A member has so many now."""
+        if number == self.each:
+            self._members -= 1
+            self._tasks -= number
+
+
+class _Assignment:
+    def __init__(self, members: Mapping[str, TaskClient], active: int, copies: int) -> None:
+        self.found: dict[str, set[StreamsTask]] = {member_id: set() for member_id in members}
+        self._process_of: dict[str, _Process] = {}
+        self._active_before: dict[TaskId, str] = {}
+        self._copies_before: dict[TaskId, list[str]] = {}
+        self._active, self._all = _Quota(active, len(members)), _Quota(active + copies, len(members))
+        processes: dict[str, _Process] = {}
+        for member_id, client in members.items():
+            process = self._process_of[member_id] = processes.setdefault(client.process_id, _Process())
+            process.members[member_id] = 0
+            for task in client.had:
+                if task.role == TaskRole.ACTIVE:
+                    self._active_before[task[1:]] = member_id
+                elif task.role == TaskRole.STANDBY:
+                    self._copies_before.setdefault(task[1:], []).append(member_id)
+        self._processes = list(processes.values())
+
+    def _give(self, member_id: str, task: TaskId, role: TaskRole) -> None:
+        process = self._process_of[member_id]
+        process.tasks.add(task)
+        process.members[member_id] += 1
+        self.found[member_id].add(StreamsTask(role, *task))
+        if role is TaskRole.ACTIVE:
+            self._active.got(process.members[member_id])
+        self._all.got(process.members[member_id])
+
+    def _has_room(self, member_id: str, quota: _Quota) -> bool:
+        return self._process_of[member_id].members[member_id] < quota.each
+
+    def _holder_of_copy(self, task: TaskId) -> str | None:
+        """Who had a copy and has least to do now. Its process must not have the task already."""
+        holders = [holder for holder in self._copies_before.get(task, ()) if task not in self._process_of[holder].tasks]
+
+        def busy(member_id: str) -> tuple[float, int]:
+            process = self._process_of[member_id]
+            return process.load, process.members[member_id]
+
+        return min(holders, key=busy, default=None)
+
+    def assign_active(self, tasks: Iterable[TaskId]) -> None:
+        """Give each task to one member."""
+        left = []
+        for task in sorted(tasks, key=lambda task: (task[1], task[0])):
+            before = self._active_before.get(task)
+            if before is not None and self._has_room(before, self._active):
+                self._give(before, task, TaskRole.ACTIVE)
+            else:
+                left.append(task)
+        fresh = []
+        for task in left:
+            holder = self._holder_of_copy(task)
+            if holder is not None and self._has_room(holder, self._active):
+                self._give(holder, task, TaskRole.ACTIVE)
+            else:
+                fresh.append(task)
+        queue = self._queue()
+        for task in sorted(fresh):
+            self._give_to_idlest(queue, task, TaskRole.ACTIVE)
+
+    def assign_copies(self, tasks: Iterable[TaskId], copies: int) -> None:
+        """Give each task so many standbys, or as many as there are other processes."""
+        left: list[TaskId] = []
+        for task in sorted(tasks, key=lambda task: (task[1], task[0]), reverse=True):
+            for number in range(copies):
+                before = self._active_before.get(task)
+                if before is None or task in self._process_of[before].tasks or not self._has_room(before, self._all):
+                    before = self._holder_of_copy(task)
+                if before is None or not self._has_room(before, self._all):
+                    left += [task] * (copies - number)
+                    break
+                self._give(before, task, TaskRole.STANDBY)
+        queue = self._queue()
+        for task in sorted(left, reverse=True):
+            self._give_to_idlest(queue, task, TaskRole.STANDBY)
+
+    def _queue(self) -> list[tuple[float, int]]:
+        """Processes by load: (load, place in the list of processes)."""
+        return sorted((process.load, at) for at, process in enumerate(self._processes))
+
+    def _give_to_idlest(self, queue: list[tuple[float, int]], task: TaskId, role: TaskRole) -> None:
+        """Give a task to the process that has least to do and does not have it. If all have it, nobody gets it."""
+        passed = []
+        while queue:
+            load, at = heappop(queue)
+            process = self._processes[at]
+            if task not in process.tasks:
+                self._give(process.idlest(), task, role)
+                heappush(queue, (process.load, at))
+                break
+            passed.append((load, at))
+        for row in passed:
+            heappush(queue, row)
+
+
+def assign_tasks(
+    members: Mapping[str, TaskClient], tasks: Mapping[str, int], stateful: Collection[str], copies: int
+) -> dict[str, frozenset[StreamsTask]]:
+    """Who shall have which task, by member id.
+
+    :param tasks: how many each subtopology has. :param stateful: the subtopologies whose tasks have state, and so `copies` standbys.
+    """
+    every = [(part, number) for part, count in tasks.items() for number in range(count)]
+    with_state = [task for task in every if task[0] in stateful]
+    assignment = _Assignment(members, len(every), len(with_state) * copies)
+    if members:
+        assignment.assign_active(every)
+        assignment.assign_copies(with_state, copies)
+    return {member_id: frozenset(found) for member_id, found in assignment.found.items()}

@@ -21,10 +21,10 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from scramp import ScramClient
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.kafka.login import failures, plain
+from nebula.broker.kafka.login import logins, plain
 from nebula.broker.kafka.login.bearer import Verifier
-from nebula.broker.kafka.login.certificates import parse_rules, user_of
 from nebula.broker.kafka.login.exchange import LoginFailed
+from nebula.broker.kafka.login.logins import parse_rules, user_of
 from nebula.broker.kafka.login.passwords import credential
 from nebula.broker.kafka.login.provider import Provider, parse
 from nebula.cluster.access.acls import AddRules, Operation, Pattern, Resource, Rule
@@ -111,19 +111,19 @@ class PasswordTests(SynchronousTestCase):
 
     def test_who_fails_too_often(self) -> None:
         """Broken: somebody tries passwords as fast as the network carries them; or one old password locks out a whole machine."""
-        for _ in range(failures.EACH):
+        for _ in range(logins.EACH):
             self.code(b"\0alice\0wrong")
         self.assertEqual(self.code(b"\0alice\0secret"), errors.SASL_AUTHENTICATION_FAILED)
         scram = LoginClient(self.node)
         scram.choose()
         self.assertEqual(scram.token(b"n,,n=alice,r=x")["error_code"], errors.SASL_AUTHENTICATION_FAILED)
         self.assertEqual((self.code(b"\0bob\0secret"), self.code(b"\0alice\0secret", "10.0.0.4")), (0, 0))
-        self.node.step_on(failures.PERIOD_S)
+        self.node.step_on(logins.PERIOD_S)
         self.assertEqual(self.code(b"\0alice\0secret"), 0)
 
     def test_the_next_password_was_no_guess(self) -> None:
         """Broken: who replaces a password, and uses it before each node has heard of it, is locked out for a minute."""
-        for _ in range(failures.EACH):
+        for _ in range(logins.EACH):
             self.code(b"\0alice\0next")
         self.node.submit(credential("alice", "next"))
         self.assertEqual(self.code(b"\0alice\0next"), 0)
