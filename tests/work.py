@@ -1,0 +1,42 @@
+"""Counts work, so that tests can tell how a cost grows without a clock."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable
+
+
+def lines_run(action: Callable[[], object]) -> int:
+    """How many lines of Python `action` runs. Each round of a loop or comprehension counts; what C does within a line does not."""
+    lines = 0
+
+    def count(_frame, event, _argument):
+        nonlocal lines
+        lines += event == "line"
+        return count
+
+    before = sys.gettrace()
+    sys.settrace(count)
+    try:
+        action()
+    finally:
+        sys.settrace(before)
+    return lines
+
+
+class Name(str):
+    """A text whose comparisons `lines_run` counts. With such names it sees `name in a_list`, which C would hide."""
+
+    __slots__ = ()
+    __hash__ = str.__hash__
+
+    def __eq__(self, other):
+        return str.__eq__(self, other)
+
+
+def growth(prepare: Callable[[int], Callable[[], object]], size: int) -> float:
+    """How many times more work it is at ten times the size: 1 for a constant cost, 10 for a linear one, 100 for a square.
+
+    `prepare(n)` sets up what has size n, and returns the action that is counted.
+    """
+    return lines_run(prepare(10 * size)) / lines_run(prepare(size))
