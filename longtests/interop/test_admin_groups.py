@@ -126,7 +126,7 @@ class KafkaPythonTests(GroupBase):
         self.assertEqual(topic["partitions"][0]["leader_id"], self.row(self.topic)["leader_id"])
         self.assertEqual(self.admin.describe_producers([self.place])[self.place].active_producers, [])
         self.admin.wait_for_topics([self.topic])
-        self.assertEqual(self.admin.update_features({"group.version": 0}, validate_only=True), {"group.version": "OK"})
+        self.assertEqual(self.admin.update_features({"group.version": 1}, validate_only=True), {"group.version": "OK"})
 
     def test_what_is_not_configured(self) -> None:
         """If this failed, a tool that lists transactions or users would fail at a cluster that has none."""

@@ -12,7 +12,7 @@ import difflib
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 
-from nebula.levels import FIRST, THIRD, Level
+from nebula.levels import FIRST, FOURTH, THIRD, Level
 from nebula.model import NebulaError
 
 INT32_MAX, INT64_MAX = 2**31 - 1, 2**63 - 1
@@ -109,7 +109,7 @@ def _chosen(definition: Definition, text: str) -> str:
 
 
 def _several(definition: Definition, text: str) -> str:
-    words = [word.strip() for word in text.split(",")]
+    words = [word.strip() for word in text.split(",")] if text else []
     for word in words if definition.choices else ():
         _chosen(definition, word)
     if len(set(words)) != len(words):
@@ -173,7 +173,7 @@ _ALL = (
     Definition(
         name="min.insync.replicas", type="int", default="1", low=1, high=INT32_MAX,
         doc="How many replicas must have a publish on disk before it is answered, whatever its acks. A majority"
-        " always must. If too few replicas can be reached, the publish is refused.",
+        " always must, and never more than the partition has. If too few replicas can be reached, the publish is refused.",
     ),
     Definition(
         name="message.timestamp.type", type="string", default="CreateTime", choices=("CreateTime", "LogAppendTime"),
@@ -196,7 +196,7 @@ _ALL = (
     Definition(
         name="cleanup.policy", type="list", default="delete", choices=("compact", "delete"),
         doc="delete: old records are deleted. compact: of each key the newest record is kept, so every record needs a key."
-        " Both can be set together.",
+        " Both can be set together; with neither, records are kept for ever.",
     ),
     Definition(
         name="delete.retention.ms", type="long", default="86400000",
@@ -237,6 +237,7 @@ _ALL = (
 )  # fmt: skip
 
 _NONE = " Without effect: "
+_NO_TIERS = "Accepted because tools copy it." + _NONE + "there is no tiered storage."
 
 _FOR_TOOLS = (
     Definition(
@@ -290,6 +291,14 @@ _FOR_TOOLS = (
     Definition(
         name="remote.storage.enable", type="boolean", default="false", choices=("false",),
         doc="Only false: there is no tiered storage.",
+    ),
+    *(
+        Definition(name=name, type="long", default="-2", low=-2, since=FOURTH, doc=_NO_TIERS)
+        for name in ("local.retention.bytes", "local.retention.ms")
+    ),
+    *(
+        Definition(name=name, type="boolean", default="false", choices=("false", "true"), since=FOURTH, doc=_NO_TIERS)
+        for name in ("remote.log.copy.disable", "remote.log.delete.on.disable")
     ),
 )  # fmt: skip
 """Configs that tools and frameworks set or copy by themselves."""

@@ -9,11 +9,14 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 
 from nebula.cluster.access.register import AccessCommand
+from nebula.cluster.access.users import SetCredential
 from nebula.cluster.commands import Command, CreateTopic, EditConfigs, RegisterNode, SetConfigs
-from nebula.levels import CONSUMER_PROTOCOL, FIRST, SECOND, THIRD, Level
+from nebula.cluster.configs import DEFINITIONS
+from nebula.levels import CONSUMER_PROTOCOL, FIRST, FOURTH, SECOND, THIRD, Level
+from nebula.wire.scram import USUAL_SALT
 
 NEWER_CONFIGS: Mapping[str, Mapping[str, Level]] = {
-    "topic": {"nebula.restoring": THIRD, "errors.deadletterqueue.group.enable": THIRD},
+    "topic": {name: definition.since for name, definition in DEFINITIONS.items()},
     "broker": {"log.cleaner.backoff.ms": SECOND},
     "cluster": {"errors.deadletterqueue.auto.create.topics.enable": THIRD} | dict.fromkeys((
         "compression.gzip.level", "compression.lz4.level", "compression.zstd.level", "follower.replication.throttled.rate",
@@ -27,6 +30,10 @@ NEWER_CONFIGS: Mapping[str, Mapping[str, Level]] = {
 
 def needed_level(command: Command) -> Level:
     """The lowest level at which all nodes carry out this command in the same way."""
+    if isinstance(command, SetCredential) and len(command.salt) < 2 * USUAL_SALT:
+        return FOURTH
+    if _keeps_for_ever(command):
+        return FOURTH
     if isinstance(command, AccessCommand):
         return SECOND
     if isinstance(command, CreateTopic | SetConfigs):
@@ -38,6 +45,16 @@ def needed_level(command: Command) -> Level:
     if isinstance(command, RegisterNode) and command.rack:
         return THIRD
     return FIRST
+
+
+def _keeps_for_ever(command: Command) -> bool:
+    """Does it set a policy of cleanup that is empty?"""
+    if isinstance(command, CreateTopic | SetConfigs):
+        return not command.configs.get("cleanup.policy", "delete").strip()
+    return isinstance(command, EditConfigs) and any(
+        name.endswith("cleanup.policy") and operation == "set" and not (value or "").strip()
+        for name, operation, value in command.edits
+    )
 
 
 def level_of_configs(scope: str, names: Iterable[str]) -> Level:

@@ -27,7 +27,7 @@ from nebula.cluster.config_edits import BROKER, CLUSTER, GROUPS, edited, topic_d
 from nebula.cluster.configs import BadConfig, restored, validated
 from nebula.cluster.results import Result, refused
 from nebula.cluster.topics import BadTopicName, PartitionPlacement, Topic, TopicManager, validate_name
-from nebula.levels import FIRST, NEWEST, SECOND, THIRD, Level
+from nebula.levels import FIRST, FOURTH, NEWEST, SECOND, THIRD, Level
 from nebula.model import DecodeError, GroupID, NodeName, Voter
 from nebula.ports import Ports
 
@@ -267,9 +267,11 @@ class ClusterState:
                 self.cluster_configs = edited(base, command.edits, CLUSTER)
                 self.topics.set_defaults(topic_defaults(self.cluster_configs))
             elif command.scope == "group":
-                base = {} if command.replace else self.group_configs.pop(command.name, {})
+                base = {} if command.replace else self.group_configs.get(command.name, {})
                 if after := edited(base, command.edits, GROUPS):
                     self.group_configs[command.name] = after
+                elif not command.replace or self.level >= FOURTH:  # earlier releases replace nothing with nothing
+                    self.group_configs.pop(command.name, None)
             elif command.name not in {str(info.node_id) for info in self.nodes.values()}:
                 return refused("UnknownBroker", f"There is no broker {command.name!r}.")
             else:

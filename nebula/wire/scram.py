@@ -11,6 +11,8 @@ import hmac
 import unicodedata
 from typing import NamedTuple
 
+USUAL_SALT = 12
+"""Bytes. `scramp` refuses shorter salts; other tools make them, and Kafka takes them."""
 NUMBERS = {1: "SCRAM-SHA-256", 2: "SCRAM-SHA-512"}
 """The mechanisms, by their numbers in Kafka's protocol."""
 HASHES = {"SCRAM-SHA-256": "sha256", "SCRAM-SHA-512": "sha512"}

@@ -9,7 +9,6 @@ from longtests.interop.cases.base import Answers, Body, Case, batch, produce, to
 
 ACCEPTED: dict[str, str] = {
     "describe no name": "the empty name is illegal, the others are described; Kafka fails with an unknown server error",
-    "resources: topics": "publishing to a topic that is not there has created one",
 }
 COMPARED = {"topic_authorized_operations"}
 

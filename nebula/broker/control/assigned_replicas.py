@@ -31,7 +31,7 @@ from nebula.cluster.configs import effective
 from nebula.cluster.placement import controller_voters
 from nebula.cluster.results import Result
 from nebula.cluster.state import ClusterState
-from nebula.cluster.topics import INTERNAL, Topic
+from nebula.cluster.topics import INTERNAL, PartitionPlacement, Topic
 from nebula.model import GroupID, NodeName, TopicPartition, Voter
 
 OPENED_A_TURN, TURN_S = 50, 0.1
@@ -75,6 +75,9 @@ class AssignedReplicas:
             self.open_topic(state.topics.topics[command.topic], command.before)
         elif isinstance(command, Reassign):
             self.open_topic(state.topics.topics[command.topic], command.index, command.index + 1)
+        elif isinstance(command, FinishReassign):
+            name, index = state.topics.by_group[command.group]
+            self._configure(state.topics.topics[name], index, index + 1)
         elif isinstance(command, DeleteTopic):
             self._replicas.delete(*outcome["groups"])
             self._replicas.forget(outcome["groups"])
@@ -173,24 +176,25 @@ class AssignedReplicas:
         replica = self._replicas.open_or_tell(group, str(tp), founders, tp, segment_bytes, info.term)
         if replica is None:
             return None
-        self._set(replica, topic)
+        self._set(replica, topic, info)
         return replica, info.replicas[0] == self._me
 
     def _is_awaited(self, group: GroupID, tp: TopicPartition) -> bool:
         """Are there files, which `Replicas.reopen` will come to?"""
         return self._replicas.opening and self._replicas.on_disk(group, str(tp))
 
-    def _configure(self, topic: Topic) -> None:
+    def _configure(self, topic: Topic, first: int = 0, end: int | None = None) -> None:
         """What open replicas keep of the topic's configs is set anew."""
-        for info in topic.partitions:
+        for info in topic.partitions[first:end]:
             replica = self._replicas.groups.get(info.group)
             if replica is not None:
-                self._set(replica, topic)
+                self._set(replica, topic, info)
 
-    def _set(self, replica: Replica, topic: Topic) -> None:
+    def _set(self, replica: Replica, topic: Topic, info: PartitionPlacement) -> None:
+        """A publish never waits for more replicas than its partition has, before or after a move."""
         replica.configure(
             segment_bytes=int(effective(topic.configs, "segment.bytes")),
-            min_durable=int(effective(topic.configs, "min.insync.replicas")),
+            min_durable=min(int(effective(topic.configs, "min.insync.replicas")), len(info.replicas), len(info.goal)),
             caching=caches(topic),
         )
 

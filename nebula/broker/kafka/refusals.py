@@ -68,6 +68,7 @@ NEWER = {
     ("Produce", errors.KAFKA_STORAGE_ERROR): (4, errors.NOT_LEADER_OR_FOLLOWER),
     ("Fetch", errors.KAFKA_STORAGE_ERROR): (6, errors.NOT_LEADER_OR_FOLLOWER),
     ("ListOffsets", errors.OFFSET_NOT_AVAILABLE): (5, errors.LEADER_NOT_AVAILABLE),
+    ("TxnOffsetCommit", errors.TRANSACTION_ABORTABLE): (4, errors.INVALID_TXN_STATE),
 }
 """Codes that a call has had only since some version, and what stands in their place before. Clients take a code that they do not know
 for an error that no retry helps against."""

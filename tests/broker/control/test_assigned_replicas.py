@@ -197,7 +197,18 @@ class AssignmentTests(Beside):
         self.apply(EditConfigs("cluster", "", (("log.segment.bytes", "set", "8192"),)))
         self.assertEqual((t.log.segment_bytes, u.log.segment_bytes), (4096, 8192))
         self.apply(EditConfigs("topic", "t", (("write.caching", "set", "true"), ("min.insync.replicas", "set", "2"))))
-        self.assertEqual([(p.caching, p.min_durable) for p in (t, u)], [(True, 2), (False, 1)])
+        self.assertEqual([(p.caching, p.min_durable) for p in (t, u)], [(True, 1), (False, 1)])
+
+    def test_min_insync_replicas_of_few_replicas(self) -> None:
+        """If this failed, min.insync.replicas=2 would stop all publishes and commits on one node, or not count on two."""
+        self.create("t", 1)
+        replica = self.node.replicas.groups[1]
+        for command, wanted in (
+            (EditConfigs("cluster", "", (("min.insync.replicas", "set", "2"),)), 1),
+            (Reassign("t", 0, ("n1", "n2")), 1), (FinishReassign(1, ("n1", "n2")), 2), (Reassign("t", 0, ("n1",)), 1),
+        ):  # fmt: skip
+            self.apply(command)
+            self.assertEqual(replica.min_durable, wanted, command)
 
     def test_a_replica_that_moves_in_has_no_vote(self) -> None:
         """If this failed, an empty disk could vote for what it never had, and acknowledged records would be lost."""

@@ -2,10 +2,20 @@
 
 from __future__ import annotations
 
+from typing import Any
+
+import scramp.core
+from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import wire
 from nebula.broker.kafka.calls import CALLS
+from nebula.cluster.configs import DEFINITIONS
+from nebula.levels import FOURTH, SECOND, THIRD
+from nebula.wire import errors
+from nebula.wire.scram import salted
+from tests.broker.kafka.login.client import LoginClient
+from tests.simulator.broker import BrokerInHand
 
 
 class TableTests(SynchronousTestCase):
@@ -29,3 +39,90 @@ class TableTests(SynchronousTestCase):
             for sliced in call.slices:
                 self.assertIn(sliced.asked, asked)
                 self.assertIn(sliced.answered, answered)
+
+
+class AnswerTests(SynchronousTestCase):
+    """Small answers that Kafka's tools rely on."""
+
+    def setUp(self) -> None:
+        self.node = BrokerInHand()
+        self.node.create("t")
+
+    def ask(self, call: str, version: int, body: dict[str, Any]) -> Any:
+        outcome = self.node.ask(call, version, body)
+        for _ in range(20):
+            self.node.step_on()
+        return self.successResultOf(outcome) if isinstance(outcome, Deferred) else outcome
+
+    def update(self, levels: dict[str, int]) -> int:
+        rows = [{"feature": name, "max_version_level": level} for name, level in levels.items()]
+        return self.ask("UpdateFeatures", 2, {"feature_updates": rows})["error_code"]
+
+    def alter(self, kind: int, name: str, **configs: str) -> int:
+        rows = [{"name": key.replace("_", "."), "value": value} for key, value in configs.items()]
+        body = {"resources": [{"resource_type": kind, "resource_name": name, "configs": rows}], "validate_only": False}
+        return self.ask("AlterConfigs", 2, body)["responses"][0]["error_code"]
+
+    def test_features(self) -> None:
+        """If this failed, `kafka-features` would report what was not done, or fail as the last step of an upgrade."""
+        for name in ("group.version", "share.version", "streams.version"):
+            self.assertEqual(self.update({name: 0}), errors.INVALID_UPDATE_VERSION)
+        self.assertEqual(
+            self.update({"kraft.version": 1, "eligible.leader.replicas.version": 1, "group.version": 1}), 0
+        )
+        self.node.cluster.state.level = SECOND
+        self.assertEqual(self.update({"group.version": 1}), errors.INVALID_UPDATE_VERSION)
+
+    def test_an_empty_list_of_configs(self) -> None:
+        """If this failed, a client that has no null for its list would see a topic without configs."""
+        asked = {"resources": [{"resource_type": 2, "resource_name": "t", "configuration_keys": []}]}
+        self.assertEqual(len(self.ask("DescribeConfigs", 4, asked)["results"][0]["configs"]), len(DEFINITIONS))
+
+    def test_configs_that_come_with_the_fourth_level(self) -> None:
+        """If this failed, topics of Kafka could not be copied, or nodes of an earlier release would have other configs."""
+        for configs in ({"cleanup_policy": ""}, {"local_retention_ms": "5", "remote_log_copy_disable": "false"}):
+            self.node.cluster.state.level = THIRD
+            self.assertNotEqual(self.alter(2, "t", **configs), 0)
+            self.node.cluster.state.level = FOURTH
+            self.assertEqual(self.alter(2, "t", **configs), 0)
+            self.assertEqual(list(self.node.cluster.topic("t").own.values()), list(configs.values()))
+
+    def test_all_configs_of_a_group_are_taken_back(self) -> None:
+        """If this failed, AlterConfigs without configs would say that it is done, and leave them."""
+        self.assertEqual((self.alter(32, "g", consumer_session_timeout_ms="50000"), self.alter(32, "g")), (0, 0))
+        self.assertEqual(self.node.cluster.state.group_configs, {})
+
+    def test_filters_of_quotas(self) -> None:
+        """If this failed, a misspelt filter would show that there are no quotas."""
+        for kinds, code in (
+            (["users"], errors.UNSUPPORTED_VERSION),
+            (["ip", "user"], errors.INVALID_REQUEST),
+            (["ip"], 0),
+        ):
+            parts = [{"entity_type": kind, "match_type": 2, "match": None} for kind in kinds]
+            self.assertEqual(
+                self.ask("DescribeClientQuotas", 1, {"components": parts, "strict": False})["error_code"], code
+            )
+
+    def test_producers_of_a_replica_that_does_not_lead(self) -> None:
+        """If this failed, `kafka-transactions find-hanging --broker-id N` would fail on every cluster."""
+        self.node.meet("n2")
+        self.node.create("both", replicas=("n2", "n1"))
+        self.node.create("other", replicas=("n2",))
+        asked = [{"name": name, "partition_indexes": [0, 1]} for name in ("both", "other")]
+        answer = self.ask("DescribeProducers", 0, {"topics": asked})
+        codes = [[row["error_code"] for row in topic["partitions"]] for topic in answer["topics"]]
+        unknown = errors.UNKNOWN_TOPIC_OR_PARTITION
+        self.assertEqual(codes, [[0, unknown], [errors.NOT_LEADER_OR_FOLLOWER, unknown]])
+
+    def test_a_short_salt(self) -> None:
+        """If this failed, users whose credentials another tool has made could not be moved here, or not log in."""
+        secret = salted("SCRAM-SHA-256", "secret", b"salt", 4096)
+        row = {"name": "alice", "mechanism": 1, "iterations": 4096, "salt": b"salt", "salted_password": secret}
+        answer = self.ask("AlterUserScramCredentials", 0, {"deletions": [], "upsertions": [row]})
+        self.assertEqual(answer["results"][0]["error_code"], 0)
+        guarded = BrokerInHand(login="on")
+        guarded.submit(self.node.cluster.state.access.users.credentials["alice"]["SCRAM-SHA-256"])
+        self.patch(scramp.core.Salt, "MIN_LENGTH", 1)  # the test's client
+        first = LoginClient(guarded)
+        self.assertEqual(first.log_in()["error_code"], 0)

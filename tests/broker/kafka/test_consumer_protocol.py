@@ -137,7 +137,7 @@ class CallsTests(SynchronousTestCase):
         names = "consumer.session.timeout.ms", "consumer.heartbeat.interval.ms"
         self.assertEqual([described()[name] for name in names], [("45000", 5), ("5000", 5)])
         self.assertEqual(
-            [alter(names[0], "9000"), alter(names[1], "700"), alter(names[1], "x"), alter("no", "1")], [0, 0, 42, 42]
+            [alter(names[0], "9000"), alter(names[1], "700"), alter(names[1], "x"), alter("no", "1")], [0, 0, 40, 40]
         )
         self.assertEqual([described()[name] for name in names], [("9000", 8), ("700", 8)])
         listed = self.ask("ListConfigResources", 1, {"resource_types": [32]})["config_resources"]

@@ -84,6 +84,12 @@ class UnknownTopicTests(Base):
         gc.collect()
         self.assertEqual(self.flushLoggedErrors(), [])
 
+    def test_a_publish_creates_no_topic(self) -> None:
+        """If this failed, a producer that may not create topics would bring a deleted one back, without its configs."""
+        leader = self.leader()
+        self.assertEqual(self.publish_to(leader, "gone", batch())["error_code"], errors.UNKNOWN_TOPIC_OR_PARTITION)
+        self.assertEqual((leader.broker.topics.creating, leader.cluster.topic("gone")), (set(), None))
+
     def test_internal_topics_take_no_records(self) -> None:
         """If this failed, any client could commit other people's offsets: a coordinator believes what lies there (gotcha 40)."""
         leader = self.leader()

@@ -364,12 +364,28 @@ class ListTests(TransactionTestCase):
         self.assertEqual((self.listed(duration_filter=4999), self.listed(duration_filter=5000)), ([NAME], []))
         self.assertEqual(self.state()["topics"], [{"topic": "t", "partitions": [1]}])
 
+    def test_what_old_clients_may_not_add(self) -> None:
+        """If this failed, a producer could hold up all groups' offsets, or be told a code that it does not know."""
+        body = {**self.producer, "topics": [{"name": name, "partitions": [0]} for name in (OFFSETS, "t")]}
+        answer = self.ask("AddPartitionsToTxn", 3, {f"v3_and_below_{name}": value for name, value in body.items()})
+        codes = [
+            row["results_by_partition"][0]["partition_error_code"] for row in answer["results_by_topic_v3_and_below"]
+        ]
+        self.assertEqual(codes, [errors.TOPIC_AUTHORIZATION_FAILED, errors.OPERATION_NOT_ATTEMPTED])
+        offsets = [
+            {"name": "t", "partitions": [{"partition_index": 0, "committed_offset": 1, "committed_metadata": None}]}
+        ]
+        for version, code in ((3, errors.INVALID_TXN_STATE), (4, errors.TRANSACTION_ABORTABLE)):
+            answer = self.ask("TxnOffsetCommit", version, {**self.producer, "group_id": GROUP, "topics": offsets})
+            self.assertEqual(answer["topics"][0]["partitions"][0]["error_code"], code)
+
     def test_patterns(self) -> None:
         """If this failed, a pattern would find other ids than in Kafka, or one client's could stop the node."""
         self.init(transactional_id="other.7")
         for pattern, found in (
             ("other.*", ["other.7"]), (r"other\.7", ["other.7"]), ("o.*r.*7", ["other.7"]), ("other", []), (".", [NAME]),
-            (".*7", ["other.7"]), ("o.*7.*7", []), ("(a+)+b", errors.INVALID_REGULAR_EXPRESSION),
+            (".*7", ["other.7"]), ("o.*7.*7", []), ("(a+)+b", []), (r"^[a-z]+\.\d$", ["other.7"]), ("x|y", [NAME]),
+            ("(a", errors.INVALID_REGULAR_EXPRESSION),
         ):  # fmt: skip
             self.assertEqual(self.listed(transactional_id_pattern=pattern), found, pattern)
 

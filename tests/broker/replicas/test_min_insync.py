@@ -57,7 +57,7 @@ class MinInsyncTests(SynchronousTestCase):
         self.assertNoResult(self.node.publish())
 
     def test_refused_when_there_are_too_few_voters(self) -> None:
-        """Broken: a topic of one replica that asks for two waits for ever."""
+        """Broken: a publish waits for ever for a replica that has no vote."""
         self.replica.min_durable = 4
         self.assertRaises(ReplicasUnreachable, self.node.publish)
 

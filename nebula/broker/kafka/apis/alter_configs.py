@@ -12,7 +12,7 @@ from twisted.internet.defer import Deferred, gatherResults, succeed
 
 from nebula.broker.control.change_refusals import ConfigRefused, NotCaughtUp, UnknownTopic, judged
 from nebula.broker.kafka.apis import kept_credentials
-from nebula.broker.kafka.apis.configs import BROKERS, GROUP, TOPIC
+from nebula.broker.kafka.apis.configs import BROKERS, GROUP, TOPIC, unsupported
 from nebula.broker.kafka.apis.unsettable import why_not
 from nebula.broker.kafka.refusals import refusal
 from nebula.cluster.access.acls import CLUSTER_NAME, Operation
@@ -128,7 +128,7 @@ def _ordered(
 
 
 def _refused(row: AlterConfigsAnswerResponses, error: BaseException) -> AlterConfigsAnswerResponses:
-    if isinstance(error, BadConfig) and row["resource_type"] != TOPIC:
+    if isinstance(error, BadConfig) and row["resource_type"] == BROKERS:
         error = ConfigRefused(str(error))  # what is wrong with a broker's is the request, as Kafka sees it
     return {**row, **refusal(error)}
 
@@ -164,7 +164,7 @@ def _target(broker: KafkaBroker, resource: ConfigResource) -> tuple[str, Mapping
         if not name:
             raise ConfigRefused("Default group resources are not allowed.")
         return "group", state.group_configs.get(name, {}), GROUPS
-    raise ConfigRefused(f"Unsupported resource type: {kind}")
+    raise ConfigRefused(unsupported(kind))
 
 
 def _check_settable(configs: Sequence[AlterConfigsRequestConfigs], one_broker: bool) -> None:

@@ -44,6 +44,16 @@ PORTRAIT = Definition(
 SOURCE_TOPIC, SOURCE_BROKER, SOURCE_CLUSTER, SOURCE_STATIC, SOURCE_DEFAULT = 1, 2, 3, 4, 5
 SOURCE_GROUP = 8
 TYPES = {"boolean": 1, "string": 2, "int": 3, "short": 4, "long": 5, "double": 6, "list": 7, "class": 8, "password": 9}
+NOT_BUILT = {
+    8: "Nebula has no loggers to set: a node's log has the level that it was started with.",
+    16: "Nebula takes no metrics from clients (KIP-714).",
+}
+"""Kafka's other resource types."""
+
+
+def unsupported(kind: int) -> str:
+    """What people are told who ask for configs of another resource type."""
+    return f"Unsupported resource type: {kind}. {NOT_BUILT.get(kind, '')}".strip()
 
 
 def describe_configs(
@@ -73,7 +83,7 @@ async def _with_reports(
 
 
 def _resource(broker: KafkaBroker, wanted: DescribeConfigsRequestResources) -> DescribeConfigsAnswerResults:
-    kind, name, keys = wanted["resource_type"], wanted["resource_name"], wanted["configuration_keys"]
+    kind, name, keys = wanted["resource_type"], wanted["resource_name"], wanted["configuration_keys"] or None
     row: DescribeConfigsAnswerResults = {
         "error_code": 0, "error_message": None, "resource_type": kind, "resource_name": name, "configs": [],
     }  # fmt: skip
@@ -102,7 +112,7 @@ def _resource(broker: KafkaBroker, wanted: DescribeConfigsRequestResources) -> D
                 return {**row, "error_code": code_of(refused), "error_message": "ask the group's coordinator"}
             configs = _group_configs(broker, name)
     else:
-        return {**row, "error_code": errors.INVALID_REQUEST, "error_message": f"Unsupported resource type: {kind}"}
+        return {**row, "error_code": errors.INVALID_REQUEST, "error_message": unsupported(kind)}
     return {**row, "configs": [c for c in configs if keys is None or c["name"] in keys]}
 
 

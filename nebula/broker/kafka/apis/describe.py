@@ -8,9 +8,9 @@ from twisted.internet.defer import Deferred
 
 from nebula.broker.kafka.apis import operations
 from nebula.broker.kafka.apis.lookup import NO_ID, no_topic
-from nebula.broker.kafka.refusals import CallRefused, refusal
 from nebula.broker.kafka.rows import TopicRows
 from nebula.cluster.access.acls import Operation, Resource
+from nebula.model import TopicPartition
 from nebula.wire import errors
 
 if TYPE_CHECKING:
@@ -95,7 +95,7 @@ def _elected(row: MetadataAnswerPartitions) -> DescribeTopicPartitionsAnswerPart
 def describe_producers(
     broker: KafkaBroker, body: DescribeProducersRequest, version: int, caller: Caller
 ) -> DescribeProducersAnswer:
-    """The call (KIP-664): the idempotent producers that the leader of a partition remembers, and their open transactions."""
+    """The call (KIP-664): the idempotent producers that this node's replica remembers, leader or not, and their open transactions."""
     topics: list[DescribeProducersAnswerTopics] = []
     count = 0
     for asked in body["topics"]:
@@ -125,10 +125,13 @@ def _producers(broker: KafkaBroker, name: str, index: int) -> DescribeProducersA
     }  # fmt: skip
     if topic is None:
         return {**row, "error_code": no_topic(broker, name), "error_message": f"no topic {name!r}"}
-    try:
-        replica = broker.led(topic, index)
-    except CallRefused as refused:
-        return {**row, **refusal(refused)}
+    replica = broker.replicas.by_name.get(TopicPartition(name, index))
+    if replica is None:
+        elsewhere = errors.NOT_LEADER_OR_FOLLOWER
+        return {
+            **row,
+            "error_code": elsewhere if 0 <= index < len(topic.partitions) else broker.unknown(meanwhile=elsewhere),
+        }
     state = replica.producers.state
     ends, began = state.transactions.last_ends, state.transactions.open
     row["active_producers"] = [

@@ -1,9 +1,6 @@
 """Features: what ApiVersions says of them, and UpdateFeatures (KIP-584).
 
-Nebula's own feature is `nebula.level`. Of Kafka's it finalizes `metadata.version`, at the level of the Kafka release whose list of calls it
-serves, because clients and tools read a broker's age from it; and `transaction.version`, so that Java's producer gets a new epoch with each
-transaction (KIP-890); `group.version`, so that clients may use the consumer protocol of groups (KIP-848); `share.version`, for share
-groups (KIP-932); and `streams.version`, for those of Kafka Streams (KIP-1071).
+Nebula's own feature is `nebula.level`, and only that has several levels. Kafka's stand where Kafka 4.3 has them.
 """
 
 from __future__ import annotations
@@ -21,38 +18,28 @@ if TYPE_CHECKING:
     from nebula.wire.bodies.core import ApiVersionsAnswer
     from nebula.wire.bodies.describe import UpdateFeaturesAnswer, UpdateFeaturesRequest
 
-METADATA_VERSION = 30
-"""Of Kafka 4.3."""
-TRANSACTION_VERSION = 2
-"""Of KIP-890."""
-GROUP_VERSION = 1
-"""Of KIP-848."""
-SHARE_VERSION = 1
-"""Of KIP-932."""
-STREAMS_VERSION = 1
-"""Of KIP-1071."""
 LEVEL = "nebula.level"
 """Which releases of Nebula work together in this cluster (`nebula.levels`)."""
-SUPPORTED = {
-    LEVEL: (FIRST, NEWEST),
-    "metadata.version": (METADATA_VERSION, METADATA_VERSION),
-    "transaction.version": (TRANSACTION_VERSION, TRANSACTION_VERSION),
-    "group.version": (0, GROUP_VERSION),
-    "share.version": (0, SHARE_VERSION),
-    "streams.version": (0, STREAMS_VERSION),
+KAFKA_FEATURES = {
+    "metadata.version": (30, FIRST),  # clients and tools read a broker's age from it
+    "transaction.version": (2, THIRD),  # Java's producer gets a new epoch with each transaction (KIP-890)
+    "group.version": (1, CONSUMER_PROTOCOL),  # KIP-848
+    "share.version": (1, SHARE_GROUPS),  # KIP-932
+    "streams.version": (1, CONSUMER_PROTOCOL),  # KIP-1071
+    "kraft.version": (
+        1,
+        FIRST,
+    ),  # these two mean nothing here, and `kafka-features upgrade --release-version` names them
+    "eligible.leader.replicas.version": (1, FIRST),
 }
+"""Name -> its one level, and the level of Nebula at which all nodes know it."""
+SUPPORTED = {LEVEL: (FIRST, NEWEST)} | {name: (level, level) for name, (level, _since) in KAFKA_FEATURES.items()}
 """Name -> lowest and highest level."""
-FINALIZED = {
-    "metadata.version": METADATA_VERSION, "transaction.version": TRANSACTION_VERSION, "group.version": GROUP_VERSION,
-    "share.version": SHARE_VERSION, "streams.version": STREAMS_VERSION,
-}  # fmt: skip
-"""Those above level 0, as Kafka lists them."""
-NEEDED = {
-    "transaction.version": THIRD, "group.version": CONSUMER_PROTOCOL, "share.version": SHARE_GROUPS, "streams.version": CONSUMER_PROTOCOL,
-}  # fmt: skip
-"""The levels at which all nodes know some of them."""
-ZERO_ALLOWED = 4
-"""First version of ApiVersions whose clients take a lowest level of 0 (KAFKA-17011)."""
+
+
+def _finalized(broker: KafkaBroker) -> dict[str, int]:
+    known = {name: level for name, (level, since) in KAFKA_FEATURES.items() if broker.cluster.finalized(since)}
+    return {LEVEL: broker.cluster.state.level, **known}
 
 
 def features(broker: KafkaBroker, version: int) -> ApiVersionsAnswer:
@@ -60,17 +47,13 @@ def features(broker: KafkaBroker, version: int) -> ApiVersionsAnswer:
     controller = broker.cluster.controller
     if version < 3 or controller is None:
         return {}
-    finalized = {LEVEL: broker.cluster.state.level, **FINALIZED}
     return {
         "supported_features": [
-            {"name": name, "min_version": low, "max_version": high}
-            for name, (low, high) in SUPPORTED.items()
-            if low > 0 or version >= ZERO_ALLOWED
+            {"name": name, "min_version": low, "max_version": high} for name, (low, high) in SUPPORTED.items()
         ],
         "finalized_features": [
             {"name": name, "min_version_level": level, "max_version_level": level}
-            for name, level in finalized.items()
-            if broker.cluster.finalized(NEEDED.get(name, FIRST))
+            for name, level in _finalized(broker).items()
         ],
         "finalized_features_epoch": controller.applied,
     }
@@ -86,7 +69,7 @@ def update_features(
 async def _update(broker: KafkaBroker, body: UpdateFeaturesRequest) -> UpdateFeaturesAnswer:
     """Only Nebula's own feature has several levels. All updates are carried out, or none."""
     wanted = {update["feature"]: update["max_version_level"] for update in body["feature_updates"]}
-    refusal = next(filter(None, (_refusal(name, level) for name, level in wanted.items())), None)
+    refusal = next(filter(None, (_refusal(broker, name, level) for name, level in wanted.items())), None)
     if refusal is None and LEVEL in wanted and not body.get("validate_only"):
         try:
             await broker.level.finalize(wanted[LEVEL])
@@ -101,9 +84,11 @@ async def _update(broker: KafkaBroker, body: UpdateFeaturesRequest) -> UpdateFea
     }  # fmt: skip
 
 
-def _refusal(name: str, level: int) -> str | None:
+def _refusal(broker: KafkaBroker, name: str, level: int) -> str | None:
     text = f"Invalid update version {level} for feature {name}."
     if name not in SUPPORTED:
         return f"{text} This cluster does not support this feature."
     low, high = SUPPORTED[name]
-    return None if low <= level <= high else f"{text} This cluster only supports versions {low}-{high}"
+    if not low <= level <= high:
+        return f"{text} This cluster only supports versions {low}-{high}"
+    return None if name in _finalized(broker) else f"{text} It comes with the cluster's next level: nebula upgrade"

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from twisted.internet.defer import Deferred
 
-from nebula.broker.kafka.apis.lookup import brokers, current_leader, may_create
+from nebula.broker.kafka.apis.lookup import brokers, current_leader
 from nebula.broker.kafka.apis.restored_batches import restore
 from nebula.broker.kafka.publish_queues import QueuedPublish
 from nebula.broker.kafka.refusals import CallRefused, CloseConnection, code_of, known_code
@@ -167,8 +167,6 @@ def _append(
     """
     if (topic.name if topic is not None else name) in INTERNAL:  # whoever writes there commits other people's offsets
         raise CallRefused(errors.INVALID_TOPIC_EXCEPTION, "the topic is the cluster's own")
-    if topic is None and name and may_create(broker, call.caller, name):
-        broker.topics.first_use(name)  # an old client may publish without asking for metadata first; it asks again
     try:
         replica = broker.led(topic, part["index"])
     except CallRefused as refused:

@@ -9,7 +9,7 @@ from twisted.internet.defer import Deferred, gatherResults, succeed
 from nebula.addresses import plain_address
 from nebula.broker.control.change_refusals import ClusterChangeRefused, judged
 from nebula.broker.kafka.refusals import refusal
-from nebula.cluster.access.quotas import IP, AlterQuotas, Entity, plain_entity, wrong
+from nebula.cluster.access.quotas import CLIENT, IP, USER, AlterQuotas, Entity, plain_entity, wrong
 from nebula.wire import errors
 
 if TYPE_CHECKING:
@@ -29,6 +29,12 @@ def describe_client_quotas(
         p["match_type"] not in (EXACT, DEFAULT, ANY) for p in wanted.values()
     ):
         text = "A filter names each kind of entity once, and matches a name, the default, or any."
+        return {"error_code": errors.INVALID_REQUEST, "error_message": text, "entries": None}
+    if strange := sorted(wanted.keys() - {USER, CLIENT, IP, ""}):
+        text = f"Quotas are for user, client-id and ip, not for {strange[0]!r}."
+        return {"error_code": errors.UNSUPPORTED_VERSION, "error_message": text, "entries": None}
+    if "" in wanted or (IP in wanted and len(wanted) > 1):
+        text = "A filter is for user and client-id, or for ip alone."
         return {"error_code": errors.INVALID_REQUEST, "error_message": text, "entries": None}
 
     names = dict(plain_entity(tuple((kind, part["match"]) for kind, part in wanted.items())))

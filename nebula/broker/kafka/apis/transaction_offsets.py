@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, cast
 from twisted.internet.defer import Deferred, maybeDeferred
 
 from nebula.broker.kafka.apis.group_offsets import commit, refused_rows
-from nebula.broker.kafka.refusals import code_of
+from nebula.broker.kafka.refusals import code_of, known_code
 from nebula.cluster.groups.records import TOPIC as GROUPS_TOPIC
 from nebula.cluster.transactions import ProducerEpoch
 from nebula.model import NebulaError, TopicPartition
@@ -53,7 +53,7 @@ async def txn_offset_commit(
         code = code_of(refused)
         if code == errors.PRODUCER_FENCED:  # clients do not know it here
             code = errors.INVALID_PRODUCER_EPOCH
-        return _answer(refused_rows(named, code))
+        return _answer(refused_rows(named, known_code("TxnOffsetCommit", version, code)))
     done: Deferred[OffsetCommitAnswer] = maybeDeferred(commit, broker, named, BEFORE_IDS, producer)  # type: ignore[call-overload]
     return _answer((await done)["topics"])
 

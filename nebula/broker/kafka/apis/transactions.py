@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-import re
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
+from nebula.broker.kafka.pattern_topics import compile_pattern
 from nebula.broker.kafka.refusals import code_of
+from nebula.cluster.groups import GroupError
 from nebula.cluster.groups.records import TOPIC as GROUPS_TOPIC
+from nebula.cluster.topics import INTERNAL
 from nebula.cluster.transactions import ProducerEpoch, Transaction, TransactionPartition, TransactionStatus
 from nebula.model import NebulaError
 from nebula.wire import errors
@@ -29,8 +31,6 @@ NEXT_EPOCH_SINCE = 5
 """First version of EndTxn whose clients go on with the epoch in the answer."""
 LABELS = {status.label: status for status in TransactionStatus}
 """States as ListTransactions filters by them."""
-PATTERN_PARTS = re.compile(r"\.\*|\.|\\[^a-zA-Z0-9]|[^\\.^$*+?{}\[\]|()]")
-"""What a pattern of transactional ids may consist of: ".*", ".", and letters as they are."""
 
 
 async def init_transactions(broker: KafkaBroker, body: InitProducerIdRequest, version: int) -> InitProducerIdAnswer:
@@ -77,10 +77,12 @@ async def _added(
 ) -> list[ResultRow]:
     """The answer's rows. If one partition does not exist, none is added, as in Kafka."""
     places = [(topic["name"], index) for topic in topics for index in topic["partitions"]]
-    codes = {place: 0 if _exists(broker, place) else errors.UNKNOWN_TOPIC_OR_PARTITION for place in places}
+    unknown = broker.unknown(meanwhile=errors.COORDINATOR_LOAD_IN_PROGRESS)
+    codes = {place: 0 if _exists(broker, place) else unknown for place in places}
+    if version < MANY_SINCE:  # only brokers add the cluster's own topics
+        codes.update((place, errors.TOPIC_AUTHORIZATION_FAILED) for place in places if place[0] in INTERNAL)
     if any(codes.values()):
-        unknown = broker.unknown(meanwhile=errors.COORDINATOR_LOAD_IN_PROGRESS)
-        codes = {place: unknown if code else errors.OPERATION_NOT_ATTEMPTED for place, code in codes.items()}
+        codes = {place: code or errors.OPERATION_NOT_ATTEMPTED for place, code in codes.items()}
     else:
         try:
             if verify:
@@ -173,24 +175,30 @@ def list_transactions(
 ) -> security.ListTransactionsAnswer:
     """The call: the transactional ids that this node coordinates. States that are none are named."""
     strange = [state for state in body["state_filters"] if state not in LABELS]
-    fits = pattern(body.get("transactional_id_pattern") or ".*")
-    code = 0
     if broker.transactions.loading:
-        code = errors.COORDINATOR_LOAD_IN_PROGRESS
-    elif fits is None:
-        code = errors.INVALID_REGULAR_EXPRESSION
-    if code or fits is None:
-        return {"throttle_time_ms": 0, "error_code": code, "unknown_state_filters": strange, "transaction_states": []}
+        return {
+            "error_code": errors.COORDINATOR_LOAD_IN_PROGRESS,
+            "unknown_state_filters": strange,
+            "transaction_states": [],
+        }
+    chosen, pattern = dict(_chosen(broker, body)), body.get("transactional_id_pattern")
+    try:
+        names = compile_pattern(pattern)(list(chosen)) if pattern else chosen
+    except GroupError as wrong:
+        return {"error_code": wrong.kafka_code, "unknown_state_filters": strange, "transaction_states": []}
     rows: list[security.ListTransactionsAnswerTransactionStates] = [
-        {"transactional_id": name, "producer_id": row.producer_id, "transaction_state": row.status.label}
-        for name, row in _chosen(broker, body, fits)
+        {
+            "transactional_id": name,
+            "producer_id": chosen[name].producer_id,
+            "transaction_state": chosen[name].status.label,
+        }
+        for name in names
+        if name in chosen
     ]
     return {"throttle_time_ms": 0, "error_code": 0, "unknown_state_filters": strange, "transaction_states": rows}
 
 
-def _chosen(
-    broker: KafkaBroker, body: security.ListTransactionsRequest, fits: Callable[[str], bool]
-) -> Iterable[tuple[str, Transaction]]:
+def _chosen(broker: KafkaBroker, body: security.ListTransactionsRequest) -> Iterable[tuple[str, Transaction]]:
     states = {LABELS.get(state) for state in body["state_filters"]}
     producers, longer_ms = set(body["producer_id_filters"]), body.get("duration_filter", -1)
     now_ms = broker.wall_ms()
@@ -201,44 +209,5 @@ def _chosen(
                 (not states or row.status in states)
                 and (not producers or row.producer_id in producers)
                 and (longer_ms < 0 or (lasts and now_ms - row.started_ms > longer_ms))
-                and fits(name)
             ):
                 yield name, row
-
-
-def pattern(text: str) -> Callable[[str], bool] | None:
-    """A function that says whether a whole id fits a pattern; None for a pattern that is not understood.
-
-    Python's own patterns can take hours for one id, and clients send them. Between two ".*" everything has a fixed length here, so the
-    first place where it fits is as good as any other.
-    """
-    parts = PATTERN_PARTS.findall(text)
-    if "".join(parts) != text:
-        return None
-    pieces = [re.compile(piece, re.DOTALL) for piece in _between(parts)]
-
-    def fits(name: str) -> bool:
-        at = 0
-        for number, piece in enumerate(pieces[:-1]):
-            found = piece.search(name, at) if number else piece.match(name)
-            if found is None:
-                return False
-            at = found.end()
-        last = pieces[-1]
-        if len(pieces) == 1:
-            return last.fullmatch(name) is not None
-        width = sum(1 for _ in PATTERN_PARTS.finditer(last.pattern))
-        return len(name) - at >= width and last.fullmatch(name, len(name) - width) is not None
-
-    return fits
-
-
-def _between(parts: list[str]) -> list[str]:
-    """What stands between the ".*" of a pattern."""
-    pieces = [""]
-    for part in parts:
-        if part == ".*":
-            pieces.append("")
-        else:
-            pieces[-1] += re.escape(part) if len(part) == 1 and part != "." else part
-    return pieces

@@ -21,8 +21,6 @@ if TYPE_CHECKING:
     from nebula.broker.kafka.broker import Caller, KafkaBroker
     from nebula.wire.bodies import login, security
 
-SHORTEST_SALT = 12
-"""Bytes. Clients refuse shorter ones."""
 LONGEST_NAME = 255
 
 
@@ -112,8 +110,8 @@ def _credential(user: str, mechanism: str, row: login.AlterUserScramCredentialsR
         wrong = f"A user's name has 1 to {LONGEST_NAME} printable characters, and none that clients write in different ways."
     elif not ITERATIONS <= iterations <= MOST_ITERATIONS:
         wrong = f"{iterations} iterations; allowed are {ITERATIONS} to {MOST_ITERATIONS}."
-    elif len(salt) < SHORTEST_SALT or not row["salted_password"]:
-        wrong = f"The salt has {len(salt)} bytes; it needs {SHORTEST_SALT}, and a password."
+    elif not salt or not row["salted_password"]:
+        wrong = "A credential needs a salt, and a password."
     if wrong:
         raise CallRefused(errors.UNACCEPTABLE_CREDENTIAL, wrong)
     made = keys(mechanism, bytes(row["salted_password"]))

@@ -5,6 +5,7 @@ A client with a delegation token says ``tokenauth=true`` at the end of its first
 
 from __future__ import annotations
 
+from base64 import b64encode
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Protocol
@@ -14,7 +15,7 @@ from twisted.internet.defer import Deferred
 
 from nebula.broker.kafka.login.exchange import LONGEST, LoginFailed, Proved, Reply
 from nebula.cluster.access.users import SetCredential
-from nebula.wire.scram import is_refused
+from nebula.wire.scram import USUAL_SALT, is_refused
 
 BY_TOKEN = ",tokenauth=true"
 
@@ -53,7 +54,7 @@ class ScramExchange:
         self._user = user = self._refused_name or user
         found = self._known = self._of_token or self._credential(user, self._mechanism)
         salt, stored, server = (bytes.fromhex(key) for key in (found.salt, found.stored_key, found.server_key))
-        return salt, stored, server, found.iterations
+        return salt.ljust(USUAL_SALT), stored, server, found.iterations  # `_begin` tells the real salt
 
     def answer(self, token: bytes) -> Reply | Deferred[Reply]:
         """Both messages of the client. :raises LoginFailed: (perhaps as failure) one is not valid, or the proof is wrong."""
@@ -83,6 +84,8 @@ class ScramExchange:
             self._server.client_first_bare = f"n={rest}"
         else:
             self._server.set_client_first(message)
+        assert self._known is not None
+        self._server.salt = b64encode(bytes.fromhex(self._known.salt)).decode()
         return Reply(self._server.get_server_first().encode())
 
     def _begin_by_token(self, message: str) -> Deferred[Reply]:
