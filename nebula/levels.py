@@ -34,6 +34,8 @@ CONSUMER_PROTOCOL: Level = THIRD
 """Groups whose coordinator assigns (KIP-848, KIP-1071), and configs of single groups."""
 SHARE_GROUPS: Level = THIRD
 """Groups that read a partition together like a queue (KIP-932), and the topic with their states."""
+SEGMENT_LISTS: Level = FOURTH
+"""Checkpoints of long logs have the rows of older segments in a file of their own."""
 
 
 class FinalizedLevel:

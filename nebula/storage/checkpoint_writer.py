@@ -6,10 +6,11 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import NamedTuple
 
+from nebula.levels import SEGMENT_LISTS, FinalizedLevel
 from nebula.model import InvariantBroken, Position
 from nebula.storage.background import LogJobs
 from nebula.storage.chain import Chain
-from nebula.storage.checkpoint import Checkpoint
+from nebula.storage.checkpoint import Checkpoint, SegmentList
 from nebula.storage.disk import is_full, write_cache
 from nebula.storage.durability import Durability
 from nebula.storage.files import SegmentFiles
@@ -37,7 +38,7 @@ class CheckpointWriter:
 
     def __init__(
         self, files: SegmentFiles, jobs: LogJobs, chain: Chain, outline: Outline, durability: Durability, snapshots: Snapshots,
-        place: Position, behind: int,
+        place: Position, behind: int, level: FinalizedLevel,
     ) -> None:  # fmt: skip
         """`place` is the position of the checkpoint on disk, and so many bytes of the log lie `behind` it."""
         self._files = files
@@ -46,6 +47,9 @@ class CheckpointWriter:
         self._outline = outline
         self._durability = durability
         self._snapshots = snapshots
+        self._level = level
+        self._list: SegmentList | None = None
+        """The list that the checkpoint on disk names, if that is certain."""
         self.written = self.claimed = place
         self._counted = chain.appended - behind
         """How much the chain had appended when the checkpoint last moved."""
@@ -89,7 +93,7 @@ class CheckpointWriter:
             return True
         self._write_cache(made)
         try:
-            self._files.disk.replace_file(self._files.layout.checkpoint, made.checkpoint.encode())
+            self._list = self._writing(made.checkpoint)()
         except OSError as error:
             if needed or not is_full(error):
                 raise
@@ -97,6 +101,10 @@ class CheckpointWriter:
         self.written = self.claimed = made.checkpoint.position
         self._counted = self._chain.appended
         return True
+
+    def _writing(self, checkpoint: Checkpoint) -> Callable[[], SegmentList | None]:
+        known, self._list = self._list, None  # the work may fail, or be withdrawn, at any step
+        return checkpoint.writing(self._files.disk, self._files.layout, known, self._level.now >= SEGMENT_LISTS)
 
     def _write_cache(self, made: PreparedCheckpoint) -> None:
         if made.cache is not None:
@@ -135,18 +143,18 @@ class CheckpointWriter:
         self._write_soon(made.checkpoint, then)
 
     def _write_soon(self, checkpoint: Checkpoint, then: Callable[[], None]) -> None:
-        disk, path, data = self._files.disk, self._files.layout.checkpoint, checkpoint.encode()
+        write, named = self._writing(checkpoint), list[SegmentList | None]()
         counted, self._counted = self._counted, self._chain.appended
         self.claimed, self.busy = max(self.claimed, checkpoint.position), True
 
         def work() -> None:
-            disk.replace_file(path, data)
+            named.append(write())
             then()
 
         def done(error: BaseException | None) -> None:
             self.busy = False
             if error is None:
-                self.written = checkpoint.position
+                self.written, self._list = checkpoint.position, named[0]
                 return
             self._counted = counted  # it was not written, so it is due again
             if not is_full(error):

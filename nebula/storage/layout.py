@@ -14,6 +14,7 @@
                 name                                TOPIC-INDEX, only where that does not fit into the directory's own name
                 start                               start record, and the log's generation; see `start.py`
                 checkpoint                          what recovery need not read again; see `checkpoint.py`
+                CHECKSUM.segments                           the checkpoint's rows of older segments, if there are many
                 cleaning                            how far it is compacted; see `cleaning.py`
                 quarantine                          how far it had reached before it lost something; see `quarantine.py`
                 damaged/                            what a repair has cut off meanwhile; see `cut_off_segments.py`
@@ -153,6 +154,9 @@ class LogLayout:
     def cleaned(self, generation: int, base: Position) -> str:
         """The file into which compaction rewrites a segment."""
         return self.segment(generation, base)[: -len(".log")] + ".cleaned"
+
+    def segment_list(self, checksum: int) -> str:
+        return f"{self.directory}/{checksum:08x}.segments"
 
     def leftovers(self, disk: Disk, *suffixes: str) -> list[str]:
         """The files in this directory whose names end with one of `suffixes`."""

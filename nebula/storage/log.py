@@ -27,6 +27,7 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import NoReturn
 
+from nebula.levels import FinalizedLevel
 from nebula.model import START, Buffer, InvariantBroken, Offset, Position
 from nebula.records.batch import Header
 from nebula.records.entries import Entry, Run
@@ -66,7 +67,8 @@ class NebulaLog(Outlined):
     create = staticmethod(create_log)
 
     def __init__(
-        self, files: SegmentFiles, found: Recovery, segment_bytes: int, background: Background, spares: Spares | None, mark: SyncMark | None
+        self, files: SegmentFiles, found: Recovery, segment_bytes: int, background: Background, spares: Spares | None,
+        mark: SyncMark | None, level: FinalizedLevel,
     ) -> None:  # fmt: skip
         """Open what recovery has found."""
         self.quarantine = found.quarantine
@@ -79,6 +81,7 @@ class NebulaLog(Outlined):
         self._spares = spares
         self._reserve = spares.reserve() if spares is not None else None
         self._mark = mark
+        self._level = level
         self._join(
             files, found.outline(), segment_bytes, found.segments, found.active, found.checkpointed, found.read_bytes
         )
@@ -98,7 +101,7 @@ class NebulaLog(Outlined):
         self._reader = LogReader(chain, outline)
         safe = self._durability = Durability(outline.start.position, chain.end, self._mark)
         checkpoints = self._checkpoints = CheckpointWriter(
-            files, self._jobs, chain, outline, safe, self.snapshots, checkpointed, behind
+            files, self._jobs, chain, outline, safe, self.snapshots, checkpointed, behind, self._level
         )
         self.ages = Ages(files, chain)
         self.beginning = LogStart(files, self._jobs, chain, outline, safe, checkpoints)
@@ -108,6 +111,7 @@ class NebulaLog(Outlined):
     def open(
         cls, disk: Disk, path: str, *, segment_bytes: int = SEGMENT_BYTES, verify: bool = False,
         background: Background | None = None, spares: Spares | None = None, mark: SyncMark | None = None,
+        level: FinalizedLevel | None = None,
     ) -> NebulaLog:  # fmt: skip
         """Open a log and recover it.
 
@@ -115,6 +119,7 @@ class NebulaLog(Outlined):
         :param background: does slow work elsewhere. Without it that is done in place.
         :param spares: has prepared files. Without them every segment's file grows from nothing.
         :param mark: says how far the log was synced. Without it rot behind the checkpoint looks like a torn tail.
+        :param level: says which releases must be able to read the files. Without it, only this one.
         :raises DecodeError: the start file is damaged. Nothing is deleted because of that.
         """
         layout = LogLayout(path)
@@ -123,7 +128,9 @@ class NebulaLog(Outlined):
         marked = mark.begin(generation) if mark is not None else None
         found = Recovery(files, start, verify=verify, marked=marked, had=mark.had if mark is not None else START)
         found.run()
-        return cls(files, found, segment_bytes, background or ImmediateBackground(), spares, mark)
+        return cls(
+            files, found, segment_bytes, background or ImmediateBackground(), spares, mark, level or FinalizedLevel()
+        )
 
     def close(self, save: bool = True) -> None:
         """Close all files. The last writes are not synced here, but by the group commit.

@@ -122,8 +122,8 @@ class Recovery:
         if quarantined:
             self._know(self._read_quarantine())
         doubted = (quarantined and not self._surveyed) or rewriting or self._verify
-        believed = checkpoint is not None and not doubted and self._resume(checkpoint)
-        if not believed:
+        whole = checkpoint.whole(self._disk, self._layout) if checkpoint is not None and not doubted else None
+        if whole is None or not self._resume(whole):
             self._from_scratch()
         yield from self._extend()
         yield from self._follow()
@@ -181,9 +181,8 @@ class Recovery:
 
     def _resume(self, checkpoint: Checkpoint) -> bool:
         """Believe the checkpoint, if its files are there and its last batch is in them."""
-        rows = [
-            r for i, r in enumerate(checkpoint.segments) if self._is_needed([s.base for s in checkpoint.segments], i)
-        ]
+        bases = [row.base for row in checkpoint.segments]
+        rows = [row for i, row in enumerate(checkpoint.segments) if self._is_needed(bases, i)]
         last = rows[-1]
         here = [base for base in self._bases if rows[0].base <= base <= last.base]
         if checkpoint.position < self._start.position or here != [row.base for row in rows]:

@@ -652,7 +652,7 @@ class ReplicaFiles:
         environment = self._environment
         return with_room(environment.space, lambda: NebulaLog.open(
             self._disk, path, segment_bytes=segment_bytes, background=environment.background, spares=self._spares,
-            verify=environment.verify, mark=self._marks.of(group),
+            verify=environment.verify, mark=self._marks.of(group), level=environment.level,
         ))  # fmt: skip
 
     def _create(self, path: str, group: GroupID, name: str, voters: tuple[Voter, ...]) -> None:
