@@ -78,6 +78,7 @@ class ReplicaMover:
         :param followers: who follows the controller's log, as voter or as learner: every node.
         """
         led = [replica for replica in self._due(now, unsettled) if goals.get(replica.group)]
+        self._forget()
         self._feeding = {p.group for p in led if p.members.learners and p.group != CONTROLLER}
         self.handing = 0
         self._busy = set()
@@ -99,6 +100,12 @@ class ReplicaMover:
     def moving(self) -> int:
         """Groups led here that are not at their goal, as of the last look."""
         return len(self._busy)
+
+    def _forget(self) -> None:
+        """Forget changes that are committed, and all about groups that are not led here any more."""
+        groups = self._replicas.groups
+        self._changed = {g: end for g, end in self._changed.items() if g in groups and end > groups[g].commit}
+        self._ready_since = {g: at for g, at in self._ready_since.items() if g in groups and groups[g].serving}
 
     def _due(self, now: float, unsettled: Set[GroupID]) -> Iterable[Replica]:
         """The groups to look at: those that are on their way, and now and then some of the others."""

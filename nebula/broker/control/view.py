@@ -125,6 +125,8 @@ class ClusterView(ReplicaListener):
         """A command was applied to the state."""
         if isinstance(command, DeleteTopic) and "error" not in outcome:
             self._unled.clear()
+            for group in outcome["groups"]:
+                self._hints.pop(group, None)
             self._deleted(command.name, outcome["topic_id"])
         if isinstance(command, UserCommand | TokenCommand):
             for listener in self._listeners:
@@ -137,12 +139,17 @@ class ClusterView(ReplicaListener):
             self._deleted(before.topics.by_id[topic_id].name, topic_id)
         for listener in self._listeners:
             listener.restored()
+        self._hints = {group: hint for group, hint in self._hints.items() if not self._is_deleted(group)}
         self._unled.clear()
         self._waits.changed()
 
     def _deleted(self, name: str, topic_id: str) -> None:
         for listener in self._listeners:
             listener.topic_deleted(name, topic_id)
+
+    def _is_deleted(self, group: GroupID) -> bool:
+        """Did the group belong to a topic that is gone? Numbers of groups only grow, so a higher one may still come."""
+        return CONTROLLER < group < self.state.next_group and group not in self.state.topics.by_group
 
     def _changed(self, name: str) -> None:
         for listener in self._listeners:
@@ -243,7 +250,7 @@ class ClusterView(ReplicaListener):
         """A peer says which groups it leads."""
         for group, term, name in rows:
             known = self._hints.get(group, (0, ""))
-            if term >= known[0] and (term, name) != known:
+            if term >= known[0] and (term, name) != known and not self._is_deleted(group):
                 self._hints[group] = (term, name)
                 self._hint_changed(group)
         self._waits.changed()

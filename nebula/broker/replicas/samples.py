@@ -27,6 +27,9 @@ class ReplicaSamples(ReplicaListener):
         if replica.leader is not None:
             self._elections[replica.name] += 1
 
+    def closing(self, replica: Replica) -> None:
+        self._elections.pop(replica.name, None)
+
     def samples(self) -> Iterator[Sample]:
         """All of them."""
         yield "nebula_log_damaged", (), self._replicas.damaged()

@@ -259,3 +259,17 @@ class UnformedTests(SynchronousTestCase):
         self.successResultOf(view.wait_for_controller())
         self.successResultOf(view.wait_for_seen_topics())
         self.failureResultOf(view.submit(DeleteTopic("a")), ControllerUnreachable)
+
+
+class DeletedTests(ViewTestCase):
+    """What stays of a deleted topic."""
+
+    def test_hints_go(self) -> None:
+        """If this failed, a program that makes and deletes topics all day would fill the nodes' memory."""
+        self.view.hinted([(1, 5, "n2"), (2, 5, "n2"), (3, 5, "n2")])
+        self.view.applied(DeleteTopic("a"), self.state.apply(encode(DeleteTopic("a"))))
+        self.view.hinted([(1, 6, "n2")])
+        self.assertEqual([self.view.leader(group)[0] for group in (1, 2, 3)], [None, "n2", "n2"])
+        self.state.apply(encode(DeleteTopic("b")))
+        self.view.restored(ClusterState())
+        self.assertEqual([self.view.leader(group)[0] for group in (1, 2, 3)], [None, None, "n2"])
