@@ -55,6 +55,8 @@ class Chain:
         self.report_damage = report_damage
         self.segment_bytes = segment_bytes
         """When a batch does not fit, the next segment begins. A batch larger than this has a segment of its own."""
+        self._syncs = 0
+        """Sync rounds of the last segment."""
         self.appended = 0
         """How many bytes were appended since the log was opened."""
         self.cursors: dict[tuple[str, Position | Offset], tuple[Position, int, Position]] = {}
@@ -172,7 +174,7 @@ class Chain:
         segment.last = LastBatch(last + at, int.from_bytes(entries[-1].data[at + 17 : at + 21], "big"))
         self.appended += segment.size - before
         if self._reserve is not None and self._reserve.worthwhile and self._is_filled(segment):
-            self._reserve.want(self.segment_bytes)
+            self._reserve.want(self.segment_bytes, segment.size // max(1, self._syncs))
 
     def roll(self) -> None:
         """End the segment that is written to, unless it is empty, and begin the next."""
@@ -189,6 +191,7 @@ class Chain:
         if file.size() - full.size > WASTE:
             file.truncate(full.size)
         self._sealed.store_soon(full, index)
+        self._syncs = 0
         self._unsynced.leave(file)
 
     def _is_filled(self, segment: Segment) -> bool:
@@ -216,6 +219,7 @@ class Chain:
 
     def hand_out(self) -> list[Syncable]:
         """Everything that was written or named since the last call. The caller must request its sync at once."""
+        self._syncs += 1
         return self._unsynced.hand_out(self.active.file)
 
     def sync_between(self, place: Position, end: Position) -> Position:

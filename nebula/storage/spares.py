@@ -2,7 +2,8 @@
 
 Syncing a growing file is slow: its fdatasync must also journal the file's size and its new blocks. So once a log has filled one
 segment, the file for its next one is made in the background. It is filled with zeros and synced. When the segment begins, the file
-only gets its name.
+only gets its name. A log with large writes would write everything twice that way, so its file's blocks are only reserved: they read as
+zeros too, but the first write into each has to be journaled.
 
 Rules:
 
@@ -33,6 +34,10 @@ With 1 MiB, publishes of 100 kB one at a time had a p90 of 6 ms instead of 3, an
 PATIENCE = 4
 """A log loses its prepared file after so many requests of others for each file held, because it has fallen silent. With fewer, busy logs
 would take files from each other, and every segment would be written twice for nothing."""
+LARGE_SYNC = 64 << 10
+"""Bytes of a log's average sync from which on reserved blocks cost less than zeros."""
+MOST_RETIRED = 32
+"""Retired files that are kept, however small they are."""
 _ZEROS = bytes(STEP)
 
 
@@ -68,7 +73,9 @@ class Spares:
         file = self._disk.open(path)
         size = file.size()
         file.close()
-        if not 0 < size <= min(PREPARED_BYTES, self._most_bytes - self.held_bytes):
+        if len(self._retired) >= MOST_RETIRED or not 0 < size <= min(
+            PREPARED_BYTES, self._most_bytes - self.held_bytes
+        ):
             self._disk.unlink(path)
             return
         kept = self._name()
@@ -79,7 +86,7 @@ class Spares:
         self._names += 1
         return f"{self._directory}/{self._names}"
 
-    def begin(self, reserve: Reserve, size: int) -> bool:
+    def begin(self, reserve: Reserve, size: int, zeros: bool) -> bool:
         """Begin to prepare a file of about `size` bytes. False if there is no room for it."""
         size = min(size, PREPARED_BYTES)
         self._asked += 1
@@ -93,7 +100,7 @@ class Spares:
             del self._retired[path]
         self._held[reserve] = size, self._asked
         reserve.begun(path)
-        reserve.job = self._background.submit(lambda: self._prepare(path, size), reserve.prepared)
+        reserve.job = self._background.submit(lambda: self._prepare(path, size, zeros), reserve.prepared)
         return True
 
     def _evict(self, wanted: int) -> bool:
@@ -105,10 +112,15 @@ class Spares:
                 wanted -= size
         return wanted <= 0
 
-    def _prepare(self, path: str, size: int) -> None:
-        """Fill a file with zeros, and sync it. Runs in the background."""
+    def _prepare(self, path: str, size: int, zeros: bool) -> None:
+        """Fill a file with zeros or give it new blocks, and sync it. Runs in the background."""
         file = self._disk.open(path, create=True)
         try:
+            if not zeros:
+                file.truncate(0)
+                file.prepare(size)
+                file.sync()
+                return
             if file.size() > size:
                 file.truncate(size)
             for at in range(0, size, STEP):
@@ -146,12 +158,12 @@ class Reserve:
         """The log has filled a segment: it will need a file for the next, and one for that behind it."""
         self.worthwhile = True
 
-    def want(self, size: int) -> None:
-        """Let a file of `size` bytes be prepared, unless there is one."""
+    def want(self, size: int, each_sync: int = 0) -> None:
+        """Let a file of `size` bytes be prepared, unless there is one. The log has lately written so many bytes for `each_sync`."""
         if not self._tried:
             self._tried = True
             if not self._busy and not self.ready:
-                self._spares.begin(self, size)
+                self._spares.begin(self, size, each_sync < LARGE_SYNC)
 
     def begun(self, path: str) -> None:
         """A file is being prepared there."""

@@ -25,7 +25,12 @@ from nebula.records.record import build_batch
 
 @cache
 def kernel_in_c() -> Any:
-    """The kernel, compiled from the present source: the installed one may be older, or run in Python."""
+    """The kernel of the present source. It is compiled here only if the installed one is older: the installation may have had the only
+    compiler."""
+    if (builder.HERE / builder.COMPILED).exists() and builder.source() == (
+        installed := loaded(builder.HERE / builder.COMPILED)
+    ).SOURCE:
+        return installed
     with tempfile.TemporaryDirectory() as folder:
         path = Path(folder, builder.COMPILED)
         why = builder.compile_kernel(path)

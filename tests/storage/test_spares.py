@@ -10,7 +10,7 @@ from nebula.model import Position
 from nebula.storage import NebulaLog
 from nebula.storage.background import ImmediateBackground
 from nebula.storage.segment import walk
-from nebula.storage.spares import PATIENCE
+from nebula.storage.spares import LARGE_SYNC, MOST_RETIRED, PATIENCE
 from tests.simulator.disk import SimulatedDisk
 from tests.storage.world import (
     PATH,
@@ -188,6 +188,14 @@ class KeptTests(SynchronousTestCase):
         self.assertTrue(inodes & {id(self.disk._seen[path]) for path in self.disk.files()})
         self.assertEqual(content(reopen(self.disk)), joined(entries[-3:] + more))
 
+    def test_small_files_are_bounded_too(self) -> None:
+        """If this failed, each small segment that compaction replaces would leave a file behind, until the next start."""
+        log = create(self.disk, spares=spares_on(self.disk))
+        entries = fill(log, 20 * MOST_RETIRED)
+        self.assertGreater(len(log.rows()), 2 * MOST_RETIRED)
+        log.delete_before(start_at(entries[-4].end, ((1, 0),)))
+        self.assertLessEqual(len(self.disk.listdir("/n1/spares")), MOST_RETIRED + 1)
+
     def test_leftovers_of_a_crash_are_removed(self) -> None:
         """Broken: every crash leaves files that nobody owns."""
         spares_on(self.disk).reserve().want(600)
@@ -234,6 +242,20 @@ class EarlierLifeTests(SynchronousTestCase):
                     self.assertFalse(any(image.seen) or any(image.durable))
                     seen += 1
         self.assertGreater(seen, 5)
+
+    def test_large_writes_get_reserved_blocks(self) -> None:
+        """If this failed, large batches would be written twice, or a file with reserved blocks would still have old batches."""
+        disk = StoppableDisk()
+        spares = spares_on(disk)
+        reserve, old = spares.reserve(), disk.open("/n1/old", create=True)
+        old.pwritev([b"old" * 300], 0)
+        old.sync()
+        spares.retire("/n1/old")
+        writes = disk.operations.get("write")
+        reserve.want(800, LARGE_SYNC)
+        self.assertEqual(disk.operations.get("write"), writes)
+        image = disk._seen[reserve._path]
+        self.assertEqual((bytes(image.seen), bytes(image.durable), bool(writes)), (bytes(800), bytes(800), True))
 
     def test_a_whole_old_file_behind_the_end(self) -> None:
         """Broken: what stands behind a torn tail, of this log's or another's earlier terms, becomes part of the log."""

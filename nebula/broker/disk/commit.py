@@ -36,18 +36,19 @@ INLINE_FILES = 8
 FEW_FILES = 2
 """Files that the thread syncs one after the other; more of them go to `Syncs`."""
 
-QUICK_S = 0.003
-"""A round is synced in place if it is expected to take less than this; a reactor turn under load takes as long."""
+QUICK_S = 0.005
+"""Small rounds are synced in place while most of the latest took less than this; a reactor turn under load takes as long."""
 
 PAUSE_S = 0.02
 """Between two tries to open a directory."""
 
-AVERAGE_WEIGHT = 0.125
-"""Weight of the newest round in the moving average: one hiccup of 20 ms is noticed, and forgotten in ten rounds."""
+LATEST = 9
+"""Rounds that are asked. Their average would not do: one slow round among quick ones says nothing of the next."""
 
 LONG_S, WARY_S = 0.1, 300.0
-"""A disk that once took `LONG_S` for a file may do so again. Nothing is synced in place for the next `WARY_S` seconds: each time
-the whole node would stand still, and with a hiccup of a second lose all that it leads (scenario 22)."""
+"""A disk that once took `LONG_S` for a round may do so again, and each time the whole node would stand still; with a hiccup of a second
+it would lose all that it leads (scenario 22). So nothing is synced in place for a while: `WARY_S` after five times as long a round, and
+less by the square after a shorter one."""
 
 
 class _Round:
@@ -142,7 +143,8 @@ class GroupCommit:
         self._sync = sync = sync or system.files.fdatasync
         self._inline_bytes = inline_bytes
         self.syncs = Syncs(sync, sync_system, system)
-        self._average_s = 0.0
+        self._slow = 0
+        """A bit for each of the latest small rounds: did it take `QUICK_S`?"""
         self._wary_until = float("-inf")
         self._duplicates = duplicates
         self._waiting = self._round()
@@ -198,17 +200,18 @@ class GroupCommit:
         seconds = self._system.monotonic() - began
         self.rounds += 1
         self.timing.observe(seconds)
-        self._expect(seconds / len(fds))
+        self._expect(seconds)
         self._call(done, error)
         self._busy = False
         if self._waiting.done:
             self._run_rounds()
 
     def _expect(self, seconds: float) -> None:
-        """A file of a small round took so long."""
-        self._average_s += (seconds - self._average_s) * AVERAGE_WEIGHT
+        """A small round took so long."""
+        self._slow = (self._slow << 1 | (seconds >= QUICK_S)) % (1 << LATEST)
         if seconds > LONG_S:
-            self._wary_until = self._system.monotonic() + WARY_S
+            wary_s = WARY_S * min(1.0, seconds / (5 * LONG_S)) ** 2
+            self._wary_until = max(self._wary_until, self._system.monotonic() + wary_s)
 
     def stop(self) -> None:
         """Sync what was requested, answer it, and end the thread. Blocks for as long as the disk takes."""
@@ -241,7 +244,7 @@ class GroupCommit:
 
     def _is_quick(self, files: int, nbytes: int) -> bool:
         """Is so much expected to be on disk in a moment?"""
-        if nbytes >= self._inline_bytes or files > INLINE_FILES or self._average_s * files >= QUICK_S:
+        if nbytes >= self._inline_bytes or files > INLINE_FILES or 2 * self._slow.bit_count() > LATEST:
             return False
         return self._system.monotonic() >= self._wary_until
 
@@ -276,7 +279,7 @@ class GroupCommit:
         if current.files:
             self.timing.observe(current.seconds)
             if len(current.files) <= INLINE_FILES and current.nbytes < self._inline_bytes:
-                self._expect(current.seconds / min(len(current.files), FEW_FILES))
+                self._expect(current.seconds)
         if self._failed is None and current.error is not None:
             self._failed = current.error
         for done in current.done:

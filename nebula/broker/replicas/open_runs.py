@@ -24,6 +24,11 @@ RUN_BYTES = 256 << 10
 """With more than this a run is closed, and another one begins: an entry has to fit into a segment, and followers check it as a whole."""
 
 
+def times(admission: Admission, now_ms: int) -> tuple[int, int]:
+    """The oldest and the latest time that a record may have now, as numbers of 64 bits: the kernel takes no others."""
+    return max(now_ms - admission.before_ms, -(1 << 63)), min(now_ms + admission.after_ms, (1 << 63) - 1)
+
+
 class RunWaiter(Protocol):
     """Somebody who waits for the commit of one or several runs."""
 
@@ -54,7 +59,7 @@ class OpenRun:
         self.log_start = log_start
         self.room = min(room, RUN_BYTES)
         self.most_bytes = admission.max_bytes
-        self.oldest_ms, self.latest_ms = now_ms - admission.before_ms, now_ms + admission.after_ms
+        self.oldest_ms, self.latest_ms = times(admission, now_ms)
         self.producers = producers
         self.grown = 0
         self.entered = False

@@ -11,7 +11,7 @@ from typing import Any, cast
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.disk.commit import LONG_S, WARY_S, GroupCommit
+from nebula.broker.disk.commit import LATEST, LONG_S, QUICK_S, WARY_S, GroupCommit
 from nebula.broker.disk.system import SYSTEM, System
 from nebula.broker.process.worker import Worker
 from nebula.model import DiskFailed
@@ -80,12 +80,7 @@ class CommitTests(SynchronousTestCase):
         files = [CountingFile() for _ in range(3)]
         self.commit.request(files, 3, self.results.append)
         self.assertEqual([file.syncs for file in files], [[threading.current_thread().name]] * 3)
-        self.commit._average_s = 0.002  # three of them would take twice as long as a turn
-        self.commit.request(files, 3, self.results.append)
-        self.reactor.turn()
-        self.assertEqual([file.syncs[1:] for file in files], [["nebula-commit"]] * 3)
         many = [CountingFile() for _ in range(30)]
-        self.commit._average_s = 0.0
         self.commit.request(many, 3, self.results.append)
         self.reactor.turn()
         self.assertEqual([file.syncs for file in many], [["nebula-commit"]] * 30)
@@ -108,11 +103,14 @@ class CommitTests(SynchronousTestCase):
     def test_slow_disk_leaves_the_reactor(self) -> None:
         """Broken: small syncs on a disk that has become slow go on stopping the reactor."""
         file = CountingFile()
-        self.commit._average_s = 0.01
+        for _ in range(LATEST // 2):
+            self.commit._expect(10 * QUICK_S)
+        self.assertTrue(self.commit._is_quick(1, 1), "a few slow rounds are no slow disk")
+        self.commit._expect(QUICK_S)
         self.commit.request([file], 1, self.results.append)
         self.reactor.turn()
         self.assertEqual(file.syncs, ["nebula-commit"])
-        while self.commit._average_s >= 0.003:
+        while not self.commit._is_quick(1, 1):
             self.commit.request([file], 1, self.results.append)
             self.reactor.turn()
         self.commit.request([file], 1, self.results.append)
@@ -129,7 +127,6 @@ class CommitTests(SynchronousTestCase):
         hiccup = CountingFile(lambda: now.append(now.pop() + LONG_S * 2))
         commit.request([hiccup], 1, self.results.append)
         self.assertNotEqual(hiccup.syncs, ["nebula-commit"])
-        commit._average_s = 0.0  # many quick rounds later
         commit.request([file], 1, self.results.append)
         self.reactor.turn()
         now[0] += WARY_S

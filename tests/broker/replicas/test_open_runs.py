@@ -50,6 +50,16 @@ class OpenRunTests(SynchronousTestCase):
         self.assertEqual([len(message.run.chunks) for message in sent], [1, 1])
         self.assertEqual(self.leader.replica.produced.requests, 20)
 
+    def test_the_widest_bounds_of_time(self) -> None:
+        """If this failed, a topic with Kafka's old default for message.timestamp.after.max.ms would take no publish."""
+        most = str((1 << 63) - 1)
+        self.leader.create(ALONE, message_timestamp_after_max_ms=most, message_timestamp_before_max_ms=most)
+        data = [{"name": ALONE, "partition_data": [{"index": 0, "records": batch()}]}]
+        body = {"transactional_id": None, "acks": -1, "timeout_ms": 9, "topic_data": data}
+        self.leader.client.frame_received(memoryview(b"".join(wire.encode_request(0, 7, 1, "c", body)))[4:])
+        self.leader.run()
+        self.assertEqual(([row["error_code"] for row in self.rows()], self.leader.generic), ([0], 0))
+
     def test_a_run_of_an_older_term(self) -> None:
         """If this failed, batches with the offsets of a leader that was deposed in the same turn would get into the log."""
         self.publish(0)
