@@ -8,12 +8,12 @@ A backup is a place with two kinds of files:
   groups, configs, users, rights and quotas.
 
 Whatever was interrupted is repeated: chunks that are whole stay, and a catalog is written last. Committed offsets are read before the
-ends of the partitions, so no group is ahead of its records.
+ends of the partitions, and none is restored beyond them.
 
 - `catalog`: the catalog and its form as JSON.
 - `places`: where a backup is kept: a directory, or one tar file.
 - `batches`: what is changed in batches on their way into a backup, and on their way back.
 - `cluster_access`: the calls that a client is asked for.
 - `making`, `restoring`: both ways.
-- `checking`: whether a backup could be restored.
+- `checking`: what is whole in a backup, and what is not.
 """

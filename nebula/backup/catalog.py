@@ -16,6 +16,8 @@ class BackupFailed(NebulaError):
     """A backup could not be made, read or restored; the text says why."""
 
     code = "NEB-3401"
+    advises = True
+    """Its text says what to do, so the command adds no general remedy."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -23,7 +25,8 @@ class KeptTopic:
     """A topic."""
 
     id: str
-    """In hex. Its chunks are filed under it, so a topic that was made again under the same name has others."""
+    """In hex. Its chunks are filed under it, so a topic that was made again under the same name has others. A compacted topic is
+    copied anew from time to time: behind its id stands when the copy was begun."""
     replicas: int
     configs: dict[str, str]
     """Those that were set for it."""

@@ -1,42 +1,85 @@
-"""Reads a whole backup, and says whether it could be restored."""
+"""Reads chunks with care: what is whole is given, and what is damaged or missing is named."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Iterator
+from typing import NamedTuple
 
 from nebula.backup.catalog import BackupFailed
-from nebula.backup.making import chunks, moments
+from nebula.backup.making import KeptChunk, chunks, moments, readable
 from nebula.backup.places import Place
-from nebula.model import InvalidBatch
-from nebula.records.batch import crc_ok, walk
+from nebula.model import InvalidBatch, Offset
+from nebula.records.batch import Header, crc_ok, walk
+
+NAMED = 20
+"""Most faults that one message names."""
+
+
+class Gap(NamedTuple):
+    """Offsets of a partition whose records a backup should have, and has not."""
+
+    first: Offset
+    end: Offset
+    why: str
+
+
+def uncovered(row: Iterable[KeptChunk], at: Offset, end: Offset) -> Iterator[Gap]:
+    """The offsets from `at` to `end` for which a partition has no chunk."""
+    for chunk in row:
+        if at < min(chunk.first, end):
+            yield Gap(at, min(chunk.first, end), "their file is missing")
+        at = max(at, chunk.end)
+    if at < end:
+        yield Gap(at, end, "their file is missing")
+
+
+def whole_batches(place: Place, chunk: KeptChunk, lost: Callable[[Gap], object]) -> Iterator[tuple[memoryview, Header]]:
+    """The batches of a chunk that are whole. `lost` is told of the offsets between them where others are not."""
+    behind, why = chunk.first, ""
+    try:
+        data = memoryview(place.read(chunk.name))
+        for where, header in walk(data):
+            # The checksum does not cover a batch's offset. The first batch may begin before its chunk does.
+            placed = (behind if where else 0) <= header.base_offset < chunk.end and chunk.first < header.end_offset
+            if not placed or not crc_ok(data, where):
+                why = why or f"{chunk.name} is damaged at byte {where}"
+                continue
+            if why:
+                lost(Gap(behind, header.base_offset, why))
+            behind, why = header.end_offset, ""
+            yield data[where : where + header.size], header
+    except InvalidBatch as damaged:
+        why = why or f"{chunk.name} is damaged: {damaged}"
+    except OSError as error:
+        why = f"{chunk.name} cannot be read: {error.strerror or error}"
+    if why:
+        lost(Gap(behind, chunk.end, why))
+
+
+def listed(faults: list[str]) -> str:
+    """Some faults as one text."""
+    return "; ".join(faults[:NAMED]) + (f"; and {len(faults) - NAMED:,} more" if len(faults) > NAMED else "")
 
 
 def checked(place: Place, told: Callable[[int], object]) -> int:
-    """How many batches it has. `told` is called with the number of files just read.
+    """How many batches a backup has. `told` is called with the number of files just read.
 
-    :raises BackupFailed: a batch is damaged, a chunk is missing, or there is no whole backup.
-    :raises nebula.model.DecodeError: a catalog is damaged.
+    :raises BackupFailed: catalogs or batches are damaged, chunks are missing, or there is no whole backup.
     """
     every, count = chunks(place.names()), 0
-    for catalog in moments(place):
+    faults: list[str] = []
+    for catalog in readable(place, moments(place), faults):
         told(1)
         for name, topic in catalog.topics.items():
             for number, (first, end) in enumerate(topic.partitions):
-                at = first
-                for chunk in every.get((topic.id, number), ()):
-                    if chunk.first <= at:
-                        at = max(at, chunk.end)
-                if at < end:
-                    raise BackupFailed(f"the backup of {catalog.made} lacks offsets {at} to {end} of {name}-{number}")
+                for gap in uncovered(every.get((topic.id, number), ()), first, end):
+                    faults.append(
+                        f"the backup of {catalog.made} lacks offsets {gap.first} to {gap.end} of {name}-{number}"
+                    )
     for row in every.values():
         for chunk in row:
-            data = place.read(chunk.name)
-            try:
-                for where, _header in walk(data):
-                    count += 1
-                    if not crc_ok(data, where):
-                        raise InvalidBatch("its checksum is wrong")
-            except InvalidBatch as damaged:
-                raise BackupFailed(f"{chunk.name} is damaged: {damaged}") from damaged
+            count += sum(1 for _batch in whole_batches(place, chunk, lambda gap: faults.append(gap.why)))
             told(1)
+    if faults:
+        raise BackupFailed(f"{listed(faults)}. What is whole can be restored. Begin another backup in a new place")
     return count

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import shlex
+import unicodedata
 from typing import Any, BinaryIO
 
 import click
@@ -28,6 +29,8 @@ PREFIX = click.option(
 DENY = click.option("--deny", is_flag=True, help="A rule that denies. It counts more than all rules that allow.")
 HOST = click.option("--host", default="*", help="Only from this address (default: from any).")
 
+TOPIC, TOPIC_LETTERS = re.compile(r"[A-Za-z0-9._-]{1,249}|\*"), "Names have letters of ASCII, digits, '.', '_' and '-'"
+CURLY = "“”„‘’‚«»"
 COMMENT = re.compile(r"""('[^']*'|"(?:\\.|[^"\\])*"|\\.#*)|(?<!\S)#.*""")
 """Matches quoted text, which stays, or a comment. As in a shell, # begins one only where a word could begin: `team#1` is a name."""
 
@@ -55,8 +58,9 @@ def parse_operations(text: str) -> list[str]:
 def parse_thing(kind: str, name: str | None) -> tuple[str, str]:
     """What a rule is about. :raises click.UsageError: there is no such kind, or it needs a name."""
     known = [word for word in KINDS if word != "any"]
+    given, kind = kind, kind.lower().replace("_", "-")
     if kind not in known:
-        raise click.UsageError(f"{kind!r} is no kind of thing. Choose from {', '.join(known)}: topic {kind}, say.")
+        raise click.UsageError(f"{given!r} is no kind of thing. Choose from {', '.join(known)}: topic {given}, say.")
     if kind == "cluster":
         return kind, THE_CLUSTER
     if not name:
@@ -73,11 +77,31 @@ def row_of(rule: Acl) -> dict[str, Any]:
     }  # fmt: skip
 
 
+def _refuse_unseen(what: str, word: str) -> None:
+    """A rule that denies something to a name with a letter that nobody sees, or that a word processor put in, denies nothing."""
+    odd = [letter for letter in word if not letter.isprintable()] + [
+        end for end in word[:1] + word[-1:] if end in CURLY
+    ]
+    if odd:
+        letter = unicodedata.name(odd[0], f"U+{ord(odd[0]):04X}").lower()
+        raise click.UsageError(
+            f"The {what} {word!r} has an odd letter ({letter}), so the rule would not hold. Type it anew."
+        )
+
+
 def parse_rules(
     user: str, operations: str, kind: str, name: str | None, prefix: bool, deny: bool, host: str
 ) -> list[Acl]:
     """A rule for each operation. :raises click.UsageError: there can be none like it."""
     kind, name = parse_thing(kind, name)
+    for what, word in (("user", user), (kind, name), ("host", host)):
+        _refuse_unseen(what, word)
+    if kind == "topic" and not TOPIC.fullmatch(name):
+        advice = "For all that begin alike, leave out the * and add --prefix" if name.endswith("*") else TOPIC_LETTERS
+        futile = f"No topic can be called {name!r}, so the rule would never hold. {advice}."
+        if deny or not name.isascii():  # nobody would notice that it denies nothing
+            raise click.UsageError(futile)
+        click.echo(futile, err=True)
     if user.lower().startswith("user:"):  # in other letters it would be a kind that no client has
         user = user[len("user:") :]
     return [Acl(principal(user), each, kind, name, prefix, not deny, host) for each in parse_operations(operations)]
@@ -105,7 +129,7 @@ def rules_in(file: BinaryIO) -> list[Acl]:
     rules: list[Acl] = []
     for number, line in enumerate(text.splitlines(), 1):
         try:
-            if words := shlex.split(COMMENT.sub(r"\1", line)):
+            if words := shlex.split(COMMENT.sub(r"\1", line.lstrip("\ufeff"))):  # joined files have a mark each
                 rules += parse_rules(**one_line.make_context("add", words).params)
         except (ValueError, click.UsageError) as wrong:
             why = wrong.format_message() if isinstance(wrong, click.UsageError) else str(wrong)

@@ -72,19 +72,23 @@ def create(place: str, topics: tuple[str, ...], keep: int, brokers: Any) -> None
 @click.command("list")
 @click.argument("place", type=click.Path())
 @output_option
-def list_(place: str, output: str) -> None:
+def list_(place: str, output: str) -> int:
     """List the moments to which PLACE can take a cluster back."""
-    from nebula.backup.making import moments
+    from nebula.backup.making import moments, readable
     from nebula.backup.places import place_at
 
+    where, damaged = place_at(place), list[str]()
     rows = [
         {
             "moment": each.made, "topics": len(each.topics), "records": each.records, "groups": len(each.groups),
             "users": None if each.users is None else len({user for user, *_rest in each.users}),
         }
-        for each in moments(place_at(place))
+        for each in readable(where, moments(where), damaged)
     ]  # fmt: skip
     show(rows, output)
+    for sentence in damaged:
+        click.echo(sentence, err=True)
+    return int(bool(damaged))
 
 
 @click.command()
@@ -99,7 +103,8 @@ def list_(place: str, output: str) -> None:
 @click.option(
     "--at",
     "moment",
-    help="The newest moment that is not after this one, as `nebula backup list` writes it. Default: the newest.",
+    help="The newest moment that is not after this one: as `nebula backup list` writes it, a day (its end), a local time such as "
+    "2026-11-25T10:00:00, or an age such as 2d. Default: the newest.",
 )
 @click.option(
     "-c", "--config", "configs", multiple=True, metavar="NAME=VALUE", help="Another value for a config of the topics."
@@ -109,8 +114,11 @@ def restore(place: str, topics: tuple[str, ...], moment: str | None, configs: tu
     """Put the backup in PLACE back into a running cluster, which must not have these topics.
 
     Records keep their offsets and times. Those older than a topic's retention.ms are deleted soon afterwards, unless you add
-    -c retention.ms=-1. If it is interrupted, type it again.
+    -c retention.ms=-1. If it is interrupted, type it again. What is damaged in the backup is left out and named; then
+    the command ends with code 1.
     """
+    from nebula.backup.catalog import BackupFailed
+    from nebula.backup.checking import listed
     from nebula.backup.cluster_access import ClusterAccess
     from nebula.backup.making import chosen
     from nebula.backup.places import place_at
@@ -130,6 +138,8 @@ def restore(place: str, topics: tuple[str, ...], moment: str | None, configs: tu
     for note in restoring.notes:
         click.echo(note, err=True)
     click.echo(f"{counted(len(wishes), 'topic')} as of {catalog.made}", err=True)
+    if restoring.missing:
+        raise BackupFailed(f"all is restored and open, except for {listed(list(restoring.missing))}")
 
 
 def _wishes(given: tuple[str, ...], every: list[str]) -> list[Wish]:

@@ -8,6 +8,7 @@ from __future__ import annotations
 import os
 import time
 from collections import deque
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -41,10 +42,10 @@ def bench() -> None:
 @brokers_option
 @output_option
 def publish(topic: str, count: int, size: int, compression: str | None, brokers: Any, output: str) -> None:
-    """Publish to TOPIC (default: bench) as fast as possible. A majority of replicas acknowledges every record."""
+    """Publish to TOPIC (default: bench; created if need be) as fast as possible. A majority of replicas acknowledges every record."""
     value = os.urandom(size)
     with connect(brokers, compression=compression, timeout=60.0) as client, progress("publishing", count) as done:
-        client.publish(topic, None, value)  # leaders are found, connections made
+        _begin(client, topic, value)
         waiting: deque[Future[Any]] = deque()
         began = time.perf_counter()
         for number in range(count):
@@ -57,6 +58,16 @@ def publish(topic: str, count: int, size: int, compression: str | None, brokers:
             future.result()
         seconds = time.perf_counter() - began
     show_one(_rates(count, size, seconds), output)
+
+
+def _begin(client: Any, topic: str, value: bytes) -> None:
+    """Have the topic made, its leaders found and connections opened. Where clients log in, publishing makes no topic."""
+    from nebula.errors import TopicExists
+
+    if topic not in client.topics(internal=True):
+        with suppress(TopicExists):
+            client.create_topic(topic)
+    client.publish(topic, None, value)
 
 
 def _rates(count: int, size: int, seconds: float) -> dict[str, Any]:
@@ -108,7 +119,8 @@ def latency(topic: str, rate: int, seconds: float, size: int, brokers: Any, outp
     """
     value, found = os.urandom(size), []
     with connect(brokers, linger=0.0) as client, progress("measuring", int(rate * seconds)) as done:
-        for _ in range(10):
+        _begin(client, topic, value)
+        for _ in range(9):
             client.publish(topic, None, value)
         began = time.perf_counter()
         waiting = []

@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import base64
+from bisect import bisect_left
 from collections.abc import Iterator
+from contextlib import suppress
+from dataclasses import replace
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any
 
@@ -22,6 +25,8 @@ if TYPE_CHECKING:
 
 CONTROLLER = "00000000-"
 """The beginning of the name of the controller's directory."""
+DELETED, ABORTED, UNDECIDED = "deleted", "aborted", "undecided"
+"""Why a record in the files is none for consumers. The last: the files do not have the end of its transaction."""
 DIRECTORY = click.argument("directory", type=click.Path(exists=True, file_okay=False))
 
 
@@ -88,7 +93,10 @@ def _verdict(files: PartitionFiles) -> dict[str, Any]:
 )
 @output_option
 def dump(directory: str, offset: int, count: int | None, batches: bool, output: str) -> None:
-    """Print the records of one partition's DIRECTORY, a line each."""
+    """Print the records of one partition's DIRECTORY, a line each.
+
+    Those that consumers do not get have a state: deleted, aborted, or undecided if the end of their transaction is not there.
+    """
     found = partitions(directory)
     if len(found) != 1:
         names = ", ".join(files.name for files in found[:8])
@@ -106,14 +114,21 @@ def dump(directory: str, offset: int, count: int | None, batches: bool, output: 
 
 
 def _batches(files: PartitionFiles, first: int) -> Iterator[dict[str, Any]]:
-    for _file, (_, end, at, header) in files.batches(check=False, first=first):
+    from nebula.records.transaction_ends import ends_transaction, read_end
+
+    for file, batch in files.batches(check=False, first=first):
+        _, end, at, header = batch
         if end.offset <= first and not (header.is_marker and end.offset >= first):
             continue
+        told = {}
+        if ends_transaction(header):
+            with suppress(InvalidBatch):  # batches are listed unchecked
+                told["transaction"] = "committed" if read_end(_bytes(file, batch)).committed else ABORTED
         yield {
             "base_offset": header.base_offset, "end": str(end), "at": at, "bytes": header.size, "records": header.count,
             "kind": "marker" if header.is_marker else "control" if header.is_control else "data",
             "codec": header.codec, "producer_id": header.producer_id if header.producer_id >= 0 else None,
-            "sequence": header.base_sequence if header.producer_id >= 0 else None, "time": _time(header.max_timestamp),
+            "sequence": header.base_sequence if header.producer_id >= 0 else None, "time": _time(header.max_timestamp), **told,
         }  # fmt: skip
 
 
@@ -121,24 +136,62 @@ def _records(files: PartitionFiles, first: int) -> Iterator[dict[str, Any]]:
     from nebula.cluster.commands import shown
 
     commands = files.name.startswith(CONTROLLER)  # they hold what passwords are checked with
-    for record in raw_records(files, first):
+    for record, state in judged_records(files, first):
         value = shown(bytes(record.value or b"")) if commands else as_text(record.value)
         yield {
-            "offset": record.offset, "time": _time(record.timestamp), "key": as_text(record.key), "value": value,
-            "headers": [[k, as_text(v)] for k, v in record.headers] or None,
+            "offset": record.offset, **({"state": state} if state else {}), "time": _time(record.timestamp),
+            "key": as_text(record.key), "value": value, "headers": [[k, as_text(v)] for k, v in record.headers] or None,
         }  # fmt: skip
 
 
-def raw_records(files: PartitionFiles, first: int) -> Iterator[Record]:
-    """The records from offset `first` on, as they were published; at last those that a repair has cut off, if it is not over."""
-    from nebula.records.record import read_records
-
-    for file, batch in files.batches(check=True, first=first):
-        if not batch.header.is_control and batch.end.offset > first:
-            yield from (record for record in read_records(_bytes(file, batch)) if record.offset >= first)
+def _whole_batches(files: PartitionFiles, first: int) -> Iterator[tuple[ReadOnlyFile, FoundBatch]]:
+    """The whole batches with offsets from `first` on; at last those that a repair has cut off, if it is not over."""
+    yield from (each for each in files.batches(check=True, first=first) if each[1].end.offset > first)
     kept = files.cut_off()
     if kept is not None:
-        yield from raw_records(kept, max(first, files.end.offset))
+        yield from _whole_batches(kept, max(first, files.end.offset))
+
+
+def judged_batches(files: PartitionFiles, first: int) -> Iterator[tuple[ReadOnlyFile, FoundBatch, str]]:
+    """The batches with records from `first` on, each with what keeps consumers from it: ABORTED, UNDECIDED or nothing."""
+    ends: dict[int, list[tuple[int, bool]]] | None = None
+    for file, batch in _whole_batches(files, first):
+        header, state = batch.header, ""
+        if header.is_control:
+            continue
+        if header.is_transactional:
+            ends = _transaction_ends(replace(files), header.base_offset) if ends is None else ends
+            own = ends.get(header.producer_id, [])
+            after = bisect_left(own, (header.base_offset, False))
+            state = UNDECIDED if after == len(own) else "" if own[after][1] else ABORTED
+        yield file, batch, state
+
+
+def _transaction_ends(files: PartitionFiles, first: int) -> dict[int, list[tuple[int, bool]]]:
+    """By producer, at which offsets its transactions end, and whether each is committed."""
+    from nebula.records.transaction_ends import ends_transaction, read_end
+
+    ends: dict[int, list[tuple[int, bool]]] = {}
+    for file, batch in _whole_batches(files, first):
+        if ends_transaction(batch.header):
+            committed = read_end(_bytes(file, batch)).committed
+            ends.setdefault(batch.header.producer_id, []).append((batch.header.base_offset, committed))
+    return ends
+
+
+def judged_records(files: PartitionFiles, first: int) -> Iterator[tuple[Record, str]]:
+    """The records from offset `first` on, each with what keeps consumers from it: DELETED, ABORTED, UNDECIDED or nothing."""
+    from nebula.records.record import read_records
+
+    for file, batch, state in judged_batches(files, first):
+        for record in read_records(_bytes(file, batch)):
+            if record.offset >= first:
+                yield record, DELETED if record.offset < files.start.log_start else state
+
+
+def raw_records(files: PartitionFiles, first: int) -> Iterator[Record]:
+    """The records from offset `first` on, whether consumers get them or not."""
+    return (record for record, _state in judged_records(files, first))
 
 
 def _bytes(file: ReadOnlyFile, batch: FoundBatch) -> bytes:

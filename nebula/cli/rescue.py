@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections import Counter
 from collections.abc import Iterator
 from typing import Any
 
@@ -10,7 +11,7 @@ import click
 
 from nebula.cli.cluster import brokers_option, connect
 from nebula.cli.files import PartitionFiles, partitions
-from nebula.cli.logs import DIRECTORY, raw_records
+from nebula.cli.logs import DIRECTORY, UNDECIDED, judged_batches, judged_records
 from nebula.cli.output import counted, show
 from nebula.cli.progress import progress
 from nebula.cluster.topics import INTERNAL
@@ -23,13 +24,17 @@ AT_ONCE = 5000
 @DIRECTORY
 @click.option("-t", "--topic", "topics", multiple=True, help="Only this topic; may be repeated.")
 @click.option("--to", "target", metavar="TOPIC", help="Publish to this topic instead; for a single topic.")
+@click.option("--undecided", is_flag=True, help="Also the records of transactions whose end is not in the files.")
 @click.option("--yes", is_flag=True, help="Really do it; without it, say what would be published.")
 @brokers_option
-def rescue(directory: str, topics: tuple[str, ...], target: str | None, yes: bool, brokers: Any) -> None:
+def rescue(
+    directory: str, topics: tuple[str, ...], target: str | None, undecided: bool, yes: bool, brokers: Any
+) -> None:
     """Publish the records in DIRECTORY (the --data-dir of a stopped node, or one partition's directory) to a running cluster.
 
     Every record keeps its topic, partition, order, key, headers and time. Offsets of groups and configs of topics are not
     copied: if a topic needs configs, create it with them first. Running this twice publishes every record twice.
+    Records that were deleted, and those of aborted transactions, are left out.
     """
     found = [(place, files) for files in partitions(directory) if (place := _place(files.name)) is not None]
     found = [(place, files) for place, files in found if not topics or place[0] in topics]
@@ -39,17 +44,29 @@ def rescue(directory: str, topics: tuple[str, ...], target: str | None, yes: boo
         if len({place[0] for place, _ in found}) > 1:
             raise click.UsageError(f"{directory} holds several topics: name one with --topic")
         found = [((target, place[1]), files) for place, files in found]
+    wanted = ("", UNDECIDED) if undecided else ("",)
+    states = [_states(files) for _, files in found]
+    counts = [sum(each[state] for state in wanted) for each in states]
+    for state, count in sum(states, Counter[str]()).items():
+        if state not in wanted:
+            more = ": the files do not say how they ended. --undecided publishes them" if state == UNDECIDED else ""
+            click.echo(f"left out: {counted(count, 'record')} of {state} transactions{more}", err=True)
     with connect(brokers) as client:
+        there = set(client.topics())
         if not yes:
-            show([_row(client, *place, files) for place, files in found], "table")
+            held = {topic: client.offsets(topic) for topic in there.intersection(place[0] for place, _ in found)}
+            show([_row(held, *place, count) for (place, _), count in zip(found, counts, strict=True)], "table")
             click.echo("nothing was done; add --yes to publish these records", err=True)
             return
-        for topic in sorted({place[0] for place, _ in found}):
-            _make(client, topic, 1 + max(place[1] for place, _ in found if place[0] == topic))
+        for topic, last in dict(sorted(place for place, _ in found)).items():
+            if topic not in there:
+                client.create_topic(topic, last + 1)
+            elif len(client.offsets(topic)) <= last:
+                client.add_partitions(topic, last + 1)
         total = 0
-        with progress("publishing", sum(map(_count, (files for _, files in found))), "records") as done:
+        with progress("publishing", sum(counts), "records") as done:
             for place, files in found:
-                for some in _some(files):
+                for some in _some(files, wanted):
                     _publish(client, *place, some)
                     total += len(some)
                     done(len(some))
@@ -62,33 +79,24 @@ def _place(name: str) -> tuple[str, int] | None:
     return None if match is None or match[1] in INTERNAL else (match[1], int(match[2]))
 
 
-def _count(files: PartitionFiles) -> int:
-    count = sum(batch.header.count for _, batch in files.batches(check=False) if not batch.header.is_control)
-    kept, end = files.cut_off(), files.end.offset
-    if kept is not None:
-        later = (batch for _, batch in kept.batches(check=False, first=end) if batch.end.offset > end)
-        count += sum(batch.header.count for batch in later if not batch.header.is_control)
-    return count
+def _states(files: PartitionFiles) -> Counter[str]:
+    """How many records that are not deleted have each state."""
+    start, found = files.start.log_start, Counter[str]()
+    for _file, batch, state in judged_batches(files, start):
+        found[state] += min(batch.header.count, batch.end.offset - start)
+    return found
 
 
-def _row(client: Any, topic: str, partition: int, files: PartitionFiles) -> dict[str, Any]:
-    there = client.offsets(topic).get(partition, (0, 0)) if topic in client.topics() else (0, 0)
-    return {
-        "topic": topic, "partition": partition, "records": _count(files), "in_the_cluster_already": there[1] - there[0],
-    }  # fmt: skip
+def _row(held: dict[str, dict[int, tuple[int, int]]], topic: str, partition: int, count: int) -> dict[str, Any]:
+    first, end = held.get(topic, {}).get(partition, (0, 0))
+    return {"topic": topic, "partition": partition, "records": count, "in_the_cluster_already": end - first}
 
 
-def _make(client: Any, topic: str, count: int) -> None:
-    if topic not in client.topics():
-        client.create_topic(topic, count)
-    elif len(client.offsets(topic)) < count:
-        client.add_partitions(topic, count)
-
-
-def _some(files: PartitionFiles) -> Iterator[list[Any]]:
+def _some(files: PartitionFiles, wanted: tuple[str, ...]) -> Iterator[list[Any]]:
     some: list[Any] = []
-    for record in raw_records(files, 0):
-        some.append(record)
+    for record, state in judged_records(files, files.start.log_start):
+        if state in wanted:
+            some.append(record)
         if len(some) == AT_ONCE:
             yield some
             some = []

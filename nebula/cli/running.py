@@ -117,4 +117,5 @@ def sentence(error: NebulaError) -> str:
     text, entry = str(error), REGISTRY.get(error.code)
     if text.startswith("NEB-") or entry is None:
         return text
-    return f"{error.code} {text or entry.what}{'' if text.endswith('.') else '.'} {entry.remedy}"
+    said = f"{error.code} {text or entry.what}{'' if text.endswith('.') else '.'}"
+    return said if getattr(error, "advises", False) else f"{said} {entry.remedy}"

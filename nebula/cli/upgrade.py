@@ -49,11 +49,14 @@ def upgrade(yes: bool, brokers: Any) -> int:
         older, away = behind(levels)
         if older:
             raise click.ClickException(
-                f"{', '.join(older)} still run an older release. First upgrade them, one at a time"
+                f"{older[0]} still runs an older release. First upgrade it"
+                if len(older) == 1
+                else f"{', '.join(older)} still run an older release. First upgrade them, one at a time"
             )
         if away:
+            them = "it" if len(away) == 1 else "them"
             raise click.ClickException(
-                f"{', '.join(away)} cannot be reached. Start them, or take them off: nebula members remove"
+                f"{', '.join(away)} cannot be reached. Start {them}, or take {them} off: nebula members remove"
             )
         before, after = levels["finalized"], levels["newest"]
         if before == after:

@@ -5,7 +5,8 @@ from __future__ import annotations
 import errno
 import os
 import shutil
-from datetime import UTC, datetime
+from dataclasses import replace
+from datetime import UTC, datetime, timedelta
 from tempfile import mkdtemp
 from unittest import mock
 
@@ -18,10 +19,12 @@ from nebula.backup.making import Making, catalogs, chosen, thin_out
 from nebula.backup.places import PART, BackupDirectory, BackupFile, place_at
 from nebula.backup.restoring import Restoring, Wish
 from nebula.client import NebulaClient
+from nebula.client.core.acls import Acl
 from nebula.errors import ClientError
 from nebula.errors.client import OutOfOrderSequence
 from nebula.model import DecodeError, TopicPartition
 from nebula.testing import Broker
+from tests.cli.running import nebula
 
 
 def unheard(_count):
@@ -36,8 +39,8 @@ def interrupted(_count):
     raise Interrupted
 
 
-def back_up(client, place, topics=None, told=unheard):
-    making = Making(ClusterAccess(client), place)
+def back_up(client, place, topics=None, told=unheard, now=None):
+    making = Making(ClusterAccess(client), place, now)
     making.look(topics)
     making.read(told)
     return making
@@ -185,11 +188,110 @@ class BackupTests(SynchronousTestCase):
         data[-1] ^= 1
         self.place.write(name, bytes(data))
         self.assertIn(name, str(self.assertRaises(BackupFailed, checked, self.place, unheard)))
-        self.assertRaises(BackupFailed, put_back, self.other, self.place)
+        self.assertIn(name, "".join(put_back(self.other, self.place).missing))
         self.place.remove([name])
         self.assertIn("lacks offsets 0", str(self.assertRaises(BackupFailed, checked, self.place, unheard)))
         self.place.write(self.place.names()[0], b"{}")
         self.assertRaises(DecodeError, catalogs, self.place)
+
+    def test_what_is_whole_comes_back(self):
+        """Broken: one damaged file keeps all else from being restored, or a missing one is passed over without a word."""
+        for topic in ("damaged", "missing", "whole"):
+            self.fill(topic, **{"retention.ms": -1})
+        self.client.reset_group("billing", "whole", 60)
+        topics = back_up(self.client, self.place).catalog.topics
+        damaged, missing = (
+            next(name for name in self.place.names() if f"{topics[topic].id}/0/" in name)
+            for topic in ("damaged", "missing")
+        )
+        data = bytearray(self.place.read(damaged))
+        data[100] ^= 1
+        self.place.write(damaged, bytes(data))
+        self.place.remove([missing])
+        self.assertRaises(
+            Interrupted, put_back, self.other, self.place, told=lambda count: count and interrupted(count)
+        )
+        ran = nebula("backup", "restore", self.place.path, "-b", self.new.bootstrap)
+        self.assertEqual(ran.code, 1)
+        lost = records(self.client, "damaged").items() - records(self.other, "damaged").items()
+        self.assertEqual(sorted(place for place, _record in lost), [(0, offset) for offset in range(len(lost))])
+        self.assertIn(f"offsets 0 to {len(lost) - 1} of damaged-0 ({damaged} is damaged at byte 0)", ran.err)
+        self.assertLess(len(lost), 100, "the batches behind the damaged one are whole")
+        self.assertIn("of missing-0 (their file is missing)", ran.err)
+        self.assertNotIn("typed again", ran.err)
+        self.assertEqual(records(self.other, "whole"), records(self.client, "whole"))
+        self.assertEqual(self.other.group_offsets("billing"), self.client.group_offsets("billing"))
+        for topic in topics:
+            self.other.publish(topic, "k", "open")
+
+    def test_groups_stay_within_their_topics(self):
+        """Broken: a group that had read records of an open transaction skips as many new ones."""
+        self.client.create_topic("orders", 1, 1)
+        self.client.publish_many("orders", [("k", "old")] * 5)
+        writer, place = self.old.client(transactional_id="t"), TopicPartition("orders", 0)
+        with writer.transaction():
+            writer.publish_many("orders", [("k", "in work")] * 20)
+            self.client.reset_group("billing", "orders", 25)
+            ClusterAccess(self.client).begin_share("packing", {place: 25})
+            back_up(self.client, self.place)
+        put_back(self.other, self.place)
+        self.assertEqual(self.other.group_offsets("billing"), {place: 5})
+        self.assertEqual(ClusterAccess(self.other).share_starts("packing"), {place: 5})
+
+    def test_compacted_topics_are_copied_anew(self):
+        """Broken: a key comes back whose deletion was compacted away between two backups; or each backup copies all."""
+        self.fill("users", 100, **{"cleanup.policy": "compact"})
+        began = datetime(2026, 1, 1, tzinfo=UTC)
+        for hours, new, left in ((0, 0, 100), (1, 1, 1), (30, 0, 0), (31, 1, 102), (32, 1, 1)):
+            self.client.publish_many("users", [("k1", None)] * new)
+            self.assertEqual(back_up(self.client, self.place, now=began + timedelta(hours=hours)).left, left, hours)
+        thin_out(self.place, 1)
+        self.assertEqual(len({name.split("/")[1] for name in self.place.names() if name.startswith("topics")}), 1)
+        put_back(self.other, self.place)
+        self.assertEqual(records(self.other, "users"), records(self.client, "users"))
+
+    def test_moments(self):
+        """Broken: words that are no moment restore the newest one, or a damaged catalog keeps the others from being used."""
+        days = [datetime(2026, 1, day, 12).astimezone(UTC) for day in (1, 2, 3)]
+        made = [back_up(self.client, self.place, now=day).catalog.made for day in days]
+        for at, number in (
+            (made[1], 1), ("2026-01-02", 1), ("2026-01-02 11:59:59", 0), ("2026-01-02T12:00", 1), ("2026-01", 2),
+            (f"@{int(days[1].timestamp())}", 1), (days[1].isoformat(), 1), ("1s", 2),
+        ):  # fmt: skip
+            self.assertEqual(chosen(self.place, at).made, made[number], at)
+        for at in ("yesterday", "21.12.2026", "7", "", "2026-13-45"):
+            self.assertIn("is no moment", str(self.assertRaises(BackupFailed, chosen, self.place, at)))
+        self.place.write(f"catalogs/{made[2]}.json", b"{")
+        self.assertIn(f"--at {made[1]}", str(self.assertRaises(BackupFailed, chosen, self.place, None)))
+        self.assertEqual(chosen(self.place, made[1]).made, made[1])
+        ran = nebula("backup", "list", self.place.path)
+        self.assertEqual((ran.code, made[0] in ran.out, made[2] in ran.err), (1, True, True))
+        self.assertIn(made[2], back_up(self.client, self.place).notes[0])
+
+    def test_into_a_smaller_open_cluster(self):
+        """Broken: rights, or more replicas than there are nodes, leave the topics closed for good."""
+        self.fill("orders", 100)
+        catalog = back_up(self.client, self.place).catalog
+        catalog.topics["orders"].configs["min.insync.replicas"] = "2"
+        quota = {"entity": {"client-id": "app"}, "values": {"producer_byte_rate": 1e6}}
+        catalog = replace(catalog, rules=[Acl("User:alice", "read", "topic", "orders")._asdict()], quotas=[quota])
+        self.place.write(f"catalogs/{catalog.made}.json", catalog.encode())
+        done = put_back(self.other, self.place, configs={"min.insync.replicas": "1"})
+        self.assertEqual((done.notes, done.missing), (["the rights are left out: nobody logs in to this cluster"], {}))
+        self.assertEqual([each.values for each in self.other.quotas()], [quota["values"]])
+        self.other.publish("orders", "k", "open")
+
+    def test_interrupted_while_topics_are_opened(self):
+        """Broken: the command cannot be typed again, for the cluster has some of the topics, and the others stay closed."""
+        for topic in ("a", "b"):
+            self.fill(topic, 100)
+        back_up(self.client, self.place)
+        real = Restoring.open
+        with mock.patch.object(Restoring, "open", lambda restoring, wishes: real(restoring, wishes[:1])):
+            put_back(self.other, self.place)
+        put_back(self.other, self.place)
+        self.other.publish("b", "k", "open")
+        self.assertIn("already", str(self.assertRaises(BackupFailed, put_back, self.other, self.place)))
 
     def test_nothing_there(self):
         """Broken: a check of a wrong path, or of a backup that never became whole, says that all is in order."""

@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
+import shutil
+from glob import glob
+from itertools import islice
 
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -17,6 +21,7 @@ from nebula.records.record import build_batch
 from nebula.records.start import StartRecord
 from nebula.storage import NebulaLog, SyncMarks
 from nebula.storage.layout import NodeLayout, name_file
+from nebula.testing import Broker
 from tests.cli.running import nebula
 
 RECORDS = 40
@@ -140,3 +145,37 @@ class LogTests(SynchronousTestCase):
         ran = nebula("log", "dump", self.directory)
         self.assertEqual(ran.code, 1)
         self.assertIn("is damaged", ran.err)
+
+
+class RescueTests(SynchronousTestCase):
+    """The files of a node whose topic has deleted records, and transactions of all kinds."""
+
+    def test_only_what_consumers_got(self) -> None:
+        """If this failed, records that were deleted or never valid would come back, or be dumped like the others."""
+        disk = os.path.abspath(self.mktemp())
+        with Broker(directory=disk) as old:
+            client, writer = old.client(), old.client(transactional_id="bills")
+            client.create_topic("bills", partitions=1)
+            client.publish_many("bills", [("k", "deleted"), ("k", "plain")])
+            for value in ("aborted", "committed"):
+                with contextlib.suppress(KeyError), writer.transaction():
+                    writer.publish("bills", "k", value)
+                    if value == "aborted":
+                        raise KeyError
+            self.assertEqual(len(list(islice(client.consume("bills"), 3))), 3)  # the commit has reached the partition
+            client.delete_records("bills", 0, 1)
+            with writer.transaction():
+                writer.publish("bills", "k", "open")
+                data = shutil.copytree(os.path.join(disk, "data_n1"), self.mktemp())
+        (directory,) = glob(f"{data}/partitions/*-bills-0")
+        rows = map(json.loads, nebula("log", "dump", directory, "-o", "json").out.splitlines())
+        states = {"deleted": "deleted", "plain": None, "aborted": "aborted", "committed": None, "open": "undecided"}
+        self.assertEqual({row["value"]: row.get("state") for row in rows}, states)
+        self.assertIn("transaction=aborted", nebula("log", "dump", directory, "--batches").out)
+        with Broker() as new:
+            for to, more, wanted in (("a", [], []), ("b", ["--undecided"], ["open"])):
+                ran = nebula("log", "rescue", data, "--to", to, *more, "--yes", "-b", new.bootstrap)
+                found = [record.text() for record in new.client().consume(to, until_end=True)]
+                self.assertEqual(found, ["plain", "committed", *wanted])
+                self.assertIn("left out: 1 record of aborted transactions", ran.err)
+                self.assertEqual("--undecided publishes them" in ran.err, not more)

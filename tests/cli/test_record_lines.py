@@ -200,6 +200,33 @@ class TableTests(SynchronousTestCase):
         ])  # fmt: skip
         self.assertEqual(self.said, ["no column is called value, so each row is published as JSON"])
 
+    def test_as_people_save_them(self) -> None:
+        """If this failed, a table from a spreadsheet or a database would give other records than a clean one."""
+        for table in (
+            "sep=;\r\nkey;value\r\nk1;v1\r\nk2;v2\r\n",
+            "KEY,VALUE\nk1,v1\nk2,v2\n",
+            "Key;Value\r\nk1;v1\r\n;\r\n  \r\nk2;v2\r\n;\r\n\x1a",
+            "key,value\rk1,v1\rk2,v2\r",
+            ",\nOrders of March,\n\nkey,value\nk1,v1\nk2,v2\n",
+            "Orders, all of them,\nkey;value;\nk1;v1\nk2;v2;;\n",
+            "key|value\nk1|v1\n\ufeffkey|value\nk2|v2\n",
+            'key, value\nk1, "v1"\nk2, v2\n',
+            ",key,value\n0,k1,v1\n1,k2,v2\n",
+        ):
+            self.assertEqual(self.published(table), [(b"k1", b"v1", {}), (b"k2", b"v2", {})], table)
+        dated = self.published("value,timestamp\n a , 2026-11-25T10:00:00Z\n")
+        self.assertEqual(dated, [(None, b" a ", {"timestamp_ms": 1795600800000})])
+        self.assertEqual(
+            self.published("Id,Key,Value\n1,k,v\n"), [(b"k", b'{"Id": "1", "Key": "k", "Value": "v"}', {})]
+        )
+        for table, why in (
+            ("Orders,,\nid,name,sum\n1,a,2\n", "line 2 has 'name' in column 2, which has no name"),
+            ("Orders\nid,name\n1,a\n", "Delete a title"),
+            ("Title,\nkey,value,\nk,v,lost\n", "line 3 has 'lost' in column 3"),
+            (",sum\n2026-11-25,7\n", "in column 1, which has no name"),
+        ):
+            self.assertIn(why, str(self.assertRaises(UnclearText, self.published, table)))
+
     def test_what_is_no_row(self) -> None:
         """If this failed, half a value would be published, or an error would name the wrong line."""
         start = 'value,timestamp\n"1\n2",\n'

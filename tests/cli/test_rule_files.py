@@ -21,13 +21,13 @@ class RuleFileTests(SynchronousTestCase):
     def test_lines(self) -> None:
         """Broken: ten thousand rules take as many commands."""
         found = rules_in(
-            io.BytesIO(b"# readers\n\nerin read,write topic 'a b' --prefix  # why\n* all cluster --deny\n")
+            io.BytesIO(b"# readers\n\nerin read,write group 'a b' --prefix  # why\n* all cluster --deny\n")
         )
         self.assertEqual(
             found,
             [
-                Acl("User:erin", "read", "topic", "a b", True),
-                Acl("User:erin", "write", "topic", "a b", True),
+                Acl("User:erin", "read", "group", "a b", True),
+                Acl("User:erin", "write", "group", "a b", True),
                 Acl("User:*", "all", "cluster", "kafka-cluster", allow=False),
             ],
         )
@@ -54,6 +54,24 @@ class RuleFileTests(SynchronousTestCase):
         ):
             with self.assertRaisesRegex(click.ClickException, "line 2: .*Nothing was added"):
                 rules_in(io.BytesIO(b"erin read topic y\n" + line))
+
+    def test_letters_that_nobody_meant(self) -> None:
+        """If this failed, a rule that was pasted from a document would be stored, and deny nothing."""
+        for line, why in (
+            ("mallory all topic salaries\xa0 --deny", "no-break space"),
+            ("“mallory” all group pay --deny", "left double quotation mark"),
+            ("mallory all group pay\u200b --deny", "zero width space"),
+            ("mallory all topic sal* --deny", "add --prefix"),
+            ("mallory all topic gehälter", "No topic can be called"),
+        ):
+            with self.assertRaisesRegex(click.ClickException, f"line 1: .*{why}"):
+                rules_in(io.BytesIO(line.encode()))
+        joined = "\ufeffzoë READ Topic a\n\ufeffmallory all Transactional_ID b --deny\n"
+        wanted = [
+            Acl("User:zoë", "read", "topic", "a"),
+            Acl("User:mallory", "all", "transactional-id", "b", allow=False),
+        ]
+        self.assertEqual(rules_in(io.BytesIO(joined.encode())), wanted)
 
     def test_many(self) -> None:
         """Broken: a backup with more than a thousand rules cannot be restored, for a node takes no more at once."""
