@@ -20,8 +20,9 @@ from pathlib import Path
 from pkgutil import resolve_name
 
 from nebula.broker.kafka.apis.features import SUPPORTED
-from nebula.cluster.config_edits import CLUSTER, GROUPS
+from nebula.cluster.config_edits import CLUSTER
 from nebula.cluster.configs import DEFINITIONS
+from nebula.cluster.group_configs import GROUPS
 
 ROOT = Path(__file__).resolve().parent.parent
 DOCS, NEBULA, SUITES = ROOT / "docs", ROOT / "nebula", (ROOT / "tests", ROOT / "longtests")

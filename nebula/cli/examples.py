@@ -28,7 +28,11 @@ EXAMPLES: dict[str, tuple[str, ...]] = {
     "topic resend": ("nebula topic resend orders-dead", "nebula topic resend orders-dead --yes"),
     "group": ("nebula group list", "nebula group lag billing"),
     "group list": ("nebula group list",),
-    "group describe": ("nebula group describe billing",),
+    "group describe": ("nebula group describe billing", "nebula group describe billing --configs"),
+    "group alter": (
+        "nebula group alter workers -c share.delivery.count.limit=10",
+        "nebula group alter --defaults -c share.record.lock.duration.ms=60s",
+    ),
     "group lag": ("nebula group lag billing", "nebula group lag", "nebula group lag billing --watch"),
     "group reset": (
         "nebula group reset billing -t orders --to earliest",

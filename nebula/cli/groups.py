@@ -1,4 +1,4 @@
-"""`nebula group list|describe|lag|reset|delete|remove-member`."""
+"""`nebula group list|describe|alter|lag|reset|delete|remove-member`."""
 
 from __future__ import annotations
 
@@ -26,6 +26,7 @@ AT = "nebula.cli.groups:"
 COMMANDS = {
     "list": (AT + "list_", "List the groups and their states."),
     "describe": (AT + "describe", "Show the members of a group and what they read."),
+    "alter": (AT + "alter", "Change the configs of a group."),
     "lag": (AT + "lag", "Show how far a group is behind."),
     "reset": (AT + "reset", "Set the offsets where a group goes on reading."),
     "delete": (AT + "delete", "Delete a group and its offsets."),
@@ -35,7 +36,7 @@ COMMANDS = {
 
 @click.group(cls=LazyGroup, commands_at=COMMANDS)
 def group() -> None:
-    """List, describe, reset and delete consumer groups; show how far they are behind."""
+    """List, describe, configure, reset and delete consumer groups; show how far they are behind."""
 
 
 @click.command("list")
@@ -59,11 +60,16 @@ def list_(brokers: Any, output: str) -> int:
 
 @click.command()
 @click.argument("name", shell_complete=names.groups)
+@click.option("-c", "--configs", "with_configs", is_flag=True, help="Show the configs in force instead of the members.")
 @brokers_option
 @output_option
-def describe(name: str, brokers: Any, output: str) -> None:
+def describe(name: str, with_configs: bool, brokers: Any, output: str) -> None:
     """Show the members of NAME: what they read, their last sign of life, and whether they are connected. Then the latest rebalances."""
     with connect(brokers) as client:
+        if with_configs:
+            configs = sorted(client.group_configs(name).values(), key=lambda each: (each.default, each.name))
+            show([{"config": each.name, "value": each.value, "set_here": not each.default} for each in configs], output)
+            return
         info, told = client.describe_group(name), client.group_portrait(name)
     known = {member["member"]: member for member in told["members"]} if told is not None else {}
     rows = [
@@ -83,6 +89,26 @@ def describe(name: str, brokers: Any, output: str) -> None:
     if told is not None:
         for line in (*trouble(told, {row["member"]: row["reads"] for row in rows}), *rebalances(told)):
             click.echo(line, err=True)
+
+
+@click.command()
+@click.argument("name", required=False, shell_complete=names.groups)
+@click.option("-c", "--config", "configs", multiple=True, metavar="NAME=VALUE", help="Set a config; may be repeated.")
+@click.option("--unset", multiple=True, metavar="NAME", help="Reset a config to its default; may be repeated.")
+@click.option("--defaults", is_flag=True, help="Change the defaults and bounds of all share groups instead.")
+@brokers_option
+def alter(name: str | None, configs: tuple[str, ...], unset: tuple[str, ...], defaults: bool, brokers: Any) -> None:
+    """Change configs of the group NAME, which need not exist yet. Running members follow at once."""
+    from nebula.cli.topics import parse_configs
+
+    if defaults == (name is not None):
+        raise click.UsageError("give either a group's NAME or --defaults")
+    changes: dict[str, str | None] = {**parse_configs(configs), **dict.fromkeys(unset)}
+    if not changes:
+        raise click.UsageError("nothing to change: give -c NAME=VALUE or --unset NAME")
+    with connect(brokers) as client:
+        client.alter_group_configs(name, changes)
+    click.echo("changed the defaults of share groups" if defaults else f"changed {name}", err=True)
 
 
 @click.command()

@@ -170,6 +170,19 @@ class Administration:
         """A node's configs by name, as the node itself reports them. Nebula's own begin with "nebula."."""
         return self._call(lambda deadline: self._core.admin.node_configs(node, deadline), timeout)
 
+    def group_configs(self, name: str, *, timeout: float | None = None) -> dict[str, Config]:
+        """A group's configs by name, as they are in effect. The group need not exist."""
+        return self._call(lambda deadline: self._core.admin.group_configs(name, deadline), timeout)
+
+    def alter_group_configs(
+        self, name: str | None, changes: Mapping[str, Any], *, timeout: float | None = None
+    ) -> None:
+        """Set configs of a group, also before it exists; a value None resets one. With the name None: the defaults of all share groups.
+
+        :raises nebula.errors.InvalidConfig: one is not valid.
+        """
+        return self._call(lambda deadline: self._core.admin.alter_group_configs(name, changes, deadline), timeout)
+
     def alter_topic_configs(self, name: str, changes: Mapping[str, Any], *, timeout: float | None = None) -> None:
         """Set configs of a topic; None resets one to its default. :raises nebula.errors.InvalidConfig: one is not valid."""
         return self._call(lambda deadline: self._core.admin.alter_configs(name, changes, deadline), timeout)

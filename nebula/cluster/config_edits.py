@@ -19,8 +19,8 @@ from nebula.cluster.configs import (
     find,
     validate_together,
 )
-from nebula.cluster.share_configs import SHARE_CONFIGS
-from nebula.levels import CONSUMER_PROTOCOL, Level
+from nebula.cluster.group_configs import SHARE_DEFAULTS
+from nebula.levels import Level
 
 Edit = tuple[str, str, str | None]
 """A config's name, an operation of `OPERATIONS`, and the value; None for a deletion."""
@@ -95,44 +95,10 @@ CLUSTER: dict[str, Definition] = {
         if topic in DEFINITIONS
     },
     **CLUSTER_ALONE,
+    **SHARE_DEFAULTS,
     **BROKER,
 }
 """Configs that can be set for the whole cluster."""
-
-GROUP_SESSION = Definition(
-    name="consumer.session.timeout.ms", type="int", default="45000", low=1_000, high=3_600_000, since=CONSUMER_PROTOCOL,
-    doc="How long a member with `group.protocol=consumer` may be silent before it is given up.",
-)  # fmt: skip
-GROUP_HEARTBEAT = Definition(
-    name="consumer.heartbeat.interval.ms", type="int", default="5000", low=100, high=600_000, since=CONSUMER_PROTOCOL,
-    doc="How often such a member says that it is there, and hears what is new.",
-)  # fmt: skip
-STREAMS_GROUPS = (
-    Definition(
-        name="streams.session.timeout.ms", type="int", default="45000", low=1_000, high=3_600_000, since=CONSUMER_PROTOCOL,
-        doc="How long an instance of Kafka Streams with `group.protocol=streams` may be silent before its tasks are given to others.",
-    ),
-    Definition(
-        name="streams.heartbeat.interval.ms", type="int", default="5000", low=100, high=600_000, since=CONSUMER_PROTOCOL,
-        doc="How often an instance of Kafka Streams says that it is there, and hears what is new.",
-    ),
-    Definition(
-        name="streams.num.standby.replicas", type="int", default="0", low=0, high=2, since=CONSUMER_PROTOCOL,
-        doc="How many other instances keep a copy of a task's state.",
-    ),
-    Definition(
-        name="streams.initial.rebalance.delay.ms", type="int", default="3000", low=0, high=300_000, since=CONSUMER_PROTOCOL,
-        doc="How long the first instance waits for others before tasks are assigned.",
-    ),
-    Definition(
-        name="streams.assignment.interval.ms", type="int", default="1000", low=0, high=15_000, since=CONSUMER_PROTOCOL,
-        doc="How long after an assignment of tasks the next one may follow.",
-    ),
-)  # fmt: skip
-GROUPS: dict[str, Definition] = {
-    each.name: each for each in (GROUP_SESSION, GROUP_HEARTBEAT, *STREAMS_GROUPS, *SHARE_CONFIGS.values())
-}
-"""Configs that can be set for one group, whether it exists yet or not. Those of members have settings of the coordinator as defaults."""
 
 
 def edited(

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from nebula.cluster.config_edits import BROKER, CLUSTER_ALONE, GROUPS, TOPIC_NAMES
+from nebula.cluster.config_edits import BROKER, CLUSTER_ALONE, TOPIC_NAMES
 from nebula.cluster.configs import DEFINITIONS, INT32_MAX, INT64_MAX, Definition
+from nebula.cluster.group_configs import GROUPS, SHARE_DEFAULTS
 
 HEAD = """# Configs
 
@@ -44,9 +45,12 @@ ONE_GROUP = """
 ## One consumer group
 
 The names say for which groups they are: those whose members set `group.protocol=consumer`, or share groups. You can set them before the
-group exists (`kafka-configs --entity-type groups --entity-name GROUP --alter`). The defaults of the first are [settings](settings.md).
+group exists (`nebula group alter GROUP -c NAME=VALUE`, or `kafka-configs`). The defaults of the first are [settings](settings.md).
 
 """
+ALL_GROUPS = """
+The cluster has a default for each config that begins with `share.`, and bounds for some. `nebula group alter --defaults` sets them, by
+these names without `group.`: """
 STATIC = """
 DescribeConfigs for a broker also lists the [node's own settings](settings.md). They are read-only: only a restart with other
 flags, `NEBULA_` variables or another TOML file changes them. They have Kafka's name if there is one (`num.partitions`,
@@ -72,6 +76,9 @@ def page() -> str:
         + _table(BROKER)
         + ONE_GROUP
         + _table(GROUPS)
+        + ALL_GROUPS
+        + _words(f"`{name}`" for name in SHARE_DEFAULTS)
+        + ".\n"
         + STATIC
     )
 

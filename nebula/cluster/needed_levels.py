@@ -12,13 +12,14 @@ from nebula.cluster.access.register import AccessCommand
 from nebula.cluster.access.users import SetCredential
 from nebula.cluster.commands import Command, CreateTopic, EditConfigs, RegisterNode, SetConfigs
 from nebula.cluster.configs import DEFINITIONS
+from nebula.cluster.group_configs import GROUPS, SHARE_DEFAULTS
 from nebula.levels import CONSUMER_PROTOCOL, FIRST, FOURTH, SECOND, THIRD, Level
 from nebula.wire.scram import USUAL_SALT
 
 NEWER_CONFIGS: Mapping[str, Mapping[str, Level]] = {
     "topic": {name: definition.since for name, definition in DEFINITIONS.items()},
     "broker": {"log.cleaner.backoff.ms": SECOND},
-    "cluster": {"errors.deadletterqueue.auto.create.topics.enable": THIRD} | dict.fromkeys((
+    "cluster": {"errors.deadletterqueue.auto.create.topics.enable": THIRD} | dict.fromkeys(SHARE_DEFAULTS, FOURTH) | dict.fromkeys((
         "compression.gzip.level", "compression.lz4.level", "compression.zstd.level", "follower.replication.throttled.rate",
         "leader.replication.throttled.rate", "log.cleaner.backoff.ms", "log.flush.interval.messages", "log.flush.interval.ms",
         "log.index.interval.bytes", "log.index.size.max.bytes", "log.preallocate", "log.segment.delete.delay.ms",
@@ -40,7 +41,9 @@ def needed_level(command: Command) -> Level:
         return level_of_configs("topic", command.configs)
     if isinstance(command, EditConfigs):
         if command.scope == "group":
-            return CONSUMER_PROTOCOL
+            return max(
+                (GROUPS[name].since for name, *_edit in command.edits if name in GROUPS), default=CONSUMER_PROTOCOL
+            )
         return level_of_configs(command.scope, (name for name, _operation, _value in command.edits))
     if isinstance(command, RegisterNode) and command.rack:
         return THIRD

@@ -23,8 +23,9 @@ from nebula.cluster.commands import (
     UnregisterNode,
     decode,
 )
-from nebula.cluster.config_edits import BROKER, CLUSTER, GROUPS, edited, topic_defaults
+from nebula.cluster.config_edits import BROKER, CLUSTER, edited, topic_defaults
 from nebula.cluster.configs import BadConfig, restored, validated
+from nebula.cluster.group_configs import GROUPS
 from nebula.cluster.results import Result, refused
 from nebula.cluster.topics import BadTopicName, PartitionPlacement, Topic, TopicManager, validate_name
 from nebula.levels import FIRST, FOURTH, NEWEST, SECOND, THIRD, Level

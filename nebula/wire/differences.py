@@ -71,6 +71,12 @@ DIFFERENCES = (
         "a new topic or assignment comes with a later answer", "with the first", "clients begin sooner",
     ),
     Difference(
+        "queues", "ShareGroupHeartbeat ShareGroupDescribe ShareFetch",
+        "a partition has as few readers as can be; a record's last delivery is alone in its partition, from a limit of 3 on",
+        "in a small group all read every partition; the last delivery is always alone in its answer",
+        "no worker is idle, and no record is given up for another",
+    ),
+    Difference(
         "offsets out of range", "Fetch", "the bounds are -1", "both bounds are told", "the client can say what there is",
     ),
     Difference(

@@ -5,8 +5,9 @@ from __future__ import annotations
 from typing import Any
 
 from nebula import wire
+from nebula.client.core.share_sessions import ALONE
 from nebula.cluster.shares import SharePartition, ShareRefused, ShareSettings
-from nebula.cluster.shares.partition import MemberAnswers
+from nebula.cluster.shares.partition import MOST_DELAY_MS, MemberAnswers
 from nebula.wire import errors
 from tests.client.assigning_coordinator import AssigningCoordinator
 from tests.client.world import FakeLink, World
@@ -25,6 +26,7 @@ class SharingLeaders(AssigningCoordinator):
         self.epochs: dict[tuple[str, int], int] = {}
         self.assigned, self.epoch = len(world.logs), 1
         """How many of the partitions members read, and since which epoch."""
+        self.delay_max_ms = MOST_DELAY_MS
         self._look()
 
     def _look(self) -> None:
@@ -49,7 +51,7 @@ class SharingLeaders(AssigningCoordinator):
             empty = request.api_key == 78 and not any(
                 row["acquired_records"] for topic in answer["responses"] for row in topic["partitions"]
             )
-            link.answer(request, answer, 0.2 if empty else 0.001)
+            link.answer(request, answer, 0.2 if empty and not answer.get("last_try") else 0.001)
         else:
             return super().request(link, request)
         return True
@@ -77,13 +79,15 @@ class SharingLeaders(AssigningCoordinator):
                     self.shares["stars", row["partition_index"]].answer(key[0], answers, now, SETTINGS)
                 except ShareRefused as refused:
                     codes[row["partition_index"]] = refused.kafka_code
-        left = body.get("max_records", 0)
+        left, last_try = body.get("max_records", 0), False
         for (_topic, number), log in self.world.logs.items():
             share, given = self.shares["stars", number], []
-            first = share.next_offset(SETTINGS) if log.leader == node and left else None
-            if first is not None and first < log.end:
-                given = share.acquire(key[0], first, log.end, left, now, SETTINGS)
-                left -= sum(end - low for low, end, _count in given)
+            portion = share.portion(SETTINGS) if log.leader == node and left else None
+            if portion is not None and portion.first < log.end:
+                last_try = last_try or portion.last_try
+                if not portion.last_try or (body["last_tries"] == ALONE and left == body["max_records"]):
+                    given = share.acquire(key[0], portion.first, min(portion.end, log.end), left, now, SETTINGS)
+                    left = 0 if portion.last_try else left - sum(end - low for low, end, _count in given)
             if given or number in codes:
                 rows.append({
                     "partition_index": number, "error_code": 0 if api_key == 78 else codes.get(number, 0), "error_message": None,
@@ -97,4 +101,5 @@ class SharingLeaders(AssigningCoordinator):
         return {
             "error_code": 0, "error_message": None, "acquisition_lock_timeout_ms": 6000, "node_endpoints": [],
             "responses": [{"topic_id": self.topic_id("stars"), "partitions": rows}] if rows else [],
+            "last_try": last_try, "delay_max_ms": self.delay_max_ms,
         }  # fmt: skip

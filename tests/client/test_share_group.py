@@ -12,7 +12,7 @@ from nebula.client.core.client import Consume
 from nebula.client.core.consumer import one_by_one
 from nebula.client.core.dead_letters import Rules
 from nebula.client.core.share_group import ShareGroupConsumer
-from nebula.errors.client import CommitFailed, InvalidArgument
+from nebula.errors.client import CommitFailed, InvalidArgument, UnsupportedByBroker
 from nebula.records.record import build_batch
 from tests.client.sharing_leaders import SharingLeaders
 from tests.client.world import World
@@ -154,6 +154,60 @@ class ShareGroupTests(SynchronousTestCase):
         for record in one_by_one(member, records):
             tries.append(rules.verdict(self.world.core, record, OSError("away")))
         self.assertEqual([type(each) for each in tries], [float, float, dict])
+
+    def test_a_deadly_record(self) -> None:
+        """If this failed, records of other leaders would be given up with one that kills its workers."""
+        done: set[tuple[int, int]] = set()
+        deaths = 0
+        while self.left:
+            member = self.member()
+            while records := self.world.call(member.records(1000, 1.0)):
+                if (1, 0) in (places := {(each.partition, each.offset) for each in records}):
+                    deaths += 1
+                    break
+                done |= places
+                self.world.run(0.01)
+            self.world.run(0.5)  # what other leaders have for it arrives
+            member.close()
+            self.world.run(0.5)
+        self.assertEqual((len(done), deaths), (29, 5))
+
+    def test_given_back_for_later(self) -> None:
+        """If this failed, a job would come back too early or not at all, would hold up the others, or would not say how often it came."""
+        member, seen = self.member(), []
+        while records := self.world.call(member.records(1000, 70.0, mark=False), 80.0):
+            for record in one_by_one(member, records):
+                seen.append((record.partition, record.offset, record.deliveries, self.world.loop.now))
+                if seen[-1][:3] == (0, 3, 1):
+                    self.world.call(member.release(record, 60))
+                    with self.assertRaisesRegex(CommitFailed, "answered for"):
+                        self.world.call(member.release(record, 60))
+                elif seen[-1][:2] == (1, 3):
+                    self.world.call(member.reject(record))
+        (first, again) = [row for row in seen if row[:2] == (0, 3)]
+        self.assertEqual((len(seen), seen[-1], again[2], self.left), (31, again, 2, 0))
+        self.assertTrue(60 <= again[3] - first[3] < 61)
+
+    def test_a_delay_that_cannot_be(self) -> None:
+        """If this failed, a broker that knows no delays would give the job out again at once, and the program would not hear of it."""
+        member = self.member()
+        (record, *_rest) = self.world.call(member.records(1, 10.0))
+        with self.assertRaisesRegex(InvalidArgument, "from 0 to 86400"):
+            self.world.call(member.release(record, 1e6))
+        self.world.call(member.leave(5.0))
+        self.server.delay_max_ms, member = 0, self.member()
+        (record, *_rest) = self.world.call(member.records(1, 10.0))
+        with self.assertRaisesRegex(UnsupportedByBroker, "no delays"):
+            self.world.call(member.release(record, 1))
+        self.world.call(member.release(record, 0))
+
+    def test_records_that_the_program_did_not_get(self) -> None:
+        """If this failed, jobs would count as done that came just as the program stopped waiting, or that a seek has dropped."""
+        member = self.member()
+        member.give_back(self.world.call(member.records(4, 10.0)))
+        with self.assertRaisesRegex(InvalidArgument, "share group"):
+            member.seek(next(iter(member.positions)), 0)
+        self.assertEqual(len(set(self.work(member))), 30)
 
     def test_arguments(self) -> None:
         """Broken: what a queue does not have would be left out without a word."""

@@ -36,7 +36,20 @@ class SimpleTests(SynchronousTestCase):
 
     def test_shared_evenly(self) -> None:
         """Broken: one partition has many readers, and another one only one."""
-        goals = ShareAssignment(1, {"t": places("t", 4)}, {str(n): frozenset("t") for n in range(10)}).run()
-        readers = [sum(place in goal for goal in goals.values()) for place in places("t", 4)]
-        self.assertEqual(sorted(readers), [2, 2, 3, 3])
-        self.assertEqual({len(goal) for goal in goals.values()}, {1})
+        for members, partitions, readers, each in (
+            (200, 150, {1, 2}, {1}),
+            (10, 64, {4}, {25, 26}),
+            (10, 500, {1}, {50}),
+        ):
+            goals = self.assigned(members, partitions)
+            self.assertEqual({sum(place in goal for goal in goals) for place in places("t", partitions)}, readers)
+            self.assertEqual({len(goal) for goal in goals}, each)
+
+    def test_all_read_all_in_a_small_group(self) -> None:
+        """If this failed, workers would stand idle while one batch in another one's partition has all the jobs."""
+        for members, partitions in ((3, 3), (6, 3), (2, 6), (16, 16)):
+            self.assertEqual(set(self.assigned(members, partitions)), {frozenset(places("t", partitions))})
+
+    def assigned(self, members: int, partitions: int) -> list[frozenset[TopicIdPartition]]:
+        task = ShareAssignment(1, {"t": places("t", partitions)}, {str(n): frozenset("t") for n in range(members)})
+        return list(task.run().values())

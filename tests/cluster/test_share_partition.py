@@ -139,6 +139,46 @@ class TestSharePartition(SynchronousTestCase):
         self.assertEqual(again.start, 3)
 
 
+class TestDelays(SynchronousTestCase):
+    """Records that are given back for later."""
+
+    def setUp(self) -> None:
+        self.partition = SharePartition(0)
+        self.partition.acquire("a", 0, 1, 9, 0, SETTINGS)
+        self.partition.answer("a", [MemberAnswers(0, 0, [Answer.RELEASE], 60_000)], 10, SETTINGS)
+
+    def test_not_before_its_time(self) -> None:
+        """If this failed, a job would come back at once, or never."""
+        partition = self.partition
+        self.assertEqual((partition.expire(69, SETTINGS), partition.next_offset(SETTINGS)), (False, 1))
+        self.assertEqual(partition.acquire("b", 0, 2, 9, 69, SETTINGS), [(1, 2, 1)])
+        self.assertEqual((partition.expire(70, SETTINGS), partition.next_offset(SETTINGS)), (True, 0))
+        self.assertEqual(partition.acquire("b", 0, 2, 9, 70, SETTINGS), [(0, 1, 2)])
+
+    def test_others_pass(self) -> None:
+        """If this failed, one delayed job would stop its partition, or the state would grow with each job that passes it."""
+        partition = self.partition
+        for at in range(1, 10 * SETTINGS.most_out):
+            self.assertEqual(partition.next_offset(SETTINGS), at)
+            partition.acquire("a", at, at + 1, 1, 20, SETTINGS)
+            answer(partition, "a", (Answer.ACCEPT, Answer.REJECT)[at % 2], at, at)
+        self.assertEqual((partition.start, len(partition.stored()), partition.held), (0, 2, 1))
+
+    def test_next_leader(self) -> None:
+        """If this failed, a fail-over would end a delay, or a wrong clock would make it endless."""
+        stored = self.partition.stored(20, 1_000_000)
+        for wall_ms, left in ((1_010_000, 40), (1_060_000, 0), (-(10**12), 24 * 3600)):
+            after = SharePartition(0, stored, now=500, wall_ms=wall_ms)
+            self.assertEqual(after.spans[0].until, left and 500 + left)
+
+    def test_bounds(self) -> None:
+        """If this failed, a wrong number would hide a job for weeks."""
+        self.partition.acquire("a", 1, 2, 9, 0, SETTINGS)
+        for delay_ms in (-1, 24 * 3_600_000 + 1):
+            with self.assertRaisesRegex(ShareRefused, "delay"):
+                self.partition.answer("a", [MemberAnswers(1, 1, [Answer.RELEASE], delay_ms)], 0, SETTINGS)
+
+
 class TestAtRandom(SynchronousTestCase):
     """Beside a model that has one row for each record."""
 

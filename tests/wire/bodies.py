@@ -12,6 +12,8 @@ from nebula.wire.schema import Field
 from nebula.wire.versions import LOWEST
 
 BITS = {"int8": 7, "int16": 15, "uint16": 16, "int32": 31, "int64": 63}
+OWN_TAGS = 10_000
+"""From here on tags are Nebula's own. The oracles do not know them."""
 ROUNDS = 12
 """Bodies tried of each message and version."""
 Message = tuple[str, int, int]
@@ -33,7 +35,7 @@ def random_body(rng: random.Random, message: Message) -> dict[str, Any]:
 
 def struct_of(rng: random.Random, fields: list[Field], version: int) -> dict[str, Any]:
     """A random struct. A tagged value that equals its default is left out, for it is not sent."""
-    made = {f.name: (f, value(rng, f, version)) for f in fields if f.present(version)}
+    made = {f.name: (f, value(rng, f, version)) for f in fields if f.present(version) and (f.tag or 0) < OWN_TAGS}
     return {name: v for name, (f, v) in made.items() if f.tag is None or (v is not None and v != _default(f))}
 
 

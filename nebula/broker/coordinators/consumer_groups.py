@@ -117,3 +117,12 @@ def streams_limits(settings: NodeSettings) -> StreamsGroupSettings:
         max_size=settings.group_max_size,
         initial_delay_s=settings.group_initial_delay,
     )
+
+
+def usual_configs(settings: NodeSettings) -> dict[str, str]:
+    """The defaults of groups' configs that follow from a node's settings."""
+    return {
+        name: str(round(getattr(limits, field) * unit))
+        for limits in (consumer_limits(settings), streams_limits(settings))
+        for name, (field, unit) in limits.CONFIGS.items()
+    }

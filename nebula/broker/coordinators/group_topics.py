@@ -10,6 +10,7 @@ from twisted.logger import Logger
 
 from nebula.broker.control.view import ClusterView
 from nebula.broker.process.jobs import Job, JobRunner
+from nebula.cluster.group_configs import in_effect
 from nebula.cluster.groups.assigned import ConsumedTopic
 from nebula.cluster.groups.assigned.host import AnySettings, AssignmentTask
 from nebula.cluster.groups.assigned.member import AnyPlace
@@ -38,8 +39,9 @@ class GroupTopics:
         return controller.applied if controller is not None else 0
 
     def configured(self, group: str, settings: AnySettings) -> AnySettings:
-        """The settings with what was set for this group alone."""
-        mine = self._cluster.state.group_configs.get(group) if self._cluster is not None else None
+        """The settings with what was set for this group, or for all groups."""
+        state = self._cluster.state if self._cluster is not None else None
+        mine = in_effect(state.group_configs.get(group, {}), state.cluster_configs) if state is not None else None
         if not mine:
             return settings
         changes: dict[str, Any] = {
@@ -47,7 +49,9 @@ class GroupTopics:
             for name, (field, unit) in settings.CONFIGS.items()
             if mine.get(name)
         }
-        return replace(settings, **changes) if changes else settings
+        found = replace(settings, **changes) if changes else settings
+        # Configs are checked when they are set, but a default or a bound may have changed since.
+        return found if found.heartbeat_s < found.session_s else replace(found, heartbeat_s=found.session_s / 3)
 
     def assign(self, task: AssignmentTask[AnyPlace], then: Callable[[dict[str, frozenset[AnyPlace]]], None]) -> None:
         """Compute an assignment, on a thread if that takes long."""

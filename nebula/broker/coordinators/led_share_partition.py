@@ -134,7 +134,7 @@ class LedSharePartition:
             except (DamagedLog, OSError) as error:
                 self.replica.damaged(error)
             else:
-                machine = SharePartition(start, self._state.spans, self._outcomes)
+                machine = SharePartition(start, self._state.spans, self._outcomes, *self._moment())
                 if self._state.start == UNKNOWN:  # the next leader must not begin elsewhere
                     machine.version += 1
                 if machine.version:
@@ -145,6 +145,9 @@ class LedSharePartition:
                     self.moved()
                 return
             await pause(self._clock, AGAIN_S)
+
+    def _moment(self) -> tuple[float, int]:
+        return self._clock.seconds(), self._clock.wall_ms()
 
     def _first(self) -> Offset:
         """Where the group begins that has not read the partition before. :raises DamagedLog, OSError: the log cannot be read."""
@@ -183,7 +186,7 @@ class LedSharePartition:
             version = machine.version
             self._state = self._state._replace(
                 leader_epoch=self.term, serial=self._state.serial + 1, start=machine.start, settled=machine.settled,
-                spans=tuple(machine.stored()),
+                spans=tuple(machine.stored(*self._moment())),
             )  # fmt: skip
             code = await self._store()
             if code:
@@ -258,7 +261,7 @@ class LedSharePartition:
             self.moved()
 
     def tick(self, now: float) -> None:
-        """Take back what members have had for too long, and forget what is deleted. What has changed without an answer is stored, too."""
+        """Take back what members have had for too long, end delays, and forget what is deleted. What has changed is stored."""
         machine = self.machine
         if machine is None:
             return

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
 from nebula.broker.control.view import ClusterView
@@ -12,7 +12,7 @@ from nebula.broker.coordinators.share_states import ShareStates
 from nebula.broker.process.clock import DatedClock
 from nebula.broker.process.counters import Sample
 from nebula.broker.replicas.replica import Replica
-from nebula.cluster.share_configs import share_settings
+from nebula.cluster.group_configs import RESET, in_effect, share_settings
 from nebula.cluster.shares import ShareSettings
 from nebula.cluster.shares.records import ShareKey
 from nebula.cluster.shares.spans import ShareOutcome
@@ -52,7 +52,14 @@ class LedSharePartitions:
 
     def settings(self, group: str) -> ShareSettings:
         """A group's, as they are configured now."""
-        return share_settings(self._cluster.state.group_configs.get(group, {}))
+        return share_settings(self._configs(group))
+
+    def has_start(self, group: str) -> bool:
+        """Has somebody configured where the group begins?"""
+        return RESET.name in self._configs(group)
+
+    def _configs(self, group: str) -> Mapping[str, str]:
+        return in_effect(self._cluster.state.group_configs.get(group, {}), self._cluster.state.cluster_configs)
 
     def get(self, key: ShareKey, replica: Replica) -> LedSharePartition:
         """The partition for a group that reads it. `replica` leads it here."""

@@ -9,11 +9,14 @@ from nebula.broker.coordinators.led_share_partition import LedSharePartition
 from nebula.broker.replicas.replica import Replica
 from nebula.cluster.partition_transactions import AbortedTransaction
 from nebula.cluster.shares import Acquired, SharePartition, ShareSettings
+from nebula.cluster.shares.partition import Portion
 from nebula.model import Buffer, Offset
-from nebula.records.batch import Header, walk
+from nebula.records.batch import walk
 
 READS = 20
 """Reads of the log for one member in one turn. Some may find only what the group may not have."""
+BATCHES = 2_000
+"""Batches that are looked at for one member in one turn: some milliseconds."""
 MANY = 1 << 31
 
 
@@ -26,6 +29,8 @@ class Wanted(NamedTuple):
     """It wants no more records than that. Otherwise it gets whole batches, and may get more."""
     batch: int = 0
     """How many records it likes to have in one row of the answer."""
+    alone: bool = True
+    """It has no other records, so it may get one on its last try."""
 
 
 class Given(NamedTuple):
@@ -35,6 +40,8 @@ class Given(NamedTuple):
     rows: list[Acquired]
     more: bool = False
     """The log goes on behind what was looked at, which had nothing for the group."""
+    last_try: bool = False
+    """It is one record on its last try. Without rows: such a record is next, and waits for a member that has no others."""
 
     @property
     def nbytes(self) -> int:
@@ -48,32 +55,31 @@ class Given(NamedTuple):
 def give(led: LedSharePartition, member: str, wanted: Wanted, now: float) -> Given:
     """Give a member what it asks for, as far as there is something. :raises DamagedLog, OSError: the log cannot be read."""
     machine, replica, settings = led.machine, led.replica, led.settings
-    given = Given([], [])
     if machine is None or not replica.serving:
-        return given
+        return Given([], [])
     machine.trim(replica.log_start)
-    below = _below(replica, settings)
+    below, giving = _below(replica, settings), Giving(machine, member, wanted, now, settings)
     for _ in range(READS):
-        at = machine.next_offset(settings)
-        if at is None or at >= below:
+        portion = machine.portion(settings)
+        if portion is None or portion.first >= below or (portion.suspect and giving.rows):
             break
-        most = machine.end - at + max(0, settings.most_out - machine.held)
-        left = wanted._replace(nbytes=wanted.nbytes - given.nbytes, records=min(wanted.records - given.records, most))
-        if left.records <= 0 or (given.batches and left.nbytes <= 0):
+        if portion.last_try and not wanted.alone:
+            return Given([], [], last_try=True)
+        at, room = portion.first, wanted.nbytes - giving.nbytes
+        most = min(wanted.records, giving.records + machine.end - at + max(0, settings.most_out - machine.held))
+        if giving.records >= most or (giving.rows and room <= 0):
             break
-        chunks = replica.log.read_records_at(at, max(1, left.nbytes), below)
-        if not chunks:
-            break
+        chunks = replica.log.read_records_at(at, 1 if portion.last_try else max(1, room), below)
         size = sum(map(len, chunks))
-        if given.batches and size > left.nbytes:
+        if not chunks or (giving.rows and size > room):
             break
         replica.fetched.add(replica.log.read_to - at, size)
-        aborted = _aborted(replica, at, replica.log.read_to, settings)
-        for chunk in chunks:
-            at = _take(machine, memoryview(chunk), at, aborted, member, left, given, now, settings)
+        giving.take(chunks, portion, _aborted(replica, at, replica.log.read_to, settings), most)
+        if giving.looks <= 0 or (portion.suspect and giving.rows):
+            return Given(giving.batches, _rows(giving.rows, wanted.batch), not giving.rows, portion.last_try)
     else:
-        return Given(given.batches, _rows(given.rows, wanted.batch), not given.rows)
-    return Given(given.batches, _rows(given.rows, wanted.batch))
+        return Given(giving.batches, _rows(giving.rows, wanted.batch), not giving.rows)
+    return Given(giving.batches, _rows(giving.rows, wanted.batch))
 
 
 def waiting_bytes(led: LedSharePartition, wanted: Wanted) -> int:
@@ -108,35 +114,47 @@ def _aborted(replica: Replica, first: Offset, end: Offset, settings: ShareSettin
     return replica.producers.state.transactions.aborted.between(first, end) if settings.committed_only else []
 
 
-def _take(
-    machine: SharePartition, chunk: memoryview, at: Offset, aborted: list[AbortedTransaction], member: str, wanted: Wanted,
-    given: Given, now: float, settings: ShareSettings,
-) -> Offset:  # fmt: skip
-    """Give out what is available in some batches. Returns where they end."""
-    before = given.records
-    for place, header in walk(chunk):
-        left = wanted.records - (given.records - before)
-        if left <= 0:
-            break
-        if header.base_offset > at:  # compaction has left a hole
-            machine.skip(at, header.base_offset)
-        first = max(at, header.base_offset)
-        if header.is_control or not header.count or _is_aborted(header, aborted):
-            machine.skip(first, header.end_offset)
-        else:
-            most = left if wanted.strict else MANY
-            rows = machine.acquire(member, first, header.end_offset, most, now, settings)
-            if rows:
-                given.batches.append(chunk[place : place + header.size])
-                given.rows.extend(rows)
-        at = header.end_offset
-    return at
+class Giving:
+    """What one member gets of one partition in one answer, while the log is gone through."""
 
+    def __init__(
+        self, machine: SharePartition, member: str, wanted: Wanted, now: float, settings: ShareSettings
+    ) -> None:
+        self._machine, self._member, self._wanted, self._now, self._settings = machine, member, wanted, now, settings
+        self.batches: list[Buffer] = []
+        self.rows: list[Acquired] = []
+        self.nbytes = self.records = 0
+        self.looks = BATCHES
+        """How many more batches may be looked at."""
+        self._last: Offset = -1
+        """Where the last of `batches` begins."""
 
-def _is_aborted(header: Header, aborted: Iterable[AbortedTransaction]) -> bool:
-    return header.is_transactional and any(
-        each.producer_id == header.producer_id and each.first <= header.base_offset < each.end for each in aborted
-    )
+    def take(self, chunks: Iterable[Buffer], portion: Portion, aborted: list[AbortedTransaction], most: int) -> None:
+        """Give out what some batches have of a portion, until the member has `most` records. `aborted` is in the order of first offsets."""
+        ahead, ends = aborted[::-1], dict[int, Offset]()
+        seen = done = portion.first  # between the two lies nothing for the group: holes, markers, aborted records
+        for chunk, place, header in ((view, *found) for view in map(memoryview, chunks) for found in walk(view)):
+            if self.records >= most or self.looks <= 0 or seen >= portion.end:
+                break
+            self.looks -= 1
+            while ahead and ahead[-1].first <= header.base_offset:
+                producer_id, _first, ends[producer_id] = ahead.pop()
+            first, seen = max(seen, header.base_offset), header.end_offset
+            hidden = header.is_transactional and header.base_offset < ends.get(header.producer_id, -1)
+            if hidden or header.is_control or not header.count:
+                continue
+            if first > done:
+                self._machine.skip(done, first)
+            done, left = seen, most - self.records if self._wanted.strict else MANY
+            rows = self._machine.acquire(self._member, first, min(seen, portion.end), left, self._now, self._settings)
+            if rows and header.base_offset != self._last:
+                self._last = header.base_offset
+                self.batches.append(chunk[place : place + header.size])
+                self.nbytes += header.size
+            self.rows += rows
+            self.records += sum(row.end - row.first for row in rows)
+        if seen > done:
+            self._machine.skip(done, seen)
 
 
 def _rows(rows: Iterable[Acquired], batch: int) -> list[Acquired]:

@@ -59,7 +59,7 @@ class ShareStates(CoordinatedTopic[ShareStateShard]):
 
     async def write(self, key: ShareKey, state: ShareState) -> None:
         """Store what a partition's leader says."""
-        await self._one("write", [*key, state])
+        await self._one("write", [*key, _sent(state)])
 
     async def begin(self, rows: Sequence[tuple[ShareKey, Offset]], epoch: int) -> list[int]:
         """Let a group begin with partitions, each at an offset, also where it has begun before. Returns Kafka's error code for each."""
@@ -151,15 +151,18 @@ class ShareStates(CoordinatedTopic[ShareStateShard]):
 
 
 def _state(fields: Sequence[Any]) -> ShareState:
-    """A state that came as a list, unless it comes from this node."""
-    if isinstance(fields, ShareState):
-        return fields
+    """A state that came as a list."""
     state = ShareState(*fields)
     return state._replace(spans=tuple(StoredSpan(*span) for span in state.spans))
 
 
+def _sent(state: ShareState) -> Sequence[Any]:
+    """A state as a list. Only a delayed span has a fifth field, for nodes before level 4 know four."""
+    return [*state[:5], [span if span.due_ms else span[:4] for span in state.spans], *state[6:]]
+
+
 def _answered(state: ShareState) -> StateAnswer:
-    return 0, state
+    return 0, _sent(state)
 
 
 def _refused(failure: Failure) -> StateAnswer:

@@ -15,7 +15,7 @@ from nebula.broker.kafka.broker import KafkaBroker
 from nebula.broker.kafka.publish import InProcessPublisher
 from nebula.cluster.config_edits import LETTER_TOPICS, in_force
 from nebula.cluster.configs import effective
-from nebula.cluster.share_configs import LETTERS_ALLOWED
+from nebula.cluster.group_configs import LETTERS_ALLOWED
 from nebula.cluster.shares import RecordSpan
 from nebula.cluster.topics import Topic
 from nebula.model import InvalidBatch, NebulaError, Offset

@@ -24,9 +24,11 @@ from nebula.field_texts import fields_in_help
 from nebula.model import TopicPartition
 from nebula.wire import errors
 
-TOPIC, BROKER = 2, 4
+TOPIC, BROKER, GROUP = 2, 4, 32
 """Kinds of resources that have configs."""
 SET, DELETE = 0, 1
+SET_FOR_GROUP = 8
+"""The source of a config."""
 ENDS_S = 3.0
 """Seconds that a description waits for a partition's first and last offset: a little longer than an election. Then they are unknown."""
 GLANCE = 0.3
@@ -69,18 +71,18 @@ class TopicInfo(NamedTuple):
 
 @fields_in_help
 class Config(NamedTuple):
-    """One config of a topic or of a node."""
+    """One config of a topic, a group or a node."""
 
     name: str
     """Its name."""
     value: str | None
     """None if it is secret."""
     default: bool
-    """True if it was not set on this topic or node."""
+    """True if it was not set on this topic, group or node."""
     read_only: bool
     """Clients cannot set it."""
     source: int
-    """Where the value comes from, by Kafka's number: 1 the topic, 2 the node, 3 the cluster, 4 the node's file, 5 the default."""
+    """Where it comes from, by Kafka's number: 1 the topic, 2 the node, 3 the cluster, 4 the node's file, 5 the default, 8 the group."""
 
 
 class TopicCalls:
@@ -205,6 +207,18 @@ class TopicCalls:
         )
         return _configs(row)
 
+    async def group_configs(self, name: str, deadline: float) -> dict[str, Config]:
+        """The configs of a group, which need not exist."""
+        found = (await self.configs(name, deadline, GROUP)).values()
+        return {each.name: each._replace(default=each.source != SET_FOR_GROUP) for each in found if not each.read_only}
+
+    async def alter_group_configs(self, name: str | None, changes: Mapping[str, Any], deadline: float) -> None:
+        """Set configs of a group; without one, the cluster's defaults and bounds. :raises InvalidConfig: one is not valid."""
+        if name is not None:
+            return await self.alter_configs(name, changes, deadline, GROUP)
+        named = {"group." + key.removeprefix("group."): value for key, value in changes.items()}
+        return await self.alter_configs("", named, deadline, BROKER)
+
     async def node_configs(self, node: int, deadline: float) -> dict[str, Config]:
         """A node's configs by name, as the node itself reports them. :raises ClientError: it cannot be reached, or refuses."""
         cluster, what, body = self._cluster, f"reading the configs of node {node}", _all_configs(BROKER, str(node))
@@ -266,7 +280,9 @@ class TopicCalls:
             for key, value in changes.items()
         ]
         body = {"resources": [{"resource_type": kind, "resource_name": name, "configs": rows}], "validate_only": False}
-        await self.change(ALTER_CONFIGS, body, f"changing the configs of {name!r}", deadline)
+        await self.change(
+            ALTER_CONFIGS, body, f"changing the configs of {repr(name) if name else 'the cluster'}", deadline
+        )
 
     # Each request is for one topic or node, so its answer has one row.
 

@@ -124,6 +124,11 @@ class Message(NamedTuple):
         """The timestamp as a datetime in UTC. `time.astimezone()` is that of this machine's clock."""
         return EPOCH + timedelta(milliseconds=self.timestamp)
 
+    @property
+    def deliveries(self) -> int | None:
+        """How often a share group has given it out, this time included. None elsewhere: nobody counts there."""
+        return getattr(self, "_deliveries", None)
+
     def text(self) -> str | None:
         """The value as text; None if it is null. :raises UnicodeDecodeError: it is not UTF-8."""
         return None if self.value is None else self.value.decode()
@@ -136,6 +141,19 @@ class Message(NamedTuple):
             return json.loads(self.value)
         except ValueError as bad:
             raise ValueError(f"{self.topic}-{self.partition}, offset {self.offset}: not JSON: {bad}") from None
+
+
+class SharedMessage(Message):
+    """A record of a share group. It is the same tuple, and knows its `deliveries` beside that."""
+
+    _deliveries: int
+
+
+def delivered(record: Message, deliveries: int) -> Message:
+    """The record as a member of a share group gets it."""
+    found = tuple.__new__(SharedMessage, record)
+    found._deliveries = deliveries
+    return found
 
 
 @cache

@@ -79,6 +79,7 @@ class CoordinatedMembership:
             "subscribed_topic_regex": self.pattern if whole and self.pattern else None,
             "server_assignor": self._assignor if whole else None,
             "topic_partitions": [] if joins else None if owned is None else _by_topic(owned),
+            "from_start": True,  # only share groups have this field; in others each member says where it begins
         }
         answer = await self._call(body, self._cluster.settings.request_timeout)
         self.generation, self.interval = answer["member_epoch"], answer["heartbeat_interval_ms"] / 1000

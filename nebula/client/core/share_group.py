@@ -6,6 +6,7 @@ program works on it, the leader is asked for more time. If the program fails or 
 
 from __future__ import annotations
 
+import math
 from collections.abc import Mapping, Sequence
 from typing import Any
 
@@ -18,10 +19,10 @@ from nebula.client.core.coordinated_group import CoordinatedGroupConsumer
 from nebula.client.core.coordinated_membership import CoordinatedMembership
 from nebula.client.core.positions import ReadPosition
 from nebula.client.core.promise import Promise
-from nebula.client.core.share_sessions import MOST_AT_ONCE, ShareFetcher, SharePosition
+from nebula.client.core.share_sessions import MOST_AT_ONCE, REJECT, RELEASE, ShareFetcher, SharePosition
 from nebula.client.core.starts import Start
 from nebula.client.core.values import refused
-from nebula.errors.client import CommitFailed
+from nebula.errors.client import CommitFailed, UnsupportedByBroker
 from nebula.model import TopicPartition
 
 LOOK_S = 0.1
@@ -82,6 +83,49 @@ class ShareGroupConsumer(CoordinatedGroupConsumer):
 
     async def _commit_done(self, timeout: float) -> None:
         await self._shares.answer()
+
+    def give_back(self, records: list[Message]) -> None:
+        """As in `Consumer`. They stay out to this member."""
+        for record in reversed(records):
+            each = self._shares.positions.get(TopicPartition(record.topic, record.partition))
+            if each is not None and each.out and record.offset < each.taken:
+                each.handed = min(each.handed, record.offset)
+                each.take_back()
+
+    def seek(self, place: TopicPartition, start: Start) -> None:
+        """:raises InvalidArgument: always, for the leaders decide what a member gets."""
+        raise refused("offset", start, "no member's choice in a share group; reset_group sets where the group goes on")
+
+    async def release(self, record: Message, delay: float) -> None:
+        """Give a record back: some member gets it again, after `delay` seconds at the earliest.
+
+        :raises CommitFailed: it is not this member's any more. :raises UnsupportedByBroker: the brokers know no delays.
+        """
+        most_s = self._shares.delay_max_ms / 1000
+        if delay and not most_s:
+            raise UnsupportedByBroker(
+                "the brokers know no delays: that takes Nebula 0.2.0 on all nodes, and: nebula upgrade"
+            )
+        if not 0 <= delay <= most_s:
+            raise refused("delay", delay, f"from 0 to {most_s:g} seconds")
+        await self._answer(record, RELEASE, math.ceil(delay * 1000))
+
+    async def reject(self, record: Message) -> None:
+        """Give a record up: nobody gets it again. :raises CommitFailed: it is not this member's any more."""
+        await self._answer(record, REJECT, 0)
+
+    async def _answer(self, record: Message, kind: int, delay_ms: int) -> None:
+        if self.closed is not None:
+            raise self.closed
+        place = TopicPartition(record.topic, record.partition)
+        each, what = self._shares.positions.get(place), f"{place}, offset {record.offset}"
+        if each is None or not each.put_aside(record.offset):
+            raise CommitFailed(f"{what} is not this member's any more: it was answered for, or others may have it")
+        failed = await self._shares.answer_one(each, record.offset, kind, delay_ms)
+        if failed:
+            raise CommitFailed(
+                f"{what} may go to another member at once: {failed[0].text or failed[0].what}"
+            ) from failed[0]
 
     async def commit(self, deadline: float, offsets: Mapping[TopicPartition, Any] | None = None) -> None:
         """Accept all records that the program has got. :raises CommitFailed: others have some of them now."""

@@ -6,10 +6,11 @@ answer for goes to another member. There is a session with each leader, whose re
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
 from nebula.client.core.apis import SHARE_ACKNOWLEDGE, SHARE_FETCH
+from nebula.client.core.building import delivered
 from nebula.client.core.cluster import Cluster
 from nebula.client.core.coordinated_membership import CoordinatedMembership, IdentifiedPartition
 from nebula.client.core.loop import Alarm
@@ -20,12 +21,15 @@ from nebula.errors.client import CancelledByCaller, ClientClosed, ClientError, S
 from nebula.model import Offset, TopicPartition
 from nebula.wire import errors
 
-ACCEPT, RENEW = 1, 4
+ACCEPT, RELEASE, REJECT, RENEW = 1, 2, 3, 4
 """What is said of records."""
 STRICT = 1
 """The mode in which no more records are given than were asked for."""
 WITH_RENEWALS = 2
 """The first version of both calls that can ask for more time, and for so many records."""
+WITH_OTHERS, ALONE = 1, 2
+"""What a leader is told: the member asks other leaders too, or only this one. Only then does it get a record on its last try, which must
+not fail because of another one."""
 MOST_AT_ONCE = 500
 WORK_S = 1.0
 """A member takes as many records as it can work off in about this time, so that others have work too."""
@@ -41,6 +45,8 @@ class SharePosition(ReadPosition):
         self.identity = identity
         self.out: list[tuple[Offset, Offset]] = []
         """Records that it has not answered for: first offsets, and the offsets after the last ones."""
+        self._deliveries: dict[Offset, int] = {}
+        """Of the records that came last, until they are decoded."""
         self.leaving = False
         """No more records are asked for: others read the partition from now on."""
 
@@ -54,15 +60,27 @@ class SharePosition(ReadPosition):
         """Has the program got records that nobody has answered for?"""
         return bool(self.out) and self.handed > self.out[0][0]
 
-    def give(self, data: memoryview, rows: Iterable[dict[str, Any]]) -> None:
+    def give(self, data: memoryview, rows: Sequence[dict[str, Any]]) -> None:
         """Records came. :raises InvalidBatch: they are damaged."""
         self.out = [(row["first_offset"], row["last_offset"] + 1) for row in rows]
+        self._deliveries = {
+            offset: row["delivery_count"] for row, ends in zip(rows, self.out, strict=True) for offset in range(*ends)
+        }
         self.fetch_at = self.handed = self.done = self.taken = self.base = self.out[0][0]
         self.fetched(data, [])
 
     def _decode(self, chunk: Chunk) -> None:
         super()._decode(chunk)
-        self._records = [each for each in self._records if any(low <= each.offset < high for low, high in self.out)]
+        counts, self._deliveries = self._deliveries, {}
+        self._records = [delivered(each, counts[each.offset]) for each in self._records if each.offset in counts]
+
+    def put_aside(self, offset: Offset) -> bool:
+        """A record gets an answer of its own. Was it out to this member?"""
+        for at, (low, high) in enumerate(self.out):
+            if low <= offset < min(high, self.handed):
+                self.out[at : at + 1] = [ends for ends in ((low, offset), (offset + 1, high)) if ends[0] < ends[1]]
+                return True
+        return False
 
     def settle(self) -> None:
         """Nothing lies between the records that others have."""
@@ -91,10 +109,12 @@ class LeaderSession:
         """Records are asked for, or will be when the request before is answered."""
         self.running: Promise[None] | None = None
         """The request that is under way."""
+        self.last_try = False
+        """The leader has records on their last try."""
 
     def reset(self) -> None:
         """The leader does not know the session any more."""
-        self.epoch, self.known = 0, set()
+        self.epoch, self.known, self.last_try = 0, set(), False
 
 
 class ShareFetcher:
@@ -124,6 +144,8 @@ class ShareFetcher:
         """Others may have records that the program has got since it last asked for some."""
         self.most = MOST_AT_ONCE
         """Records that the program wants at most."""
+        self.delay_max_ms = 0
+        """The longest delay with which the brokers take a record back; 0 if they know no delays."""
         self.reset = None
         self.closed = False
 
@@ -153,6 +175,11 @@ class ShareFetcher:
         if by_leader.pop(-1, None) and not self._refreshing:
             self._refreshing = True
             self._loop.background(self._refresh())
+        alone = [leader for leader, session in self._sessions.items() if session.last_try and leader in by_leader][:1]
+        if alone:
+            if any(session.fetching for session in self._sessions.values()):
+                return
+            by_leader = {alone[0]: by_leader[alone[0]]}
         records = max(1, min(self.most, int(self._pace)) // max(1, len(by_leader)))
         for leader, positions in by_leader.items():
             session = self._sessions.setdefault(leader, LeaderSession())
@@ -160,7 +187,7 @@ class ShareFetcher:
                 session.fetching = True
                 for each in positions:
                     each.fetching = True
-                self._loop.background(self._fetch(leader, session, positions, records))
+                self._loop.background(self._fetch(leader, session, positions, records, bool(alone)))
 
     async def _refresh(self) -> None:
         try:
@@ -173,9 +200,13 @@ class ShareFetcher:
 
     # Requests.
 
-    async def _fetch(self, leader: int, session: LeaderSession, positions: list[SharePosition], records: int) -> None:
+    async def _fetch(
+        self, leader: int, session: LeaderSession, positions: list[SharePosition], records: int, alone: bool
+    ) -> None:
         settings = self._cluster.settings
         try:
+            if alone:  # what is done must not count as failed, if the next record is deadly
+                await self.answer(but=leader)
             here = {each.identity: each for each in positions}
             answers = {each.identity: _batches(each.processed(), ACCEPT) for each in positions if session.epoch}
             told = {
@@ -184,12 +215,14 @@ class ShareFetcher:
                 if identity not in session.known or answers.get(identity)
             }
             body = {
-                "max_wait_ms": int(settings.fetch_max_wait * 1000), "min_bytes": 1, "max_bytes": settings.fetch_max_bytes,
+                "max_wait_ms": 0 if alone else int(settings.fetch_max_wait * 1000), "min_bytes": 1,
+                "max_bytes": settings.fetch_max_bytes, "last_tries": ALONE if alone else WITH_OTHERS,
                 "max_records": records, "batch_size": records, "share_acquire_mode": STRICT, "is_renew_ack": False,
                 "topics": _rows(told), "forgotten_topics_data": _forgotten(session.known - here.keys()),
             }  # fmt: skip
             answer = await self._ask(leader, session, SHARE_FETCH, body, settings.fetch_max_wait)
-            session.known = set(here)
+            session.known, session.last_try = set(here), answer.get("last_try", False)
+            self.delay_max_ms = answer.get("delay_max_ms", 0)
             self._lock_s = answer["acquisition_lock_timeout_ms"] / 1000 or self._lock_s
             for topic in answer["responses"]:
                 for row in topic["partitions"]:
@@ -255,28 +288,44 @@ class ShareFetcher:
             session.running = None
             running.resolve(None)
 
-    async def answer(self, renew: bool = False) -> list[ClientError]:
-        """Say what the program has processed and, with `renew`, that it still works on the rest. Returns what was refused."""
+    async def answer(self, renew: bool = False, but: int = -1) -> list[ClientError]:
+        """Say what the program has processed and, with `renew`, that it still works on the rest. Returns what was refused.
+
+        :param but: a leader that hears it with the next question for records.
+        """
         refused: list[ClientError] = []
         for leader, session in list(self._sessions.items()):
-            if not session.epoch:
+            if not session.epoch or leader == but:
                 continue
             told: dict[IdentifiedPartition, list[dict[str, Any]]] = {}
             for each in self.positions.values():
                 if self._cluster.metadata.leader(each.place) == leader and each.out:
                     batches = _batches(each.processed(), ACCEPT) + (_batches(each.out, RENEW) if renew else [])
                     told |= {each.identity: batches} if batches else {}
-            if not told:
-                continue
-            try:
-                body = {"is_renew_ack": renew, "topics": _rows(told)}
-                answer = await self._ask(leader, session, SHARE_ACKNOWLEDGE, body, 0.0)
-            except ClientError as failed:
-                refused.append(failed)
-                continue
-            codes = {row["error_code"] for topic in answer["responses"] for row in topic["partitions"]}
-            refused += [from_kafka(code, f"records of group {self._group!r}") for code in codes - {errors.NONE}]
+            if told:
+                refused += await self._tell(leader, session, told, renew)
         return refused
+
+    async def answer_one(self, each: SharePosition, offset: Offset, kind: int, delay_ms: int) -> list[ClientError]:
+        """Say something of one record, which is put aside. Returns what was refused."""
+        leader = self._cluster.metadata.leader(each.place)
+        session = self._sessions.get(leader)
+        if session is None or not session.epoch:
+            return [from_kafka(errors.NOT_LEADER_OR_FOLLOWER, f"the leader of {each.place} has changed")]
+        (batch,) = _batches([(offset, offset + 1)], kind)
+        return await self._tell(leader, session, {each.identity: [{**batch, "delay_ms": delay_ms}]}, False)
+
+    async def _tell(
+        self, leader: int, session: LeaderSession, told: dict[IdentifiedPartition, list[dict[str, Any]]], renew: bool
+    ) -> list[ClientError]:
+        try:
+            answer = await self._ask(
+                leader, session, SHARE_ACKNOWLEDGE, {"is_renew_ack": renew, "topics": _rows(told)}, 0.0
+            )
+        except ClientError as failed:
+            return [failed]
+        codes = {row["error_code"] for topic in answer["responses"] for row in topic["partitions"]}
+        return [from_kafka(code, f"records of group {self._group!r}") for code in codes - {errors.NONE}]
 
     def _renew_soon(self) -> None:
         if not self.closed and any(each.out for each in self.positions.values()):

@@ -14,6 +14,7 @@ Rules:
 2. A record is out to one member at most.
 3. A record ends acknowledged or archived, and only then may the start of the partition pass it; or retention has passed it.
 4. What is out is never stored: where its leader dies, others get it again. Nothing is lost, though a record may come once too often.
+5. A record is given up for failing only after it has failed alone.
 """
 
 from nebula.cluster.shares.partition import SharePartition, ShareRefused

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections import Counter
-from collections.abc import Callable, Iterable, Sequence
-from itertools import groupby
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import partial
+from itertools import groupby, takewhile
 from typing import NamedTuple
 
 from nebula.cluster.shares.settings import ShareSettings
@@ -28,6 +29,9 @@ AVAILABLE, ACQUIRED, ACKNOWLEDGED, ARCHIVING, ARCHIVED = RecordState
 """Names for what goes through all spans with each answer of a member: thousands of them, and looking up an attribute takes longer than the
 rest."""
 GIVEN_UP = (ARCHIVING, ARCHIVED)
+MOST_DELAY_MS = 24 * 3_600_000
+"""The longest delay with which a record may be given back."""
+ENDLESS: Offset = 1 << 63
 
 
 class ShareRefused(NebulaError):
@@ -45,25 +49,42 @@ class MemberAnswers(NamedTuple):
     last: Offset
     kinds: Sequence[int]
     """Of `Answer`: one for all, or one for each."""
+    delay_ms: int = 0
+    """For so long nobody gets those of them that are released."""
+
+
+class Portion(NamedTuple):
+    """What may go to a member in one answer: the available records from `first` to before `end`."""
+
+    first: Offset
+    end: Offset = ENDLESS
+    suspect: bool = False
+    """They have failed often, so no others of the partition go with them."""
+    last_try: bool = False
+    """It is one record, which is given up if it fails again. No other may go with it."""
 
 
 class SharePartition:
     """Its spans cover all offsets from `start` to `end`, without gaps."""
 
     def __init__(
-        self, start: Offset, stored: Iterable[StoredSpan] = (), outcomes: Counter[ShareOutcome] | None = None
-    ) -> None:
-        """`outcomes`: counts records by what happens to them."""
+        self, start: Offset, stored: Iterable[StoredSpan] = (), outcomes: Counter[ShareOutcome] | None = None,
+        now: float = 0.0, wall_ms: int = 0,
+    ) -> None:  # fmt: skip
+        """`outcomes`: counts records by what happens to them. `now` and `wall_ms` are one moment, by both clocks."""
         self.start = self.end = start
         """Everything before `start` is settled. Nothing from `end` on was given out yet."""
         self._spans: list[RecordSpan] = []
         self.outcomes = outcomes if outcomes is not None else Counter()
         self.version = 0
         """Rises whenever `stored` is something else."""
-        for first, end, state, deliveries in stored:
+        self._halves: dict[int, tuple[Offset, int]] = {}
+        """By deliveries: where the span of suspects ends that is being given out in halves, and how large a half is."""
+        for first, end, state, deliveries, due_ms in stored:
             if end > self.end:
                 self._extend(first)
-                self._spans.append(RecordSpan(max(first, self.end), end, RecordState(state), deliveries))
+                until = now + min(due_ms - wall_ms, MOST_DELAY_MS) / 1000 if due_ms > wall_ms else 0.0
+                self._spans.append(RecordSpan(max(first, self.end), end, RecordState(state), deliveries, "", until))
                 self.end = end
         self._advance()
 
@@ -104,26 +125,52 @@ class SharePartition:
         """Is nothing out?"""
         return all(span.state is not RecordState.ACQUIRED for span in self._spans)
 
-    def stored(self) -> list[StoredSpan]:
+    def stored(self, now: float = 0.0, wall_ms: int = 0) -> list[StoredSpan]:
         """What has to outlive this leader. Records that are out stand as they were before: to the next leader they were never given."""
         rows = []
-        for first, end, state, deliveries, _member, _until in self._spans:
+        for first, end, state, deliveries, _member, until in self._spans:
             if state is ACQUIRED:
-                state, deliveries = AVAILABLE, deliveries - 1
+                state, deliveries, until = AVAILABLE, deliveries - 1, 0.0
             if deliveries or state is not AVAILABLE:
-                rows.append(StoredSpan(first, end, int(state), deliveries))
+                due_ms = wall_ms + round((until - now) * 1000) if until else 0
+                rows.append(StoredSpan(first, end, int(state), deliveries, due_ms))
         return rows
 
     # ── giving out ──────────────────────────────────────────────────────────────────────────────────────────────────
 
     def next_offset(self, settings: ShareSettings) -> Offset | None:
         """The first record that a member may get; `end` if it was never given out. None: as many are out as may be."""
-        found = next((first for first, _end, state, _count, _member, _until in self._spans if state is AVAILABLE), None)
-        return found if found is not None or self.held >= settings.most_out else self.end
+        found = next(self._free(), None)
+        return found.first if found is not None else self.end if self.held < settings.most_out else None
+
+    def _free(self) -> Iterator[RecordSpan]:
+        return (span for span in self._spans if span.state is AVAILABLE and not span.until)
+
+    def portion(self, settings: ShareSettings) -> Portion | None:
+        """The next records that may go out together. None: as many are out as may be.
+
+        A record that kills its member takes all with it that the member has. So from half of their deliveries on, records go out in
+        halves, and the last time each alone: then only the deadly one is given up.
+        """
+        last = settings.deliveries - 1
+        often, free = min(last, max(2, (settings.deliveries + 1) // 2)), self._free()
+        span = next(free, None)
+        if span is None:
+            return Portion(self.end) if self.held < settings.most_out else None
+        if span.deliveries < often:
+            return Portion(span.first, next((each.first for each in free if each.deliveries >= often), ENDLESS))
+        if span.deliveries > last:  # the limit was lowered, and `acquire` gives them up
+            return Portion(span.first, span.end)
+        if span.deliveries == last:
+            return Portion(span.first, span.first + 1, suspect=True, last_try=True)
+        end, half = self._halves.get(span.deliveries, (0, 0))
+        if span.end != end:
+            end, half = self._halves[span.deliveries] = span.end, max(1, span.size // 2)
+        return Portion(span.first, min(end, span.first + half), suspect=True)
 
     def available(self, below: Offset, settings: ShareSettings) -> list[OffsetRange]:
         """Where the records before an offset lie that a member may get, in order."""
-        found = [OffsetRange(span.first, span.end) for span in self._spans if span.state is RecordState.AVAILABLE]
+        found = [OffsetRange(span.first, span.end) for span in self._free()]
         if self.held < settings.most_out:
             found.append(OffsetRange(self.end, below))
         return [OffsetRange(first, min(end, below)) for first, end in found if first < below]
@@ -135,7 +182,7 @@ class SharePartition:
         self._extend(end)
         found: list[Acquired] = []
         for span in self._between(first, end):
-            if span.state is not RecordState.AVAILABLE or most <= 0:
+            if span.state is not RecordState.AVAILABLE or span.until or most <= 0:
                 continue
             if span.deliveries >= settings.deliveries:
                 self._set(span, lambda part: _given_up(part, settings))
@@ -187,6 +234,11 @@ class SharePartition:
         if row.last >= self.end:
             text = f"The record {row.last} was not given out: the next one that will be is {self.end}."
             raise ShareRefused(errors.INVALID_REQUEST, text)
+        if not 0 <= row.delay_ms <= MOST_DELAY_MS:
+            raise ShareRefused(
+                errors.INVALID_REQUEST, f"A delay of {row.delay_ms} ms; it must be 0 to {MOST_DELAY_MS}."
+            )
+        due = now + row.delay_ms / 1000 if row.delay_ms else 0.0
         runs = (
             [(row.kinds[0], size)]
             if len(row.kinds) == 1
@@ -194,14 +246,14 @@ class SharePartition:
         )
         at = row.first
         for kind, count in runs:
-            if kind not in _CHANGES:
+            if not 0 <= kind < len(Answer):
                 text = f"{kind} is no answer for a record. There are {', '.join(f'{each.value} {each.name}' for each in Answer)}."
                 raise ShareRefused(errors.INVALID_REQUEST, text)
             for span in self._between(at, at + count):
                 if span.state is not RecordState.ACQUIRED or span.member != member:
                     text = f"The records {span.first} to {span.end - 1} are not out to this member, or not any more."
                     raise ShareRefused(errors.INVALID_RECORD_STATE, text)
-                self._set(span, _CHANGES[kind](now, settings))
+                self._set(span, partial(_answered, kind, now, due, settings))
                 if kind != Answer.GAP:
                     self.outcomes[OUTCOMES[Answer(kind)]] += span.size
                 self.version += kind != Answer.RENEW
@@ -212,8 +264,11 @@ class SharePartition:
         return self._take_back(lambda span: span.member == member, ShareOutcome.RELEASED, settings)
 
     def expire(self, now: float, settings: ShareSettings) -> bool:
-        """Take back what members have had for too long. Returns whether there was any."""
-        return self._take_back(lambda span: span.until <= now, ShareOutcome.EXPIRED, settings)
+        """Take back what members have had for too long, and end the delays that are over. Returns whether there was any."""
+        due = [span for span in self._spans if 0 < span.until <= now and span.state is AVAILABLE]
+        for span in due:
+            self._set(span, lambda part: part._replace(until=0.0))
+        return self._take_back(lambda span: span.until <= now, ShareOutcome.EXPIRED, settings) or bool(due)
 
     def _take_back(self, chosen: Callable[[RecordSpan], bool], why: ShareOutcome, settings: ShareSettings) -> bool:
         found = [span for span in self._spans if span.state is RecordState.ACQUIRED and chosen(span)]
@@ -286,6 +341,15 @@ class SharePartition:
         if count:
             self.start = self._spans[count - 1].end
             del self._spans[:count]
+        if self._spans and self._spans[0].delayed:
+            self._pass_delayed()
+
+    def _pass_delayed(self) -> None:
+        """What is settled behind delayed records stops counting as `held`. Otherwise one delay would stop the whole partition."""
+        front = list(takewhile(lambda span: span.delayed or span.state.settled, self._spans))
+        if any(span.deliveries and not span.until for span in front):
+            passed = (span if span.until else RecordSpan(span.first, span.end, ACKNOWLEDGED) for span in front)
+            self._spans[: len(front)] = joined(passed)
 
 
 def _given_up(span: RecordSpan, settings: ShareSettings) -> RecordSpan:
@@ -293,22 +357,20 @@ def _given_up(span: RecordSpan, settings: ShareSettings) -> RecordSpan:
     return RecordSpan(span.first, span.end, state, span.deliveries)
 
 
-def _released(span: RecordSpan, settings: ShareSettings) -> RecordSpan:
+def _released(span: RecordSpan, settings: ShareSettings, due: float = 0.0) -> RecordSpan:
     if span.deliveries >= settings.deliveries:
         return _given_up(span, settings)
-    return RecordSpan(span.first, span.end, RecordState.AVAILABLE, span.deliveries)
+    return RecordSpan(span.first, span.end, RecordState.AVAILABLE, span.deliveries, "", due)
 
 
-def _accepted(span: RecordSpan) -> RecordSpan:
-    return RecordSpan(span.first, span.end, RecordState.ACKNOWLEDGED, span.deliveries)
-
-
-SpanChange = Callable[[RecordSpan], RecordSpan]
-_CHANGES: dict[int, Callable[[float, ShareSettings], SpanChange]] = {
-    Answer.GAP: lambda _now, _settings: lambda span: RecordSpan(span.first, span.end, RecordState.ARCHIVED),
-    Answer.ACCEPT: lambda _now, _settings: _accepted,
-    Answer.RELEASE: lambda _now, settings: lambda span: _released(span, settings),
-    Answer.REJECT: lambda _now, settings: lambda span: _given_up(span, settings),
-    Answer.RENEW: lambda now, settings: lambda span: span._replace(until=now + settings.lock_s),
-}
-"""What each answer makes of records that are out."""
+def _answered(kind: int, now: float, due: float, settings: ShareSettings, span: RecordSpan) -> RecordSpan:
+    """What an answer makes of records that are out."""
+    if kind == Answer.ACCEPT:
+        return RecordSpan(span.first, span.end, ACKNOWLEDGED, span.deliveries)
+    if kind == Answer.RELEASE:
+        return _released(span, settings, due)
+    if kind == Answer.REJECT:
+        return _given_up(span, settings)
+    if kind == Answer.RENEW:
+        return span._replace(until=now + settings.lock_s)
+    return RecordSpan(span.first, span.end, ARCHIVED)

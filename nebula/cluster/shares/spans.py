@@ -70,11 +70,11 @@ class RecordSpan(NamedTuple):
     end: Offset
     state: RecordState
     deliveries: int = 0
-    """How often they were given out. Settled with 0: they are no records that the group may have."""
+    """How often they were given out. Settled with 0: they do not count against the limit of records that are out."""
     member: str = ""
     """Who has them, while they are out."""
     until: float = 0.0
-    """When they are taken from that member."""
+    """When they are taken from that member. Of those that were given back with a delay: when they may be given out again."""
 
     def part(self, first: Offset, end: Offset) -> RecordSpan:
         """What lies between two offsets."""
@@ -83,6 +83,11 @@ class RecordSpan(NamedTuple):
     @property
     def size(self) -> int:
         return self.end - self.first
+
+    @property
+    def delayed(self) -> bool:
+        """Were they given back with a delay that is not over?"""
+        return self.until > 0 and self.state is RecordState.AVAILABLE
 
 
 class OffsetRange(NamedTuple):
@@ -107,6 +112,8 @@ class StoredSpan(NamedTuple):
     end: Offset
     state: int
     deliveries: int
+    due_ms: int = 0
+    """When their delay is over, in milliseconds since 1970; 0 if they have none."""
 
 
 def joined(spans: Iterable[RecordSpan]) -> Iterator[RecordSpan]:

@@ -15,6 +15,7 @@ class ShareGroupHeartbeatRequest(TypedDict, total=False):
     member_epoch: int
     rack_id: str | None
     subscribed_topic_names: list[str] | None
+    from_start: bool
 
 
 class ShareGroupHeartbeatAnswerTopicPartitions(TypedDict, total=False):
@@ -140,6 +141,7 @@ class ShareFetchRequest(TypedDict, total=False):
     is_renew_ack: bool  # v2+
     topics: list[ShareFetchRequestTopics]
     forgotten_topics_data: list[ShareFetchRequestForgottenTopicsData]
+    last_tries: int
 
 
 class ShareFetchAnswerCurrentLeader(TypedDict, total=False):
@@ -195,6 +197,8 @@ class ShareFetchAnswer(TypedDict, total=False):
     acquisition_lock_timeout_ms: int
     responses: list[ShareFetchAnswerResponses]
     node_endpoints: list[ShareFetchAnswerNodeEndpoints]
+    last_try: bool
+    delay_max_ms: int
 
 
 class ShareAcknowledgeRequestAcknowledgementBatches(TypedDict, total=False):
@@ -203,6 +207,7 @@ class ShareAcknowledgeRequestAcknowledgementBatches(TypedDict, total=False):
     first_offset: int
     last_offset: int
     acknowledge_types: list[int]
+    delay_ms: int
 
 
 class ShareAcknowledgeRequestPartitions(TypedDict, total=False):

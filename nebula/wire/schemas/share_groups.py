@@ -1,4 +1,10 @@
-"""Messages of share groups (KIP-932)."""
+"""Messages of share groups (KIP-932). Tags from 10000 on are Nebula's own, and other brokers and clients pass over them:
+
+- `from_start`: where no config says otherwise, the group begins at the start of the topics that are new to it.
+- `last_tries`: 1 if the member may get records of other leaders meanwhile, so that it must get none on its last try; 2 if it gets no
+  others. The answer has `last_try` if such a record waits or is in it, and `delay_max_ms`.
+- `delay_ms`: for so long nobody gets the records that are released.
+"""
 
 TEXT = """
 request 76 ShareGroupHeartbeat 0
@@ -7,6 +13,7 @@ request 76 ShareGroupHeartbeat 0
   member_epoch int32
   rack_id string null 0+
   subscribed_topic_names string[] null 0+
+  from_start bool 0+ tag 10000 0+
 response 76 ShareGroupHeartbeat 0
   throttle_time_ms int32
   error_code int16
@@ -66,6 +73,7 @@ request 78 ShareFetch 0
   forgotten_topics_data []
     topic_id uuid
     partitions int32[]
+  last_tries int8 0+ tag 10000 0+
 response 78 ShareFetch 0
   throttle_time_ms int32
   error_code int16
@@ -92,6 +100,8 @@ response 78 ShareFetch 0
     host string
     port int32
     rack string null 0+
+  last_try bool 0+ tag 10000 0+
+  delay_max_ms int32 0+ tag 10001 0+
 request 79 ShareAcknowledge 0
   group_id string null 0+
   member_id string null 0+
@@ -105,6 +115,7 @@ request 79 ShareAcknowledge 0
         first_offset int64
         last_offset int64
         acknowledge_types int8[]
+        delay_ms int32 0+ tag 10000 0+
 response 79 ShareAcknowledge 0
   throttle_time_ms int32
   error_code int16

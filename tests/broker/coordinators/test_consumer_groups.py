@@ -9,7 +9,7 @@ from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.network.peer_link import PeerGone
-from nebula.cluster.config_edits import GROUPS
+from nebula.cluster.group_configs import GROUPS
 from nebula.cluster.groups import GroupError
 from nebula.cluster.groups.records import TOPIC
 from nebula.model import TopicPartition

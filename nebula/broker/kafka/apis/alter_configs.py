@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 from twisted.internet.defer import Deferred, gatherResults, succeed
 
 from nebula.broker.control.change_refusals import ConfigRefused, NotCaughtUp, UnknownTopic, judged
+from nebula.broker.coordinators.consumer_groups import usual_configs
 from nebula.broker.kafka.apis import kept_credentials
 from nebula.broker.kafka.apis.configs import BROKERS, GROUP, TOPIC, unsupported
 from nebula.broker.kafka.apis.unsettable import why_not
@@ -18,8 +19,9 @@ from nebula.broker.kafka.refusals import refusal
 from nebula.cluster.access.acls import CLUSTER_NAME, Operation
 from nebula.cluster.access.acls import Resource as ResourceType
 from nebula.cluster.commands import EditConfigs
-from nebula.cluster.config_edits import BROKER, CLUSTER, GROUPS, OPERATIONS, Edit, edited, validate_topic
+from nebula.cluster.config_edits import BROKER, CLUSTER, OPERATIONS, Edit, edited, validate_topic
 from nebula.cluster.configs import DEFINITIONS, BadConfig, Definition
+from nebula.cluster.group_configs import GROUPS, validate_defaults, validate_group
 from nebula.model import NebulaError
 
 if TYPE_CHECKING:
@@ -91,6 +93,11 @@ def _one(
         after = edited({} if edit.replace else current, edit.edits, known)
         if kind == "topic":
             validate_topic(after, broker.cluster.state.cluster_configs, broker.cluster.state.level)
+        elif kind == "cluster":
+            validate_defaults(after)
+        elif kind == "group":
+            changed = [name for name in {*current, *after} if current.get(name) != after.get(name)]
+            validate_group(after, changed, broker.cluster.state.cluster_configs, usual_configs(broker.settings))
         if validate_only:
             return succeed(row)
     except NebulaError as error:

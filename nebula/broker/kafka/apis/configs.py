@@ -12,12 +12,13 @@ from typing import TYPE_CHECKING
 
 from twisted.internet.defer import Deferred
 
-from nebula.broker.coordinators.consumer_groups import consumer_limits, streams_limits
+from nebula.broker.coordinators.consumer_groups import usual_configs
 from nebula.broker.kafka.apis.reports import PREFIX, reports
 from nebula.broker.kafka.apis.static_configs import Static, static_configs
 from nebula.broker.kafka.refusals import code_of
-from nebula.cluster.config_edits import BROKER_NAMES, CLUSTER, GROUPS
+from nebula.cluster.config_edits import BROKER_NAMES, CLUSTER
 from nebula.cluster.configs import DEFINITIONS, Definition
+from nebula.cluster.group_configs import GROUPS, cluster_name, in_effect
 from nebula.cluster.groups import GroupError
 from nebula.cluster.topics import BadTopicName, validate_name
 from nebula.wire import errors
@@ -144,15 +145,13 @@ def topic_configs(own: Mapping[str, str], cluster: Mapping[str, str]) -> Iterabl
 
 def _group_configs(broker: KafkaBroker, name: str) -> list[DescribeConfigsAnswerConfigs]:
     """What is set for a group, and the defaults. The group need not exist."""
-    mine, rows = broker.cluster.state.group_configs.get(name, {}), []
-    defaults = {
-        key: str(round(getattr(limits, field) * unit))
-        for limits in (consumer_limits(broker.settings), streams_limits(broker.settings))
-        for key, (field, unit) in limits.CONFIGS.items()
-    }
+    cluster, mine = broker.cluster.state.cluster_configs, broker.cluster.state.group_configs.get(name, {})
+    effective, usual, rows = in_effect(mine, cluster), usual_configs(broker.settings), []
     for key, definition in sorted(GROUPS.items()):
-        chain = [_link(key, mine[key], SOURCE_GROUP)] if key in mine else []
-        rows.append(_row(definition, [*chain, _link(key, defaults.get(key, definition.default), SOURCE_DEFAULT)]))
+        chain = [_link(key, effective[key], SOURCE_GROUP)] if key in mine else []
+        if key in (inherited := in_effect({}, cluster)):
+            chain.append(_link(cluster_name(key), inherited[key], SOURCE_CLUSTER))
+        rows.append(_row(definition, [*chain, _link(key, usual.get(key, definition.default), SOURCE_DEFAULT)]))
     return rows
 
 

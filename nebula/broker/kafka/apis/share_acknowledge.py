@@ -14,7 +14,7 @@ from nebula.cluster.access.acls import Operation, Resource
 from nebula.cluster.shares import Answer, ShareRefused
 from nebula.cluster.shares.partition import MemberAnswers
 from nebula.cluster.shares.records import ShareKey
-from nebula.levels import SHARE_GROUPS
+from nebula.levels import FOURTH, SHARE_GROUPS
 from nebula.wire import errors
 
 if TYPE_CHECKING:
@@ -65,6 +65,10 @@ async def acknowledge(
             place = TopicIdIndex(bytes(topic["topic_id"]), row["partition_index"])
             try:
                 answers = _answers(row["acknowledgement_batches"], renews)
+                if any(each.delay_ms for each in answers) and not broker.cluster.finalized(FOURTH):
+                    raise CallRefused(
+                        errors.UNSUPPORTED_VERSION, "Some node knows no delays yet. Finish the upgrade first."
+                    )
                 led = led_partition(broker, caller, member.group, place)
                 waits[place] = led.answer(member.member, answers) if answers else succeed(0)
             except (CallRefused, ShareRefused) as refused:
@@ -78,7 +82,9 @@ def _answers(batches: Iterable[Any], renews: bool) -> list[MemberAnswers]:
     """:raises CallRefused: they are not in order, or ask for more time where the request has not said so."""
     found: list[MemberAnswers] = []
     for batch in batches:
-        row = MemberAnswers(batch["first_offset"], batch["last_offset"], batch["acknowledge_types"])
+        row = MemberAnswers(
+            batch["first_offset"], batch["last_offset"], batch["acknowledge_types"], batch.get("delay_ms", 0)
+        )
         if found and row.first < found[-1].last:
             raise CallRefused(errors.INVALID_REQUEST, f"The answers from offset {row.first} on are not in order.")
         if Answer.RENEW in row.kinds and not renews:

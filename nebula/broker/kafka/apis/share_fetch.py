@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 from twisted.internet.defer import Deferred
 
-from nebula.broker.coordinators.share_giving import Wanted, give, waiting_bytes
+from nebula.broker.coordinators.share_giving import Given, Wanted, give, waiting_bytes
 from nebula.broker.kafka.apis.lookup import brokers
 from nebula.broker.kafka.apis.share_acknowledge import (
     MOVED,
@@ -21,6 +21,8 @@ from nebula.broker.kafka.long_poll import MOST_WAIT_MS, LongPoll
 from nebula.broker.kafka.refusals import CallRefused, code_of
 from nebula.broker.kafka.share_sessions import BEGINS, ENDS, MemberKey, ShareSession, TopicIdIndex
 from nebula.broker.process.clock import pause
+from nebula.cluster.shares.partition import MOST_DELAY_MS
+from nebula.levels import FOURTH
 from nebula.storage import DamagedLog
 from nebula.wire import errors
 
@@ -39,8 +41,11 @@ if TYPE_CHECKING:
 
 MOST_BYTES = 52_428_800
 """One answer never holds more than this, and one first batch."""
+NOTHING = Given([], [])
 STRICT = 1
 """The mode in which a member gets no more records than it asks for."""
+WITH_OTHERS = 1
+"""`last_tries` of a member that may get records of other leaders meanwhile."""
 
 
 class ShareFetchAttempts:
@@ -53,6 +58,9 @@ class ShareFetchAttempts:
         self._wait_ms = body["max_wait_ms"]
         nbytes = int(min(body["max_bytes"], MOST_BYTES, broker.quotas.fetch_bytes(caller)))
         self._wanted = Wanted(nbytes, body["max_records"], body.get("share_acquire_mode") == STRICT, body["batch_size"])
+        self._alone = body.get("last_tries") != WITH_OTHERS
+        self.last_try = False
+        """A record on its last try is in the answer, or waits."""
         self._least = body["min_bytes"]
         """The answer waits until there are so many bytes, or its time is over."""
         self._more = False
@@ -80,14 +88,16 @@ class ShareFetchAttempts:
         for place in list(self._session.places):
             if gave and (left.nbytes <= 0 or left.records <= 0):
                 break
-            row, nbytes, records = self._partition(place, left)
+            row, given = self._partition(place, left._replace(alone=self._alone and not gave))
             if row is not None:
                 rows[place] = row
-            if records:
+            self._more, self.last_try = self._more or given.more, self.last_try or given.last_try
+            if given.rows:
                 gave.append(place)
-                left = left._replace(nbytes=left.nbytes - nbytes, records=left.records - records)
+                records = 0 if given.last_try else left.records - given.records
+                left = left._replace(nbytes=left.nbytes - given.nbytes, records=records)
         self._session.rotate(gave)
-        return rows, bool(rows) or self._more
+        return rows, bool(rows) or self._more or self.last_try
 
     def _is_enough(self, left: Wanted) -> bool:
         """Are there as many bytes as the member waits for, or is there bad news?"""
@@ -104,30 +114,29 @@ class ShareFetchAttempts:
                 return True
         return False
 
-    def _partition(self, place: TopicIdIndex, wanted: Wanted) -> tuple[ShareFetchAnswerPartitions | None, int, int]:
-        """(row of the answer, if there is anything to tell; bytes and records in it)"""
+    def _partition(self, place: TopicIdIndex, wanted: Wanted) -> tuple[ShareFetchAnswerPartitions | None, Given]:
+        """The row of the answer, if there is anything to tell, and what is in it."""
         try:
             led = led_partition(self._broker, self._caller, self._session.key.group, place)
         except CallRefused as refused:
-            return self._refused(place, AnswerOutcome(code_of(refused), str(refused) or None)), 0, 0
+            return self._refused(place, AnswerOutcome(code_of(refused), str(refused) or None)), NOTHING
         self._watched.append(led)
         if led.ended:
-            return self._refused(place, AnswerOutcome(led.ended)), 0, 0
+            return self._refused(place, AnswerOutcome(led.ended)), NOTHING
         try:
             given = give(led, self._session.key.member, wanted, self._broker.shares.now())
         except (DamagedLog, OSError) as error:
             led.replica.damaged(error)
-            return self._refused(place, AnswerOutcome(errors.KAFKA_STORAGE_ERROR)), 0, 0
+            return self._refused(place, AnswerOutcome(errors.KAFKA_STORAGE_ERROR)), NOTHING
         if not given.rows:
-            self._more = self._more or given.more
-            return None, 0, 0
+            return None, given
         row = blank(place)
         row["records"] = given.batches
         row["acquired_records"] = [
             {"first_offset": each.first, "last_offset": each.end - 1, "delivery_count": each.deliveries}
             for each in given.rows
         ]
-        return row, given.nbytes, given.records
+        return row, given
 
     def _refused(self, place: TopicIdIndex, outcome: AnswerOutcome) -> ShareFetchAnswerPartitions:
         row = blank(place)
@@ -175,15 +184,20 @@ async def share_fetch(broker: KafkaBroker, body: ShareFetchRequest, version: int
     ends, renews = body["share_session_epoch"] == ENDS, bool(body.get("is_renew_ack"))
     answered = Deferred.fromCoroutine(acknowledge(broker, caller, member, _answering(body), renews=renews))
     rows: ShareRows = {}
+    attempts = ShareFetchAttempts(broker, body, caller, session)
     if not ends and not renews:
-        found = ShareFetchAttempts(broker, body, caller, session).start()
+        found = attempts.start()
         rows = await found if isinstance(found, Deferred) else found
     told = await answered
     if body["share_session_epoch"] == BEGINS:  # the first answer has all partitions, as Kafka's
         rows = {place: rows.get(place) or blank(place) for place in session.places}
     if ends:
         broker.share_sessions.end(member)
-    return _answer(broker, caller, member, rows, told)
+    answer = _answer(broker, caller, member, rows, told)
+    if body.get("last_tries"):
+        answer["last_try"] = attempts.last_try
+        answer["delay_max_ms"] = MOST_DELAY_MS if broker.cluster.finalized(FOURTH) else 0
+    return answer
 
 
 def _answering(body: ShareFetchRequest) -> list[Any]:

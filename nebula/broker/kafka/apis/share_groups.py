@@ -73,8 +73,15 @@ def _asked(broker: KafkaBroker, body: ShareGroupHeartbeatRequest, caller: Caller
             text = broker.denied(caller, Operation.DESCRIBE, Resource.TOPIC, name)
             raise GroupError(errors.TOPIC_AUTHORIZATION_FAILED, text)
     topics = frozenset(names) if names is not None else None
+    from_start = bool(body.get("from_start")) and not broker.shares.has_start(body["group_id"])
     return ShareHeartbeat(
-        body["member_id"], body["member_epoch"], body["rack_id"], topics, caller.client_id or "", caller.host
+        body["member_id"],
+        body["member_epoch"],
+        body["rack_id"],
+        topics,
+        caller.client_id or "",
+        caller.host,
+        from_start,
     )
 
 

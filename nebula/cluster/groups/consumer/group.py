@@ -242,6 +242,7 @@ class ConsumerGroupSettings(AssignedGroupSettings):
     CONFIGS: ClassVar[Mapping[str, tuple[str, int]]] = {
         "consumer.session.timeout.ms": ("session_s", 1000),
         "consumer.heartbeat.interval.ms": ("heartbeat_s", 1000),
+        "consumer.assignment.interval.ms": ("interval_s", 1000),
     }
 
 

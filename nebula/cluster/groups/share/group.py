@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import IntEnum
+from functools import cached_property
 from typing import Any, ClassVar, NamedTuple, Protocol
 
 from nebula.cluster.groups.assigned import AssignedGroup
@@ -139,6 +140,8 @@ def take_record(group: ShareGroup, name: RecordName, body: Mapping[str, Any], no
 
 SIMPLE = "simple"
 """The only assignor."""
+PAIRS = 256
+"""Up to so many members times partitions, every member reads every partition. Beyond, fewer do: each record wakes all its readers."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -148,6 +151,7 @@ class ShareGroupSettings(AssignedGroupSettings):
     CONFIGS: ClassVar[Mapping[str, tuple[str, int]]] = {
         "share.session.timeout.ms": ("session_s", 1000),
         "share.heartbeat.interval.ms": ("heartbeat_s", 1000),
+        "share.assignment.interval.ms": ("interval_s", 1000),
     }
     interval_s: float = 0.0
     """Nobody has to give anything up, so members need not wait for others that come at the same time."""
@@ -249,7 +253,7 @@ class ShareGroup(AssignedGroup[ShareHeartbeat, ShareMember, TopicIdPartition]):
     def heartbeat(self, ask: ShareHeartbeat, now: float, reply: MembershipReply[TopicIdPartition]) -> None:
         """Handle a heartbeat. Who wants to read topics that are new to the group waits until it has begun with them."""
         topics = frozenset() if self._refusal or leaves(ask) else self.subscribed() | (ask.topics or frozenset())
-        missing = self._missing(topics)
+        missing = self._missing(topics, ask.from_start)
         self._begin(missing)
         if ask.topics is not None and self._beginning:
             self._waiting.append((ask, reply))
@@ -278,7 +282,7 @@ class ShareGroup(AssignedGroup[ShareHeartbeat, ShareMember, TopicIdPartition]):
 
     # ── partitions ──────────────────────────────────────────────────────────────────────────────────────────────────
 
-    def _missing(self, topics: Iterable[str]) -> list[NewState]:
+    def _missing(self, topics: Iterable[str], from_start: bool) -> list[NewState]:
         """Partitions with which the group has not begun yet. Those that a topic has got since then are read from their start."""
         found = []
         for name in topics:
@@ -289,7 +293,7 @@ class ShareGroup(AssignedGroup[ShareHeartbeat, ShareMember, TopicIdPartition]):
             if begun is not None and len(begun.partitions) == topic.partitions:
                 continue
             places = (TopicIdPartition(topic.topic_id, number) for number in range(topic.partitions))
-            start = 0 if begun is not None else UNKNOWN
+            start = 0 if begun is not None or from_start else UNKNOWN
             found += [
                 NewState(name, place, start)
                 for place in places
@@ -316,16 +320,19 @@ class ShareGroup(AssignedGroup[ShareHeartbeat, ShareMember, TopicIdPartition]):
 
     def set_begun(self, rows: Iterable[NewState]) -> None:
         """These partitions have a state for this group now. Members may read them."""
+        numbers: dict[tuple[str, bytes], list[int]] = {}
         for name, (topic_id, number), _start in rows:
+            numbers.setdefault((name, topic_id), []).append(number)
+        for (name, topic_id), more in numbers.items():
             before = self.begun.get(topic_id, BegunTopic(name, frozenset()))
-            self.begun[topic_id] = before._replace(partitions=before.partitions | {number})
-            self._grown(PLACE_BYTES)
+            self.begun[topic_id] = after = before._replace(partitions=before.partitions.union(more))
+            self._grown(PLACE_BYTES * (len(after.partitions) - len(before.partitions)))
             self._note_begun()
 
-    @property
-    def places(self) -> set[tuple[str, int]]:
+    @cached_property
+    def places(self) -> frozenset[tuple[str, int]]:
         """The same partitions, by topic and number."""
-        return {(topic.name, number) for topic in self.begun.values() for number in topic.partitions}
+        return frozenset((topic.name, number) for topic in self.begun.values() for number in topic.partitions)
 
     def begun_places(self) -> list[TopicIdPartition]:
         """All partitions that have a state for this group."""
@@ -340,6 +347,7 @@ class ShareGroup(AssignedGroup[ShareHeartbeat, ShareMember, TopicIdPartition]):
                 self._note_begun()
 
     def _note_begun(self) -> None:
+        vars(self).pop("places", None)
         self._changed = True
         self._journal.note(RecordName(ShareRecordKind.BEGUN))
 
@@ -363,6 +371,7 @@ class ShareGroup(AssignedGroup[ShareHeartbeat, ShareMember, TopicIdPartition]):
     def restore_begun(self, topic_id: bytes, name: str, partitions: Iterable[int]) -> None:
         """Partitions with which the group has begun were read from the log."""
         self.begun[topic_id] = BegunTopic(name, frozenset(partitions))
+        vars(self).pop("places", None)
         self._grown(PLACE_BYTES * len(self.begun[topic_id].partitions))
 
 
@@ -370,10 +379,10 @@ class ShareGroup(AssignedGroup[ShareHeartbeat, ShareMember, TopicIdPartition]):
 class ShareAssignment:
     """Which members of a share group read which partitions, by the assignor `simple`.
 
-    Each partition has a member that reads it, and each member has a partition. So the one with more of them decides how many pairs there
-    are.
+    In a small group all read everything, so nobody is idle while one partition has all the work. In a large one each partition has a
+    reader, and each member a partition.
 
-    One computation. It shares nothing with the group that can change.
+    This is one computation. It shares nothing with the group that can change.
     """
 
     epoch: int
@@ -390,15 +399,18 @@ class ShareAssignment:
 
     def run(self) -> dict[str, Goal]:
         """Compute who reads where. Topics with the same readers are shared out together."""
-        readers: dict[tuple[str, ...], list[TopicIdPartition]] = {}
+        alike: dict[frozenset[str], list[str]] = {}
+        for member, topics in self.members.items():
+            alike.setdefault(topics, []).append(member)
+        together: dict[tuple[int, ...], list[TopicIdPartition]] = {}
         for name, places in sorted(self.topics.items()):
-            who = tuple(sorted(member for member, topics in self.members.items() if name in topics))
-            readers.setdefault(who, []).extend(places)
+            together.setdefault(tuple(at for at, topics in enumerate(alike) if name in topics), []).extend(places)
         goals: dict[str, set[TopicIdPartition]] = {member: set() for member in self.members}
-        for who, places in readers.items():
-            if not who or not places:
-                continue
-            order = sorted(who, key=lambda member: len(goals[member]))  # who has least begins
-            for number in range(max(len(who), len(places))):
-                goals[order[number % len(who)]].add(places[number % len(places)])
+        circles = list(alike.values())
+        for kinds, places in together.items():
+            who = sorted((member for at in kinds for member in circles[at]), key=lambda each: (len(goals[each]), each))
+            if who and places:  # who has least begins
+                pairs = max(len(who), len(places) * min(len(who), max(1, PAIRS // len(places))))
+                for number in range(pairs):
+                    goals[who[number % len(who)]].add(places[number * len(places) // pairs])
         return {member: Goal(places) for member, places in goals.items()}

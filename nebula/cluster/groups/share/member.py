@@ -41,6 +41,8 @@ class ShareHeartbeat(NamedTuple):
     topics: frozenset[str] | None = None
     client_id: str = ""
     client_host: str = ""
+    from_start: bool = False
+    """The group reads topics that are new to it from their start."""
     instance_id: str | None = None
     """Share groups have no static members."""
     owned: frozenset[TopicIdPartition] = NOTHING

@@ -1,0 +1,202 @@
+"""What can be set for one group, and the cluster's defaults and bounds for share groups. The names are Kafka's."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from dataclasses import replace
+
+from nebula.cluster.configs import BadConfig, Definition
+from nebula.cluster.shares.settings import BY_DURATION, EARLIEST, LATEST, READ_COMMITTED, ShareSettings, duration_ms
+from nebula.cluster.topics import validate_name
+from nebula.levels import CONSUMER_PROTOCOL, FOURTH, SHARE_GROUPS
+
+GROUP_SESSION = Definition(
+    name="consumer.session.timeout.ms", type="int", default="45000", low=1_000, high=3_600_000, since=CONSUMER_PROTOCOL,
+    doc="How long a member with `group.protocol=consumer` may be silent before it is given up.",
+)  # fmt: skip
+GROUP_HEARTBEAT = Definition(
+    name="consumer.heartbeat.interval.ms", type="int", default="5000", low=100, high=600_000, since=CONSUMER_PROTOCOL,
+    doc="How often such a member says that it is there, and hears what is new.",
+)  # fmt: skip
+GROUP_INTERVAL = Definition(
+    name="consumer.assignment.interval.ms", type="int", default="1000", low=0, high=15_000, since=FOURTH,
+    doc="How long after an assignment of partitions to such members the next one may follow.",
+)  # fmt: skip
+STREAMS_GROUPS = (
+    Definition(
+        name="streams.session.timeout.ms", type="int", default="45000", low=1_000, high=3_600_000, since=CONSUMER_PROTOCOL,
+        doc="How long an instance of Kafka Streams with `group.protocol=streams` may be silent before its tasks are given to others.",
+    ),
+    Definition(
+        name="streams.heartbeat.interval.ms", type="int", default="5000", low=100, high=600_000, since=CONSUMER_PROTOCOL,
+        doc="How often an instance of Kafka Streams says that it is there, and hears what is new.",
+    ),
+    Definition(
+        name="streams.num.standby.replicas", type="int", default="0", low=0, high=2, since=CONSUMER_PROTOCOL,
+        doc="How many other instances keep a copy of a task's state.",
+    ),
+    Definition(
+        name="streams.initial.rebalance.delay.ms", type="int", default="3000", low=0, high=300_000, since=CONSUMER_PROTOCOL,
+        doc="How long the first instance waits for others before tasks are assigned.",
+    ),
+    Definition(
+        name="streams.assignment.interval.ms", type="int", default="1000", low=0, high=15_000, since=CONSUMER_PROTOCOL,
+        doc="How long after an assignment of tasks the next one may follow.",
+    ),
+)  # fmt: skip
+SESSION = Definition(
+    name="share.session.timeout.ms", type="int", default="45000", low=1_000, high=3_600_000, since=SHARE_GROUPS,
+    doc="How long a member of a share group may be silent before it is given up.",
+)  # fmt: skip
+HEARTBEAT = Definition(
+    name="share.heartbeat.interval.ms", type="int", default="5000", low=100, high=600_000, since=SHARE_GROUPS,
+    doc="How often such a member says that it is there, and hears what is new.",
+)  # fmt: skip
+INTERVAL = Definition(
+    name="share.assignment.interval.ms", type="int", default="0", low=0, high=15_000, since=FOURTH,
+    doc="How long after an assignment of partitions to such members the next one may follow.",
+)  # fmt: skip
+LOCK = Definition(
+    name="share.record.lock.duration.ms", type="int", default="30000", low=1_000, high=3_600_000, since=SHARE_GROUPS,
+    doc="How long a member may work on a record before another one gets it.",
+)  # fmt: skip
+DELIVERIES = Definition(
+    name="share.delivery.count.limit", type="int", default="5", low=2, high=25, since=SHARE_GROUPS,
+    doc="How often a record is given out at most. Then it is given up.",
+)  # fmt: skip
+RECORDS_OUT = Definition(
+    name="share.partition.max.record.locks", type="int", default="2000", low=100, high=10_000, since=SHARE_GROUPS,
+    doc="How many records of one partition may be given out, counted from the first one that is not settled.",
+)  # fmt: skip
+RESET = Definition(
+    name="share.auto.offset.reset", type="string", default=LATEST, choices=(LATEST, EARLIEST), since=SHARE_GROUPS,
+    check=lambda text: text.startswith(BY_DURATION) and duration_ms(text.removeprefix(BY_DURATION)) >= 0,
+    doc="Where a share group begins to read a topic: at its end, at its start, or, with `by_duration:P7D`, seven days ago."
+    " Where this is not set, Nebula's own client begins at the start.",
+)  # fmt: skip
+ISOLATION = Definition(
+    name="share.isolation.level", type="string", default="read_uncommitted", choices=("read_uncommitted", READ_COMMITTED),
+    since=SHARE_GROUPS, doc="Whether a share group gets records of transactions that are open or were aborted.",
+)  # fmt: skip
+RENEWS = Definition(
+    name="share.renew.acknowledge.enable", type="boolean", default="true", choices=("true", "false"), since=SHARE_GROUPS,
+    doc="Whether members may ask for more time for a record.",
+)  # fmt: skip
+LETTERS_ALLOWED = "errors.deadletterqueue.group.enable"
+"""The config of a topic that takes dead letters."""
+LETTER_PREFIX = "dlq."
+
+
+def _takes_letters(name: str) -> bool:
+    """:raises ValueError: no topic of this name may take dead letters."""
+    if not name.startswith(LETTER_PREFIX):
+        raise ValueError(f"the name of such a topic begins with {LETTER_PREFIX}")
+    validate_name(name)
+    return True
+
+
+LETTERS_TO = Definition(
+    name="errors.deadletterqueue.topic.name", type="string", default="", choices=("",), check=_takes_letters, since=SHARE_GROUPS,
+    doc="The topic for the dead letters of a share group: what it gives up. Its name begins with `dlq.`, and its config"
+    f" `{LETTERS_ALLOWED}` must be `true`.",
+)  # fmt: skip
+LETTERS_COPY = Definition(
+    name="errors.deadletterqueue.copy.record.enable", type="boolean", default="false", choices=("true", "false"),
+    since=SHARE_GROUPS, doc="Whether a dead letter has the record's key, value and headers, and not only says where it was.",
+)  # fmt: skip
+BOUNDED = (SESSION, HEARTBEAT, LOCK, DELIVERIES, RECORDS_OUT)
+INHERITED = (*BOUNDED, INTERVAL, RESET, ISOLATION, RENEWS)
+"""The configs of share groups for which the cluster may have a default."""
+GROUPS: dict[str, Definition] = {
+    each.name: each
+    for each in (GROUP_SESSION, GROUP_HEARTBEAT, GROUP_INTERVAL, *STREAMS_GROUPS, *INHERITED, LETTERS_TO, LETTERS_COPY)
+}
+"""Configs that can be set for one group, whether it exists yet or not. Those of members have settings of the coordinator as defaults."""
+KINDS = ("consumer", "share", "streams")
+
+
+def cluster_name(name: str, bound: str = "") -> str:
+    """The name of the cluster's default for a group's config; with "min" or "max", that of its bound."""
+    return "group." + (name.replace(".", f".{bound}.", 1) if bound else name)
+
+
+SHARE_DEFAULTS: dict[str, Definition] = {
+    each.name: each
+    for each in (
+        *(replace(each, name=cluster_name(each.name), since=FOURTH) for each in INHERITED),
+        *(
+            replace(
+                each, name=cluster_name(each.name, bound), default=str(value), since=FOURTH,
+                doc=f"The {word} `{each.name}` that a group may have.",
+            )
+            for each in BOUNDED
+            for bound, word, value in (("min", "lowest", each.low), ("max", "highest", each.high))
+        ),
+    )
+}  # fmt: skip
+"""What can be set for all share groups of a cluster."""
+
+
+def _bounds(each: Definition, cluster: Mapping[str, str]) -> tuple[int, int]:
+    low, high = (
+        cluster.get(cluster_name(each.name, "min"), each.low),
+        cluster.get(cluster_name(each.name, "max"), each.high),
+    )
+    return int(low), int(high)
+
+
+def in_effect(own: Mapping[str, str], cluster: Mapping[str, str]) -> Mapping[str, str]:
+    """What is set for a group or for all groups. A value beyond bounds that were narrowed since counts as the nearest one within."""
+    if SHARE_DEFAULTS.keys().isdisjoint(cluster):
+        return own
+    found = {each.name: cluster[name] for each in INHERITED if (name := cluster_name(each.name)) in cluster} | dict(own)
+    for each in BOUNDED:
+        low, high = _bounds(each, cluster)
+        if not low <= (value := int(found.get(each.name, each.default))) <= high:
+            found[each.name] = str(min(max(value, low), high))
+    return found
+
+
+def validate_group(
+    own: Mapping[str, str], changed: Iterable[str], cluster: Mapping[str, str], usual: Mapping[str, str]
+) -> None:
+    """Check the configs that were just changed against the others and the cluster's bounds. `usual`: the node's defaults.
+
+    :raises BadConfig: one is out of bounds, or members would be given up between two heartbeats.
+    """
+    changed = set(changed)
+    for each in BOUNDED:
+        low, high = _bounds(each, cluster)
+        if each.name in changed and not low <= int(own.get(each.name, low)) <= high:
+            names = f"{cluster_name(each.name, 'min')} and {cluster_name(each.name, 'max')}"
+            raise BadConfig(f"{each.name} is {own[each.name]}; it must be between {low} and {high} ({names})")
+    values = {**usual, **in_effect(own, cluster)}
+    for names in ((f"{kind}.session.timeout.ms", f"{kind}.heartbeat.interval.ms") for kind in KINDS):
+        session, beat = (int(values.get(name, GROUPS[name].default)) for name in names)
+        if session <= beat and not changed.isdisjoint(names):
+            text = f"{names[0]} ({session}) must be greater than {names[1]} ({beat})"
+            raise BadConfig(f"{text}, or members are given up between two heartbeats: set both at once")
+
+
+def validate_defaults(cluster: Mapping[str, str]) -> None:
+    """Check the cluster's defaults and bounds for share groups. :raises BadConfig: they contradict each other."""
+    for each in BOUNDED:
+        low, high = _bounds(each, cluster)
+        if low > high:
+            raise BadConfig(
+                f"{cluster_name(each.name, 'min')} ({low}) is above {cluster_name(each.name, 'max')} ({high})"
+            )
+    defaults = {each.name: cluster[name] for each in BOUNDED if (name := cluster_name(each.name)) in cluster}
+    validate_group(defaults, (each.name for each in BOUNDED), cluster, {})
+
+
+def share_settings(configs: Mapping[str, str]) -> ShareSettings:
+    """A group's settings, by the configs that are in effect for it."""
+
+    def text(definition: Definition) -> str:
+        return configs.get(definition.name, definition.default)
+
+    return ShareSettings(
+        lock_s=int(text(LOCK)) / 1000, deliveries=int(text(DELIVERIES)), most_out=int(text(RECORDS_OUT)), reset=text(RESET),
+        isolation=text(ISOLATION), renews=text(RENEWS) == "true", letters_to=text(LETTERS_TO), letters_copy=text(LETTERS_COPY) == "true",
+    )  # fmt: skip

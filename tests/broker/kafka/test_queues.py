@@ -1,0 +1,190 @@
+"""Share groups as queues of jobs: deadly records, delays, where a group begins, and the cluster's defaults."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from nebula.broker.coordinators import share_states
+from nebula.cluster.commands import EditConfigs
+from nebula.cluster.needed_levels import needed_level
+from nebula.cluster.shares import StoredSpan
+from nebula.cluster.shares.records import ShareState
+from nebula.levels import FOURTH, THIRD
+from nebula.wire import errors
+from tests.broker.kafka.share_group_case import ShareGroupTestCase
+
+ACCEPT, RELEASE = 1, 2
+
+
+class QueueTestCase(ShareGroupTestCase):
+    """With ways to set and read configs."""
+
+    def alter(self, group: str, **configs: object) -> Any:
+        """Set configs of a group, or with "" of the cluster. Returns the row of the answer."""
+        rows = [
+            {"name": name.replace("_", "."), "config_operation": int(value is None), "value": value and str(value)}
+            for name, value in configs.items()
+        ]
+        resource = {"resource_type": 32 if group else 4, "resource_name": group, "configs": rows}
+        return self.ask("IncrementalAlterConfigs", 1, {"resources": [resource], "validate_only": False})["responses"][0]
+
+    def shown(self, name: str) -> tuple[str, int]:
+        """The value of a config of "g", and its source."""
+        asked = {"resource_type": 32, "resource_name": "g", "configuration_keys": [name]}
+        (row,) = self.ask("DescribeConfigs", 4, {"resources": [asked]})["results"][0]["configs"]
+        return row["value"], row["config_source"]
+
+
+class DeadlyRecordTests(QueueTestCase):
+    """A worker takes all that it can get, and dies whenever a deadly record is among it."""
+
+    def work(self, deadly: str) -> list[list[tuple[str, int]]]:
+        """What each worker got, until nothing is left."""
+        self.beat("m", 0, ["t"])
+        both = [{"partition_index": number, "acknowledgement_batches": []} for number in (0, 1)]
+        found: list[list[tuple[str, int]]] = []
+        while got := self.got(answer := self.fetch("m", 0, topics=[{"topic_id": self.topic_id, "partitions": both}])):
+            found.append(got)
+            done = [
+                {"partition_index": row["partition_index"], "acknowledgement_batches": [
+                    {**each, "acknowledge_types": [ACCEPT]} for each in row["acquired_records"] if deadly not in dict(got)
+                ]}
+                for row in answer["responses"][0]["partitions"]
+            ]  # fmt: skip
+            self.acknowledge("m", -1, topics=[{"topic_id": self.topic_id, "partitions": done}])
+        return found
+
+    def test_as_kafka(self) -> None:
+        """If this failed, records that have failed often would not go out in halves, and then alone, as Kafka 4.3.1 gives them."""
+        self.fetch("bystander", 0, topics=[])  # the leader keeps the partition in mind
+        self.publish(*"01234567")
+        rows = [(got[0][0], got[-1][0], got[0][1]) for got in self.work("5")]
+        first = [("0", "7", 1), ("0", "7", 2), ("0", "7", 3), ("0", "3", 4), ("4", "7", 4)]
+        self.assertEqual(rows, [*first, *((value, value, 5) for value in "4567")])
+
+    def test_only_the_deadly_one_is_given_up(self) -> None:
+        """If this failed, a record would be given up because of another one: in its batch, or in another batch or partition."""
+        for limit in (2, 3, 5, 10):
+            self.config("share.delivery.count.limit", str(limit))
+            values = [f"{limit}-{number}" for number in range(24)]
+            self.publish(*values[:10])
+            for value in values[10:14]:
+                self.publish(value)
+            self.publish(*values[14:], partition=1)
+            rounds = [dict(got) for got in self.work(values[1])]
+            done = [value for got in rounds if values[1] not in got for value in got]
+            self.assertEqual(sorted(done), sorted({*values} - {values[1]}), limit)
+            self.assertEqual(sum(values[1] in got for got in rounds), limit)
+
+
+class DelayTests(QueueTestCase):
+    """A job is given back for later."""
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.beat("m", 0, ["t"])
+        self.publish("job")
+        self.assertEqual(self.got(self.fetch("m", 0)), [("job", 1)])
+
+    def release(self, delay_ms: int) -> Any:
+        body = self.request("m", -1, (0, 0, [RELEASE]))
+        body["topics"][0]["partitions"][0]["acknowledgement_batches"][0]["delay_ms"] = delay_ms
+        return self.ask("ShareAcknowledge", 2, body)["responses"][0]["partitions"][0]["error_code"]
+
+    def test_it_outlives_the_worker(self) -> None:
+        """If this failed, the job would come back when its worker ends: then the leader reads the stored state again."""
+        self.patch(self.node.clock, "wall_ms", lambda: round(self.node.clock.seconds() * 1000))
+        self.assertEqual(self.release(60_000), 0)
+        self.node.step_on(50)
+        self.assertEqual(self.got(self.fetch("n", 0, max_wait_ms=0)), [])
+        waiting = self.begin("ShareFetch", 2, self.request("n", 1, max_wait_ms=30_000))
+        for _ in range(12):
+            self.node.step_on(1)
+        self.assertEqual(self.got(self.successResultOf(waiting)), [("job", 2)])
+
+    def test_before_the_upgrade_is_finished(self) -> None:
+        """If this failed, a node of the release before would be sent a state that it cannot read."""
+        self.node.cluster.state.level = THIRD
+        self.assertEqual(self.release(60_000), errors.UNSUPPORTED_VERSION)
+        state = ShareState(1, spans=(StoredSpan(0, 1, 0, 1), StoredSpan(1, 2, 0, 1, 77)))
+        self.assertEqual([len(span) for span in share_states._sent(state)[5]], [4, 5])
+        self.assertEqual(share_states._state(share_states._sent(state)), state)
+
+
+class StartTests(QueueTestCase):
+    """A job is there before the first worker."""
+
+    def first(self, group: str, **more: bool) -> list[tuple[str, int]]:
+        body = {
+            "group_id": group,
+            "member_id": "m",
+            "member_epoch": 0,
+            "rack_id": None,
+            "subscribed_topic_names": ["t"],
+        }
+        self.ask("ShareGroupHeartbeat", 1, {**body, **more})
+        return self.got(self.fetch("m", 0, group_id=group))
+
+    def test_who_decides(self) -> None:
+        """If this failed, our client would skip early jobs, Kafka's would not begin as they do there, or a config would not count."""
+        self.publish("early")
+        self.assertEqual(self.first("ours", from_start=True), [("early", 1)])
+        self.assertEqual(self.first("kafkas"), [])
+        self.alter("told", share_auto_offset_reset="latest")
+        self.assertEqual(self.first("told", from_start=True), [])
+        self.alter("", group_share_auto_offset_reset="earliest")
+        self.assertEqual(self.first("by default"), [("early", 1)])
+
+
+class ConfigTests(QueueTestCase):
+    """Configs of groups, and the cluster's defaults and bounds."""
+
+    def test_a_session_is_longer_than_a_heartbeat(self) -> None:
+        """If this failed, members would be given up between two heartbeats, and their group would never rest."""
+        for kind in ("consumer", "share", "streams"):
+            session, beat = f"{kind}_session_timeout_ms", f"{kind}_heartbeat_interval_ms"
+            for wrong in ({session: 3000}, {beat: 45_000}, {session: 50_000, beat: 55_000}):
+                row = self.alter("g", **wrong)
+                self.assertEqual(row["error_code"], errors.INVALID_CONFIG, wrong)
+                self.assertIn("must be greater than", row["error_message"])
+            self.assertEqual(self.alter("g", **{session: 3000, beat: 1000})["error_code"], 0)
+            self.assertEqual(self.alter("g", **{beat: None})["error_code"], errors.INVALID_CONFIG)
+        self.assertIn("must be greater than", self.alter("", group_share_session_timeout_ms=3000)["error_message"])
+
+    def test_a_default_that_changes_later(self) -> None:
+        """If this failed, a new default for heartbeats would throw out the members of a group that has a short session."""
+        self.alter("g", share_session_timeout_ms=6000)
+        self.alter("", group_share_heartbeat_interval_ms=10_000)
+        self.assertEqual(self.beat("m", 0, ["t"])["heartbeat_interval_ms"], 2000)
+        self.assertEqual(self.beat("m", 0, ["t"], "other")["heartbeat_interval_ms"], 10_000)
+
+    def test_defaults_and_bounds(self) -> None:
+        """If this failed, each group would need configs of its own, or could leave the bounds that the operator has set."""
+        name = "share.record.lock.duration.ms"
+        self.assertEqual(self.alter("", group_share_record_lock_duration_ms=60_000)["error_code"], 0)
+        self.assertEqual((self.shown(name), self.fetch("m", 0)["acquisition_lock_timeout_ms"]), (("60000", 3), 60_000))
+        self.config(name, "90000")
+        self.assertIn(
+            "between 1000 and 50000", self.alter("", group_share_max_record_lock_duration_ms=50_000)["error_message"]
+        )
+        self.assertEqual(self.alter("", group_share_max_record_lock_duration_ms=70_000)["error_code"], 0)
+        self.assertEqual((self.shown(name), self.fetch("m", 0)["acquisition_lock_timeout_ms"]), (("70000", 8), 70_000))
+        self.assertEqual(self.alter("g", share_record_lock_duration_ms=80_000)["error_code"], errors.INVALID_CONFIG)
+        self.assertIn("is above", self.alter("", group_share_min_record_lock_duration_ms=80_000)["error_message"])
+
+    def test_assignment_interval(self) -> None:
+        """If this failed, the config would be taken and do nothing."""
+        self.config("share.assignment.interval.ms", "5000")
+        self.beat("a", 0, ["t"])
+        late = self.beat("b", 0, ["t"])
+        self.assertEqual(late["assignment"]["topic_partitions"], [])
+        self.node.step_on(6)
+        self.assertTrue(self.beat("b", late["member_epoch"])["assignment"]["topic_partitions"])
+
+    def test_levels(self) -> None:
+        """If this failed, nodes of the release before would refuse a config that the others take."""
+        for scope, name, level in (
+            ("group", "share.delivery.count.limit", THIRD), ("group", "consumer.assignment.interval.ms", FOURTH),
+            ("group", "share.assignment.interval.ms", FOURTH), ("cluster", "group.share.max.delivery.count.limit", FOURTH),
+        ):  # fmt: skip
+            self.assertEqual(needed_level(EditConfigs(scope, "g", ((name, "set", "5"),))), level)
