@@ -68,8 +68,8 @@ def reading(
     """What `consume` is asked for, with arguments that are checked."""
     if until_end and until is not None:
         raise TypeError("until_end is until='latest': give one of them")
-    end = "latest" if until_end else until
-    given = made(Consume, more, list(OF_CONSUME), OF_CLIENT, partitions=partition, start=offset, end=end, group=group)
+    known = {"partitions": partition, "start": offset, "end": until, "until_end": until_end, "group": group}
+    given = made(Consume, more, list(OF_CONSUME), OF_CLIENT, **known)
     given.check(topic)
     return given
 

@@ -8,4 +8,5 @@ from nebula.errors.client import *  # noqa: F403
 from nebula.errors.client import from_kafka
 from nebula.errors.registry import BY_KAFKA, REGISTRY, ErrorEntry, find
 
-__all__ = ["BY_KAFKA", "REGISTRY", "ErrorEntry", "find", "from_kafka"]
+Entry = ErrorEntry
+__all__ = ["BY_KAFKA", "REGISTRY", "Entry", "ErrorEntry", "find", "from_kafka"]

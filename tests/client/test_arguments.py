@@ -212,7 +212,7 @@ class FaceTests(SynchronousTestCase):
         """Broken: editors would not complete a setting, and type checkers would take it for misspelt."""
         for given, kind, apart in (
             (SettingArguments, Settings, {"host", "acks"}),
-            (ConsumeArguments, client.Consume, {"partitions", "start", "end", "group"}),
+            (ConsumeArguments, client.Consume, {"partitions", "start", "end", "until_end", "group"}),
         ):
             found = {name: each.__forward_arg__ for name, each in given.__annotations__.items()}
             wanted = {name: each.replace("Start", "Where") for name, each in kind.__annotations__.items()}

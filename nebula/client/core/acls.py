@@ -57,6 +57,10 @@ class AclFilter(NamedTuple):
     host: str | None = None
 
 
+Wanted = AclFilter
+"""Another name, which released programs import."""
+
+
 class AclCalls:
     """The administrative calls for rights."""
 

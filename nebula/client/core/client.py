@@ -23,6 +23,7 @@ from nebula.client.core.network import Address, Environment, Network
 from nebula.client.core.positions import ReadPosition
 from nebula.client.core.producer import Producer
 from nebula.client.core.publisher import Publisher
+from nebula.client.core.rows import unpacked_as
 from nebula.client.core.settings import Settings, Span
 from nebula.client.core.share_group import ShareGroupConsumer
 from nebula.client.core.starts import Start
@@ -38,6 +39,7 @@ GroupProtocol = str
 
 
 @fields_in_help
+@unpacked_as(4)
 class Node(NamedTuple):
     """A node of the cluster."""
 
@@ -64,6 +66,8 @@ class Consume:
     """Where to begin. In a group it is used only where nothing is committed."""
     end: Start | None = None
     """Where to stop; None: never. Cannot be used in a group."""
+    until_end: bool = False
+    """The same as end="latest"."""
     reset: Start | None = None
     """Where to go on if a partition does not hold the next offset: "earliest", "latest" or a moment. None: raise `OffsetOutOfRange`."""
     group: str | None = None
@@ -84,6 +88,10 @@ class Consume:
     has an end."""
     listener: RebalanceListener | None = None
     """Called in the client's own thread with the (assigned, revoked) partitions; it must not block."""
+
+    def __post_init__(self) -> None:
+        if self.until_end and self.end is None:
+            object.__setattr__(self, "end", "latest")
 
     def check(self, topics: str | Sequence[str]) -> None:
         """:raises InvalidArgument: these arguments do not fit together."""

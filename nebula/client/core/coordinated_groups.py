@@ -17,6 +17,7 @@ from nebula.client.core.apis import (
     STREAMS_HEARTBEAT,
 )
 from nebula.client.core.coordinated_membership import LEAVES
+from nebula.client.core.rows import unpacked_as
 from nebula.field_texts import fields_in_help
 from nebula.model import TopicPartition
 
@@ -39,6 +40,7 @@ PROTOCOLS = {
 
 
 @fields_in_help
+@unpacked_as(5)
 class MemberInfo(NamedTuple):
     """One member."""
 

@@ -24,6 +24,7 @@ from nebula.client.core.commits import CommittedOffset, CoordinatorForOutsiders,
 from nebula.client.core.coordinated_groups import PROTOCOLS, MemberInfo, farewell, members_of
 from nebula.client.core.offsets import EARLIEST, list_offsets, offsets_at
 from nebula.client.core.offsets import ends as list_ends
+from nebula.client.core.rows import unpacked_as
 from nebula.client.core.starts import Start
 from nebula.errors.client import ClientError, GroupNotEmpty, InvalidGroup, NoSuchTopic, UnsupportedByBroker, from_kafka
 from nebula.field_texts import fields_in_help
@@ -37,6 +38,7 @@ PORTRAIT = "nebula.portrait"
 
 
 @fields_in_help
+@unpacked_as(3)
 class GroupRow(NamedTuple):
     """One group in the list of all groups."""
 
@@ -52,6 +54,7 @@ class GroupRow(NamedTuple):
 
 
 @fields_in_help
+@unpacked_as(5)
 class GroupInfo(NamedTuple):
     """One group."""
 
