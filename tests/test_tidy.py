@@ -23,8 +23,8 @@ TABLES = ROOT / "nebula" / "wire" / "schemas"
 
 SUITES = ("tests", "longtests")
 EVERYTHING = ("nebula", *SUITES, "twisted", "examples", "benchmarks")
-OFFERED_TWICE = {"Client", "Records"}
-"""The clients for asyncio and for Twisted, and what `consume` returns: programs import them by these names."""
+OFFERED_TWICE = {"Client", "Records", "Entry", "Wanted"}
+"""The clients for asyncio and for Twisted, what `consume` returns, and two released names: programs import them by these names."""
 ABSENT_TOOLS = ROOT / "longtests" / "tools.py"
 """The only module that may skip a test."""
 

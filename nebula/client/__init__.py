@@ -2,11 +2,10 @@
 
 `NebulaClient` waits for answers and has a thread of its own. `Client` in `nebula.client.aio` is for asyncio; it uses the same thread.
 `Client` in `nebula.client.deferred` returns Deferreds and runs on any Twisted reactor. All work with Nebula and with Apache Kafka.
-`nebula.errors` has the exceptions that they raise.
+`face` has their methods, once for all three. `nebula.errors` has the exceptions that they raise.
 """
 
-from nebula.client.blocking import NebulaClient
-from nebula.client.consuming import Records
+from nebula.client.blocking import NebulaClient, Records
 from nebula.client.core.admin import Config, PartitionInfo, TopicInfo
 from nebula.client.core.building import Message
 from nebula.client.core.client import Consume, Node

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 from nebula.client.checked_calls import made
 from nebula.client.core.arguments import REQUIRED
 from nebula.client.core.client import Consume
-from nebula.client.core.dead_letters import PAUSE_S, Rules
+from nebula.client.core.dead_letters import Rules
 from nebula.client.core.network import Address, addresses_of
 from nebula.client.core.settings import Settings
 from nebula.client.core.values import refused, whole
@@ -80,6 +80,3 @@ def rules(topic: str | None, errors: Any, tries: int | None, pause: float) -> Ru
     if not all(isinstance(kind, type) and issubclass(kind, Exception) for kind in kinds):
         raise refused("errors", errors, "a type of exceptions, or a tuple of such types")
     return Rules(topic, kinds, tries, pause)
-
-
-__all__ = ["PAUSE_S", "REQUIRED", "cluster", "reading", "required", "rules", "tls_context"]

@@ -1,4 +1,4 @@
-"""How calls of the client take their arguments, and how they fail.
+"""How calls of the client take their arguments, how they fail, and in which form they give their results.
 
 Each argument is checked in the call that gives it, by what the method's annotation says. So all clients take the same, and refuse the
 same with the same words. An error has a traceback that ends at the caller's line, and names the right call where an argument is missing.
@@ -7,12 +7,13 @@ same with the same words. An error has a traceback that ends at the caller's lin
 from __future__ import annotations
 
 import inspect
+import re
 import time
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
 from dataclasses import fields
 from functools import wraps
 from itertools import chain, repeat
-from typing import Any, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, Protocol, TypeVar, cast, overload
 
 from nebula.client.core.arguments import REQUIRED, instead
 from nebula.client.core.starts import Start, start_of
@@ -33,11 +34,18 @@ from nebula.client.core.values import (
 from nebula.errors.client import ClientError
 from nebula.model import TopicPartition
 
+if TYPE_CHECKING:
+    from twisted.internet.defer import Deferred
+
 T = TypeVar("T")
+R = TypeVar("R")
+P = ParamSpec("P")
 C = TypeVar("C", bound=type)
 F = TypeVar("F", bound=Callable[..., Any])
 Check = Callable[[str, Any], Any]
 """Takes an argument's name and what a caller gave for it, and returns what the core works with."""
+_WAITING: set[object] = set()
+"""The methods that `call` has marked."""
 SHORTEST_S = 0.001
 """Of pauses and timeouts: without any, the client would do nothing but try again."""
 
@@ -113,14 +121,6 @@ def without_traceback(error: BaseException) -> BaseException:
     return error
 
 
-def checked_calls(cls: C) -> C:
-    """Let the public methods of a class fail like this."""
-    for name, method in list(vars(cls).items()):
-        if inspect.isfunction(method) and not name.startswith("_"):
-            setattr(cls, name, checked_call(method))
-    return cls
-
-
 def checked(argument: Any) -> Any:
     """An argument as the checks have changed it. The type checker knows only in which forms callers may give it."""
     return argument
@@ -176,14 +176,15 @@ def made(kind: type[T], given: Mapping[str, Any], names: list[str], others: Mapp
     return kind(**known, **taken)
 
 
-def checked_call(method: F) -> F:
-    """Give one method these manners."""
+def checked_call(method: F, run: Callable[[Any], Any] | None = None) -> F:
+    """Give one method these manners. What it returns goes through `run`."""
     arguments = None if hasattr(method, "checks_itself") else _Arguments(method)
 
     @wraps(method)
     def call(self: Any, /, *args: Any, **more: Any) -> Any:
         try:
-            return method(self, *(args if arguments is None else arguments(args, more)), **more)
+            result = method(self, *(args if arguments is None else arguments(args, more)), **more)
+            return result if run is None else run(result)
         except (ClientError, KeyboardInterrupt) as error:
             raise without_traceback(error)  # noqa: B904  # it is the same error
         except TypeError as wrong:
@@ -207,3 +208,78 @@ def usage(method: Callable[..., Any]) -> str:
     while every and every[-1].default not in (every[-1].empty, REQUIRED):
         every.pop()
     return f"{method.__name__}({', '.join(each.name for each in every[1:])})"
+
+
+# One method, three forms.
+
+
+class Blocks:
+    """Its methods return their results."""
+
+
+class Awaits:
+    """Its methods are coroutines."""
+
+
+class Fires:
+    """Its methods return Deferreds."""
+
+
+class FaceMethod(Protocol[P, R]):
+    """What type checkers and editors see of a method of the face."""
+
+    @overload
+    def __get__(self, instance: None, owner: Any) -> Callable[Concatenate[Any, P], Awaitable[R]]: ...
+    @overload
+    def __get__(self, instance: Blocks, owner: Any) -> Callable[P, R]: ...
+    @overload
+    def __get__(self, instance: Awaits, owner: Any) -> Callable[P, Coroutine[Any, Any, R]]: ...
+    @overload
+    def __get__(self, instance: Fires, owner: Any) -> Callable[P, Deferred[R]]: ...
+
+
+def call(method: Callable[Concatenate[Any, P], Awaitable[T]]) -> FaceMethod[P, T]:
+    """Mark a method of the face that waits: each client gets it in its own form."""
+    method.__annotations__["return"] = re.sub(r"^Awaitable\[(.*)\]$", r"\1", method.__annotations__["return"])
+    _WAITING.add(method)
+    return cast(Any, method)
+
+
+def adapted(adapt: Callable[[Any], Any]) -> Callable[[C], C]:
+    """Give a class all marked methods that it inherits, in the form that `adapt` makes of them."""
+
+    def fill(cls: C) -> C:
+        for name, method in inspect.getmembers(cls, inspect.isfunction):
+            if method in _WAITING:
+                setattr(cls, name, adapt(method))
+        return cls
+
+    return fill
+
+
+def at_once(waiting: Awaitable[T]) -> T:
+    """The result of a coroutine that is never suspended: where it waits, it blocks."""
+    try:
+        next(waiting.__await__())
+    except StopIteration as end:
+        return cast(T, end.value)
+    raise RuntimeError("a blocking call was suspended")
+
+
+def immediate(method: Callable[P, Awaitable[T]]) -> Callable[P, T]:
+    """A method of the face that returns its result."""
+    return cast(Any, checked_call(method, at_once))
+
+
+def awaited(method: Callable[P, Awaitable[T]]) -> Callable[P, Coroutine[Any, Any, T]]:
+    """A method of the face that is a coroutine: it does nothing until it is awaited."""
+    begin = checked_call(method)
+
+    @wraps(method)
+    async def call(*args: P.args, **more: P.kwargs) -> T:
+        try:
+            return await begin(*args, **more)
+        except ClientError as error:
+            raise without_traceback(error)  # noqa: B904  # it is the same error
+
+    return call

@@ -13,7 +13,7 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from nebula.client.core.loop import Loop
 from nebula.client.core.network import Address, Receiver
@@ -24,6 +24,7 @@ from nebula.errors.client import CancelledByCaller, ClientClosed, MadeBeforeFork
 if TYPE_CHECKING:
     import ssl
 
+T = TypeVar("T")
 log = logging.getLogger("nebula.client")
 LONGEST_SLEEP = 60.0
 """Most seconds of one wait in the selector."""
@@ -110,10 +111,7 @@ class IOThread:
                 pass  # a full pipe wakes the thread too; if it is closed, the thread has ended
         return not self._ended
 
-    def wait(
-        self, begin: Callable[[], Promise[Any]], timeout: float,
-        give_up: Callable[[Promise[Any]], object] = lambda promise: promise.cancel(),
-    ) -> Any:  # fmt: skip
+    def wait(self, begin: Callable[[], Promise[T]], timeout: float, give_up: Callable[[Promise[T]], object]) -> T:
         """Call `begin` in the I/O thread and wait for its promise.
 
         `give_up` is called with the promise when `timeout` seconds are over, or at Ctrl-C. If it settles the promise, that counts.
@@ -124,7 +122,7 @@ class IOThread:
             raise RuntimeError("a blocking call from the client's own thread would wait for itself")
         done = threading.Lock()
         done.acquire()
-        cell: list[Promise[Any]] = []
+        cell: list[Promise[T]] = []
 
         def start() -> None:
             cell.append(self.loop.promised(begin))
@@ -137,12 +135,12 @@ class IOThread:
         if self._stopping or not self.submit(start):
             raise ClientClosed()
         try:
-            if done.acquire(timeout=max(0.0, timeout)):
-                return cell[0].value()
-        except BaseException:  # Ctrl-C, or the promise's error
-            if not cell or not cell[0].done:
-                self.submit(stop)
+            settled = done.acquire(timeout=max(0.0, timeout))
+        except BaseException:  # Ctrl-C
+            self.submit(stop)
             raise
+        if settled:
+            return cell[0].value()
         if not self._thread.is_alive():
             raise ClientClosed()
         self.submit(stop)

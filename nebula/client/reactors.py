@@ -5,7 +5,8 @@ from __future__ import annotations
 import os
 import random
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import Any, TypeVar
 
 from twisted.internet.defer import Deferred
@@ -13,6 +14,7 @@ from twisted.internet.endpoints import HostnameEndpoint, wrapClientTLS
 from twisted.internet.error import DNSLookupError, TimeoutError
 from twisted.internet.interfaces import IDelayedCall, IOpenSSLClientConnectionCreator, ITCPTransport
 from twisted.internet.protocol import Factory, Protocol
+from twisted.internet.task import deferLater
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
@@ -20,10 +22,14 @@ from nebula.client.causes import cause
 from nebula.client.checked_calls import without_traceback
 from nebula.client.clocks import FOREVER, WATCH, Watched, clock_of
 from nebula.client.core.batches import Published
+from nebula.client.core.client import Core
+from nebula.client.core.consumer import Consumer
 from nebula.client.core.loop import Loop
 from nebula.client.core.network import Address, Receiver
-from nebula.client.core.producer import Producer
 from nebula.client.core.promise import Promise
+from nebula.client.core.settings import Settings
+from nebula.client.face import ClientHost
+from nebula.client.lifetime import STOPPED_S
 from nebula.errors.client import ClientError, ConnectionLost, ConnectTimeout, MadeBeforeFork, NameNotResolved
 from nebula.model import Buffer
 
@@ -32,12 +38,13 @@ TLSCreator = Callable[[str], IOpenSSLClientConnectionCreator]
 """Returns the TLS options for a host's name, as `twisted.internet.ssl.optionsForClientTLS` does."""
 
 
-class ReactorHost:
+class ReactorHost(ClientHost):
     """The core's `Network` and `Environment`, and the only place that runs its loop."""
 
     log = Logger()
+    holds_back = False
 
-    def __init__(self, reactor: Any, tls: TLSCreator | None) -> None:
+    def __init__(self, reactor: Any, addresses: Sequence[Address], settings: Settings, tls: TLSCreator | None) -> None:
         self.reactor = reactor
         self._clock = clock_of(reactor)
         self.loop = Loop(self._clock())
@@ -51,10 +58,69 @@ class ReactorHost:
         self._due_at = FOREVER
         self._soon = False
         self._stopped = False
-        self.ending = False
+        self._ending = False
         """Whether the reactor is about to stop, as after SIGTERM."""
         self._process = 0
         """Id of the process that has made connections; 0 before there are any."""
+        self._trigger: Any = None
+        """What the reactor does for this client before it stops."""
+        self.core = Core(self.loop, self, self, addresses, settings)
+
+    # What the face needs.
+
+    @property
+    def live(self) -> ReactorHost:
+        self.look()
+        if self._trigger is None:
+            self.guard()
+        return self
+
+    def guard(self) -> None:
+        if self._trigger is None:
+            add = getattr(self.reactor, "addSystemEventTrigger", None)
+            self._trigger = add("before", "shutdown", self._reactor_stops) if add is not None else ()
+
+    def tell(self, act: Callable[..., object], *args: Any) -> None:
+        act(*args)
+        self.soon()
+
+    async def do(self, act: Callable[[], object]) -> None:
+        self.tell(act)
+
+    def ask(self, begin: Callable[[], Promise[T]], patience: float, unwanted: Callable[[T], object]) -> Deferred[T]:
+        self.look()
+        promise = begin()
+        deferred: Deferred[T] = Deferred(lambda _deferred: self.tell(promise.abandon, unwanted))
+        promise.then(lambda settled: _fire(deferred, settled))
+        self.soon()
+        return deferred
+
+    def target(self, topic: str) -> RecordTarget:
+        return RecordTarget(self, topic)
+
+    def sleep(self, seconds: float) -> Deferred[None]:
+        return deferLater(self.reactor, seconds)
+
+    def ends_loop(self, consumer: Consumer) -> bool:
+        return self._ending and consumer.endless
+
+    async def shut(self, timeout: float | None, finished: bool) -> None:
+        patience = self.core.settings.delivery_timeout if timeout is None else timeout
+        try:
+            await self.run(lambda deadline: self.core.shut(deadline, finished), patience)
+        finally:
+            self._stop()
+
+    def _reactor_stops(self) -> Deferred[None]:
+        async def end() -> None:
+            await self.shut(STOPPED_S, finished=False)
+            for _turn in range(2):  # the reactor sends what callbacks have just written, as a web server's last answers
+                await self.sleep(0)
+
+        self._ending = True
+        return Deferred.fromCoroutine(end())
+
+    # What the core needs.
 
     def connect(self, address: Address, receiver: Receiver, timeout_s: float) -> ReactorLink:
         self._process = os.getpid()
@@ -111,19 +177,12 @@ class ReactorHost:
         self._soon = False
         self.turn()
 
-    def deferred(self, promise: Promise[T]) -> Deferred[T]:
-        """A Deferred that fires when the promise is settled. Cancelling it cancels the promise."""
-        deferred: Deferred[T] = Deferred(lambda _deferred: self._cancel(promise))
-        promise.then(lambda settled: _fire(deferred, settled))
-        self.soon()
-        return deferred
-
-    def _cancel(self, promise: Promise[Any]) -> None:
-        promise.cancel()
-        self.soon()
-
-    def stop(self) -> None:
+    def _stop(self) -> None:
         """Schedule no more turns."""
+        trigger, self._trigger = self._trigger, ()
+        if trigger:
+            with suppress(ValueError, TypeError):  # it has run: the reactor stops
+                self.reactor.removeSystemEventTrigger(trigger)
         self._stopped = True
         if self._due is not None:
             self._due.cancel()
@@ -133,29 +192,29 @@ class ReactorHost:
 
 
 class RecordTarget:
-    """The `Target` of one record: it fires a Deferred. Nothing else is made for each record."""
+    """The `FutureTarget` of one record: it fires a Deferred. Nothing else is made for each record."""
 
-    __slots__ = ("deferred", "producer", "topic", "turns")
+    __slots__ = ("_host", "_topic", "future")
 
-    def __init__(self, turns: ReactorHost, producer: Producer, topic: str) -> None:
-        self.turns = turns
-        self.producer = producer
-        self.topic = topic
-        self.deferred: Deferred[Published] = Deferred(self._cancel)
+    def __init__(self, host: ReactorHost, topic: str) -> None:
+        self._host, self._topic = host, topic
+        self.future: Deferred[Published] = Deferred(self._cancel)
 
     def stored(self, _index: int, partition: int, offset: int) -> None:
-        self.turns.loop.soon(self._settle, {"partition": partition, "offset": offset})
+        self._host.loop.soon(self._settle, {"partition": partition, "offset": offset})
 
     def failed(self, _index: int, error: ClientError) -> None:
-        self.turns.loop.soon(self._settle, Failure(without_traceback(error)))
+        self._host.loop.soon(self.refused, error)
+
+    def refused(self, error: ClientError) -> None:
+        self._settle(Failure(without_traceback(error)))
 
     def _settle(self, result: Any) -> None:
-        if not self.deferred.called:
-            self.deferred.callback(result)  # a Failure makes it fail
+        if not self.future.called:
+            self.future.callback(result)  # a Failure makes it fail
 
     def _cancel(self, _deferred: Deferred[Published]) -> None:
-        self.producer.withdraw(self.topic, self)
-        self.turns.soon()
+        self._host.tell(self._host.core.publisher.withdraw, self._topic, self)
 
 
 def _fire(deferred: Deferred[T], promise: Promise[T]) -> None:

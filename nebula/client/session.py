@@ -4,20 +4,27 @@ from __future__ import annotations
 
 import logging
 import threading
-from collections.abc import Sequence
-from typing import TYPE_CHECKING
+import time
+from collections.abc import Callable, Sequence
+from concurrent.futures import Future
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from nebula.client import lifetime
+from nebula.client.core.batches import Published
 from nebula.client.core.client import Core
+from nebula.client.core.loop import Loop
 from nebula.client.core.network import Address
+from nebula.client.core.promise import Promise
 from nebula.client.core.settings import Settings
-from nebula.client.iothread import IOThread
-from nebula.errors.client import MadeBeforeFork, TransactionMisuse
+from nebula.client.face import ClientHost, FutureTarget
+from nebula.client.iothread import GaveUp, IOThread
+from nebula.errors.client import ClientClosed, ClientError, DeliveryUnknown, MadeBeforeFork, TransactionMisuse
 from nebula.errors.words import counted
 
 if TYPE_CHECKING:
     import ssl
 
+T = TypeVar("T")
 log = logging.getLogger("nebula.client")
 ONE_PROCESS = "a transactional_id is for one process: make a client in the child process, with an id of its own"
 TOGETHER_S = 1.0
@@ -26,8 +33,64 @@ GRACE = 1.0
 """Seconds that a waiting thread waits longer than the core: the core's error says what was tried, a mere timeout does not."""
 
 
-class ClientSession:
-    """It begins with the first call. After a fork, `live` is another one in the child process."""
+class PublishFuture(Future[Published]):
+    """The result of one record. If it failed, and the program drops the future without a look at it, `unheard` gets the error."""
+
+    def __init__(self, unheard: Callable[[BaseException], object]) -> None:
+        super().__init__()
+        self._unheard = unheard
+        self._heard = False
+
+    def result(self, timeout: float | None = None) -> Published:
+        self._heard = True
+        return super().result(timeout)
+
+    def exception(self, timeout: float | None = None) -> BaseException | None:
+        self._heard = True
+        return super().exception(timeout)
+
+    def add_done_callback(self, fn: Callable[[Future[Published]], object]) -> None:
+        self._heard = True
+        super().add_done_callback(fn)
+
+    def __del__(self) -> None:
+        if not self._heard and self.done() and not self.cancelled():
+            error = super().exception()
+            if error is not None:
+                self._unheard(error)
+
+
+class FutureRecord:
+    """The `FutureTarget` of one record: it settles a future."""
+
+    __slots__ = ("_loop", "future")
+
+    def __init__(self, loop: Loop, future: PublishFuture) -> None:
+        self._loop = loop
+        self.future = future
+
+    def stored(self, _index: int, partition: int, offset: int) -> None:
+        self._loop.soon(self._settle, {"partition": partition, "offset": offset}, None)
+
+    def failed(self, _index: int, error: ClientError) -> None:
+        self._loop.soon(self._settle, None, error)
+
+    def refused(self, error: ClientError) -> None:
+        self.future.set_exception(error)
+
+    def _settle(self, result: Any, error: ClientError | None) -> None:
+        if not self.future.set_running_or_notify_cancel():
+            return
+        if error is None:
+            self.future.set_result(result)
+        else:
+            self.future.set_exception(error)
+
+
+class ClientSession(ClientHost):
+    """A core with a thread of its own, for which other threads wait. After a fork, `live` is another one in the child process."""
+
+    blocks = True
 
     def __init__(self, addresses: Sequence[Address], settings: Settings, tls: ssl.SSLContext | None) -> None:
         self._tls = tls
@@ -47,13 +110,41 @@ class ClientSession:
         with self._succession:
             if self._successor is None:
                 known = [*self.core.cluster.seeds, *self.core.cluster.metadata.nodes.values()]
-                self._successor = ClientSession(known, self.core.settings, self._tls)
+                self._successor = type(self)(known, self.core.settings, self._tls)
                 transactions = self._successor.core.producer.transactions
                 if transactions is not None:
                     transactions.over = MadeBeforeFork(ONE_PROCESS)
                 if self.core.cluster.closed:
                     self._successor.close(0.0)
         return self._successor.live
+
+    def tell(self, act: Callable[..., object], *args: Any) -> None:
+        if not self.thread.submit(act, *args):
+            raise ClientClosed()
+
+    async def ask(self, begin: Callable[[], Promise[T]], patience: float, unwanted: Callable[[T], object]) -> T:
+        return self.thread.wait(begin, patience + GRACE, lambda promise: promise.abandon(unwanted))
+
+    async def published(self, begin: Callable[[float | None], Promise[T]], timeout: float | None) -> T:
+        """The waiting thread keeps the time. When that is over, or at Ctrl-C, the core says whether the records were sent."""
+        patience = self.core.settings.delivery_timeout + GRACE if timeout is None else timeout
+        give_up = self.core.publisher.give_up
+        try:
+            return self.thread.wait(lambda: begin(None), patience, lambda left: left.done or give_up(left, patience))
+        except GaveUp as late:
+            raise DeliveryUnknown(f"no acknowledgement within {patience:g} s") from late
+
+    def target(self, topic: str) -> FutureTarget:
+        return FutureRecord(self.core.loop, PublishFuture(self.unheard))
+
+    async def sleep(self, seconds: float) -> None:
+        time.sleep(seconds)
+
+    async def shut(self, timeout: float | None, finished: bool) -> None:
+        self.live.close(timeout, finished)
+
+    def guard(self) -> None:
+        lifetime.finish_when_stopped()
 
     def leave_to_parent(self, between_turns: bool) -> None:
         """The process has forked, and this is the child. What is under way is the parent's; who waits for it here hears that.
@@ -102,10 +193,11 @@ class ClientSession:
             done.set()
         return done
 
-    def close(self, seconds: float, finished: bool = True) -> None:
+    def close(self, timeout: float | None, finished: bool = True) -> None:
         """Close, and wait for it. Records that are not acknowledged by then fail with `ClientClosed`."""
         if self.core.cluster.closed:
             return
+        seconds = self.core.settings.timeout if timeout is None else timeout
         if self.thread.started:
             try:
                 self.begin_to_close(seconds, finished).wait(seconds + GRACE)

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+from typing import Any
 
 from twisted.internet.threads import deferToThread
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.cli.explain import _held_up
 from nebula.client import NebulaClient, aio, deferred
-from nebula.client.transacting import TransactionBlock
 from nebula.errors.client import NodeSilent, ProducerFenced
 from nebula.model import TopicPartition
 from tests.cli.live import Live
@@ -40,7 +40,7 @@ class TransactionTests(Live):
         client = NebulaClient(self.cluster.bootstrap, transactional_id="billing-1")
         self.addCleanup(deferToThread, client.close)
 
-        def begun() -> TransactionBlock:
+        def begun() -> Any:
             block = client.transaction()
             block.__enter__()
             client.publish("orders", "k", "v", partition=0)

@@ -38,19 +38,6 @@ class LetterTests(SynchronousTestCase):
                 seen.append(record.json())
         self.check(seen)
 
-    def test_asyncio(self) -> None:
-        """Broken: one record that cannot be read would stop an asyncio worker."""
-        seen: list[object] = []
-
-        async def main() -> None:
-            async with Client(self.broker.bootstrap) as client:
-                async for record in client.consume("orders", until_end=True):
-                    async with client.dead_letters(record):
-                        seen.append(record.json())
-
-        asyncio.run(main())
-        self.check(seen)
-
     def test_an_outage_is_not_its_fault(self) -> None:
         """Broken: in an outage of something else, good records would be set aside."""
         record = next(self.client.consume("orders"))

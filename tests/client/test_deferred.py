@@ -179,6 +179,16 @@ class ClientTests(SynchronousTestCase):
         self.memory.result(reader.close(), self)
         self.failureResultOf(self.after(reader.poll()), ClientClosed)
 
+    def test_poll_in_either_order(self) -> None:
+        """If this failed, `poll(500, 1)` or `poll(1, 500)` of a released program would wait for minutes, or get one record."""
+        self.memory.result(self.client.publish_many("stars", [(None, "v")] * 5, partition=0), self)
+        reader = self.memory.result(self.client.consume("stars", 0), self)
+        for given, warned in (((500, 1), 2), ((1, 500), 2), ((500, 0.5), 0), ((0.5, 500), 0)):
+            reader.seek("stars", 0, 0)
+            self.assertEqual([len(self.memory.result(reader.poll(*given), self)) for _ in range(2)], [5, 0])
+            said = [each["message"] for each in self.flushWarnings() if each["filename"] == __file__]
+            self.assertEqual(said, ["this is taken as poll(timeout=1, max_records=500): name the arguments"] * warned)
+
     def after(self, deferred: Deferred[Any]) -> Deferred[Any]:
         self.memory.pump(0.1)
         return deferred

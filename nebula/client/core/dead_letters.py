@@ -67,7 +67,7 @@ class Rules(NamedTuple):
 
     def _letter(self, record: Message, error: Exception) -> dict[str, Any]:
         """The arguments with which `publish` sets a record aside."""
-        text = _shown(error)[:LONGEST_TEXT].encode(errors="backslashreplace")
+        text = _shown(error).encode(errors="backslashreplace")
         where = {"topic": record.topic, "partition": str(record.partition), "offset": str(record.offset), "error": text}
         return {
             "topic": self.topic or f"{record.topic}-dead",
@@ -78,7 +78,7 @@ class Rules(NamedTuple):
 
 
 def _shown(error: Exception) -> str:
-    return f"{type(error).__name__}: {error}"
+    return f"{type(error).__name__}: {error}"[:LONGEST_TEXT]
 
 
 class Resent(NamedTuple):

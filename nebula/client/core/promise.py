@@ -82,6 +82,12 @@ class Promise(Generic[T]):
                 self.canceller()
             self.reject(CancelledByCaller())
 
+    def abandon(self, unwanted: Callable[[T], object]) -> None:
+        """Nobody waits any more: cancel it or, if its value has just come, give that to `unwanted`."""
+        if self._state == VALUE:
+            unwanted(self._outcome)
+        self.cancel()
+
     def __await__(self) -> Generator[Promise[T], None, T]:
         if self._state == PENDING:
             yield self

@@ -70,6 +70,27 @@ class Publisher:
                 return
         self._queue(PublishCall(topic, (row,), target))
 
+    def publish_now(self, topic: str, row: Outgoing, target: Target) -> None:
+        """As `publish`, for a caller that does not wait for room. :raises ClientError: the record is refused."""
+        self._overtake_none(row[1])
+        self._producer.accept_one(topic, row, target)
+
+    def many_now(self, topic: str, rows: Sequence[Outgoing | ClientError]) -> Publications:
+        """As `many`, for a caller that does not wait for room. :raises ClientError: all are refused."""
+        promise = Publications(self._loop, topic, len(rows))
+        publish = PublishCall(topic, rows, promise)
+        try:
+            self._overtake_none(publish.size)
+            self._producer.accept(publish)
+        except ClientError as refused:
+            self._producer.spoil(refused)
+            raise
+        return promise
+
+    def _overtake_none(self, size: int) -> None:
+        if self._waiting:
+            raise BufferFull("earlier records still wait for room", size=size)
+
     def _queue(self, publish: PublishCall) -> None:
         self._waiting.append(publish)
         if len(self._waiting) == 1:

@@ -8,8 +8,6 @@ from typing import TYPE_CHECKING, Any
 
 from twisted.internet.defer import Deferred
 
-from nebula.client.administering import Administration
-from nebula.client.deferred import Client
 from nebula.cluster.groups.records import TOPIC as OFFSETS
 from nebula.errors.client import TimedOut
 from nebula.testing.storm.operations import OPERATIONS, create, create_kept
@@ -27,14 +25,9 @@ PAUSE_S = 0.4
 BUSY = {"segment.bytes": "1024", "min.cleanable.dirty.ratio": "0.01", "delete.retention.ms": "100"}
 
 
-class OperatorClient(Client, Administration):
-    """A client for Twisted that also has what only the blocking one has."""
-
-
 class Operator(User):
     """Somebody who changes topics all the time: an `OperatedCluster`."""
 
-    client_type = OperatorClient
     most_partitions, smaller = 6, 48
 
     def __init__(self, cluster: SimulatedCluster, name: str) -> None:

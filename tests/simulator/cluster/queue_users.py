@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING
 from nebula.errors.client import ClientError
 from nebula.testing.history.tasks import RecordedTasks
 from nebula.testing.storm.queue_users import GROUP, TOPIC, GivesUp, finish, shift
-from tests.simulator.cluster.operator import OperatorClient
 from tests.simulator.cluster.users import User
 
 if TYPE_CHECKING:
@@ -69,8 +68,6 @@ class Worker(User):
 
 class Inspector(User):
     """The last worker, when all is over."""
-
-    client_type = OperatorClient
 
     def __init__(self, cluster: SimulatedCluster, tasks: RecordedTasks) -> None:
         super().__init__(cluster, "the inspector")

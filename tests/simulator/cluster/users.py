@@ -30,8 +30,6 @@ MOST_WAITING = 200
 class User:
     """A program on a machine of its own."""
 
-    client_type: type[Client] = Client
-
     def __init__(self, cluster: SimulatedCluster, name: str, **settings: Any) -> None:
         self.cluster = cluster
         self.name = name
@@ -41,7 +39,7 @@ class User:
         number = len(cluster.users) + 1
         cluster.users.append(self)
         self.process = Machine(cluster.network, f"127.0.1.{number}", cluster.rng).boot()
-        self.client = self.client_type(self.process.reactor, cluster.bootstrap, client_id=name, **settings)
+        self.client = Client(self.process.reactor, cluster.bootstrap, client_id=name, **settings)
 
     def pause(self, seconds: float) -> Deferred[None]:
         return pause(self.process.reactor, seconds)

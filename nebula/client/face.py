@@ -1,0 +1,615 @@
+"""What a program sees of a client and of its consumers, written once for threads, asyncio and Twisted.
+
+A method here runs in its caller's thread, and reaches the core through a `ClientHost`, which knows how that caller waits.
+`nebula.client.checked_calls` gives each method the form that the caller expects: a result, a coroutine or a Deferred.
+"""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from types import TracebackType
+from typing import TYPE_CHECKING, Any, Generic, Protocol, Self, TypeVar, Unpack
+
+from nebula.client.administering import Administration
+from nebula.client.calls import reading, required, rules
+from nebula.client.checked_calls import at_once, call, checked, checked_call, checks_itself
+from nebula.client.core.arguments import REQUIRED, no_such_method
+from nebula.client.core.batches import Published, Target
+from nebula.client.core.consumer import MOST, Consumer, one_by_one
+from nebula.client.core.dead_letters import PAUSE_S
+from nebula.client.core.group import GroupConsumer
+from nebula.client.core.transactions import ABORT_S
+from nebula.client.core.values import LONGEST_S, refused, seconds
+from nebula.errors.client import ClientClosed, ClientError, CommitFailed, MadeBeforeFork, NotAssigned, TransactionMisuse
+from nebula.errors.words import counted
+from nebula.model import TopicPartition
+
+if TYPE_CHECKING:
+    from nebula.client.core.arguments import PartitionName
+    from nebula.client.core.building import Message, RecordValue
+    from nebula.client.core.client import Core
+    from nebula.client.core.outgoing import Time
+    from nebula.client.core.promise import Promise
+    from nebula.client.core.starts import Where
+    from nebula.client.keyword_arguments import ConsumeArguments
+
+T = TypeVar("T")
+RecordsT = TypeVar("RecordsT")
+FutureT = TypeVar("FutureT")
+BlockT = TypeVar("BlockT")
+CoreCall = Callable[[float], Coroutine[Any, Any, T]]
+"""Begins a coroutine of the core, which has until a deadline."""
+HASTE_S = 1.0
+"""Seconds that the end of a block waits for the cluster after Ctrl-C, and that of a client's block after any exception."""
+
+
+def nothing(_result: Any) -> None:
+    """What is done with a result that nobody waits for any more, unless it must be given back."""
+
+
+class FutureTarget(Target, Protocol):
+    """Learns the outcome of one record, and settles a future or Deferred."""
+
+    future: Any
+
+    def refused(self, error: ClientError) -> None:
+        """The record cannot even be handed to the core. This is called in the caller's thread."""
+
+
+class ClientHost(ABC):
+    """Runs a core, and lets a program wait for it in its own way."""
+
+    core: Core
+    blocks = False
+    """Waiting blocks the caller's thread, so no coroutine of the face is ever suspended."""
+    holds_back = True
+    """Whoever publishes faster than the cluster stores can be made to wait."""
+
+    @property
+    @abstractmethod
+    def live(self) -> ClientHost:
+        """The host for a call that begins now, in this process."""
+
+    @abstractmethod
+    def tell(self, act: Callable[..., object], *args: Any) -> None:
+        """Have the core do this, before all that it is told or asked later. :raises ClientClosed: it does nothing any more."""
+
+    @abstractmethod
+    def ask(self, begin: Callable[[], Promise[T]], patience: float, unwanted: Callable[[T], object]) -> Awaitable[T]:
+        """Have the core call `begin`, and wait for its promise, which it settles within `patience`. Whoever stops waiting cancels it.
+
+        :param unwanted: the core calls it with a result that came just then.
+        """
+
+    @abstractmethod
+    def target(self, topic: str) -> FutureTarget:
+        """Something new that waits for one record."""
+
+    @abstractmethod
+    def sleep(self, seconds: float) -> Awaitable[None]:
+        """Wait."""
+
+    @abstractmethod
+    def shut(self, timeout: float | None, finished: bool) -> Awaitable[None]:
+        """Let the core end as `Core.shut` does, and stop running it."""
+
+    @abstractmethod
+    def guard(self) -> None:
+        """From now on, do not let the process be stopped before the core has ended."""
+
+    def run(self, begin: CoreCall[T], timeout: float | None, unwanted: Callable[[T], object] = nothing) -> Awaitable[T]:
+        """Run a coroutine in the core, and wait for its result."""
+        core = self.core
+        patience = core.settings.timeout if timeout is None else timeout
+        return self.ask(lambda: core.loop.spawn(begin(core.deadline(patience))), patience, unwanted)
+
+    async def do(self, act: Callable[[], object]) -> None:
+        """Have the core do something that takes no time, and may fail."""
+
+        async def once(_deadline: float) -> None:
+            act()
+
+        await self.run(once, None)
+
+    def published(self, begin: Callable[[float | None], Promise[T]], timeout: float | None) -> Awaitable[T]:
+        """Wait for what is published. `begin` gets the seconds after which the core gives up."""
+        return self.ask(lambda: begin(timeout), LONGEST_S, nothing)
+
+    def ends_loop(self, consumer: Consumer) -> bool:
+        """Does a loop over this consumer simply end, now that it is closed?"""
+        return True
+
+
+class Block:
+    """What `transaction` and `dead_letters` return: for ``with`` if the client blocks, otherwise for ``async with``."""
+
+    def __init__(
+        self, host: ClientHost, begin: Callable[[], Awaitable[None]] | None, end: Callable[[Any], Awaitable[bool]]
+    ) -> None:
+        """`end` gets the block's exception or None, and says whether it has dealt with that."""
+        self._blocks, self._begin, self._end = host.blocks, begin, end
+
+    async def _enter(self, blocking: bool) -> None:
+        if blocking != self._blocks:
+            raise TypeError(f"this client's blocks begin with `{'with' if self._blocks else 'async with'}`")
+        if self._begin is not None:
+            await self._begin()
+
+    @checked_call
+    @checks_itself
+    def __enter__(self) -> None:
+        at_once(self._enter(True))
+
+    @checked_call
+    @checks_itself
+    def __exit__(self, kind: type[BaseException] | None, value: BaseException | None, tb: TracebackType | None) -> bool:
+        return at_once(self._end(value))
+
+    async def __aenter__(self) -> None:
+        await self._enter(False)
+
+    async def __aexit__(self, kind: object, value: BaseException | None, tb: object) -> bool:
+        return await self._end(value)
+
+
+class ClientFace(Administration, Generic[RecordsT, FutureT, BlockT]):
+    """The methods of all three clients."""
+
+    _host: ClientHost
+
+    if not TYPE_CHECKING:
+        __getattr__ = no_such_method
+
+    def __repr__(self) -> str:
+        cluster = self._host.core.cluster
+        known = len(cluster.metadata.nodes)
+        state = "closed" if cluster.closed else counted(known, "node") if known else "not connected yet"
+        return f"<{type(self).__name__} {','.join(map(str, cluster.seeds))}, {state}>"
+
+    @property
+    def _core(self) -> Core:
+        return self._host.live.core
+
+    def _ask(self, begin: CoreCall[T], timeout: float | None) -> Awaitable[T]:
+        return self._host.live.run(begin, timeout)
+
+    async def _records(self, host: ClientHost, begin: CoreCall[Consumer], timeout: float | None) -> RecordsT:
+        """What `consume` returns."""
+        raise NotImplementedError
+
+    # Publishing. The first two are no coroutines: one for each record would slow the Twisted client down.
+
+    @call
+    @checks_itself
+    def publish(
+        self,
+        topic: str,
+        key: str | bytes | None = None,
+        value: RecordValue = REQUIRED,
+        *,
+        partition: int | None = None,
+        headers: Any = (),
+        timestamp_ms: Time | None = None,
+        timeout: float | None = None,
+    ) -> Awaitable[Published]:
+        """Publish a record, wait until a majority has it, and return ``{"partition": p, "offset": o}``.
+
+        A value may be str, bytes, or a dict, list, dataclass or pydantic model, which is stored as JSON. `value=None` stores null: on a
+        compacted topic that deletes the key. `timestamp_ms` may be a datetime. Cancelling withdraws a record that was not sent yet.
+
+        :raises nebula.errors.DeliveryTimeout: time is over, and the record is certainly not stored.
+        :raises nebula.errors.DeliveryUnknown: time is over, and the record may be stored.
+        """
+        required(value, "publish")
+        return self._publish(topic, timeout, key, value, partition, headers, timestamp_ms)
+
+    def _publish(self, topic: str, timeout: float | None, *record: Any) -> Awaitable[Published]:
+        host = self._host.live
+        core = host.core
+        if timeout is None and not host.holds_back:
+            return _handed_over(host, core.publisher.publish_now, topic, record)
+        try:
+            row = core.producer.prepared(*record)
+        except ClientError as wrong:
+            if not host.holds_back:  # the error goes to a Deferred, which the program may not look at
+                host.tell(core.producer.spoil, wrong)
+            raise
+        return host.published(lambda patience: core.publisher.one(topic, row, patience), _patience(timeout))
+
+    @call
+    @checks_itself
+    def publish_many(
+        self, topic: str, records: Iterable[Any], *, partition: int | None = None, timeout: float | None = None
+    ) -> Awaitable[list[Published]]:
+        """Publish records, and wait for all. Returns their results in order. Cancelling does not stop them from being published.
+
+        Each is (key, value) and, if you like, headers, timestamp_ms and partition after these; or it is a record that was read.
+
+        :raises nebula.errors.ClientError: the first error, if any record failed. Its `results` has the result or error of each.
+        """
+        host = self._host.live
+        publisher, rows = host.core.publisher, host.core.producer.prepared_rows(records, partition)
+        if timeout is None and not host.holds_back:
+            return host.published(lambda _patience: publisher.many_now(topic, rows), None)
+        return host.published(lambda patience: publisher.many(topic, rows, patience), _patience(timeout))
+
+    @call
+    @checks_itself
+    async def publish_later(
+        self,
+        topic: str,
+        key: str | bytes | None = None,
+        value: RecordValue = REQUIRED,
+        *,
+        partition: int | None = None,
+        headers: Any = (),
+        timestamp_ms: Time | None = None,
+    ) -> FutureT:
+        """Publish a record, and return a future of its result. Waits only while more than `buffer_bytes` are unacknowledged.
+
+        The record comes before whatever the program asks for next: another publish, `flush`, a transaction's end, `close`. The log tells
+        of records that were not stored if the program does not look at their futures.
+
+        :raises nebula.errors.BufferFull: there was no room within the client's `timeout`.
+        """
+        required(value, "publish_later")
+        host = self._host.live
+        core = host.core
+        host.guard()
+        if host.holds_back and (core.publisher or core.producer.held >= core.settings.buffer_bytes):
+            await host.run(core.publisher.room_by, None)
+        return _handed_over(host, core.publisher.publish, topic, (key, value, partition, headers, timestamp_ms))
+
+    @checked_call
+    def transaction(self, records: Any = None, *, timeout: float | None = None) -> BlockT:
+        """Publish in a transaction: what this client publishes in the block can be read soon after its end, all of it, or never.
+
+        An exception aborts it. While it is open, consumers wait behind its first record in each partition, so keep it short.
+
+        ::
+
+            records = client.consume("orders", group="billing")
+            while batch := records.poll(timeout=60):
+                with client.transaction(records):       # `async with` for asyncio and Twisted
+                    for record in batch:
+                        client.publish_later("bills", record.key, bill(record.json()))
+
+        :param records: a consumer of this client in a group. The transaction commits its offsets too, so that each record has its result
+            once. After an aborted one it reads the same records again.
+        :param timeout: of the beginning, and of the commit.
+        :raises nebula.errors.TransactionAborted: it is certainly not committed, and may be repeated.
+        :raises nebula.errors.TransactionUnknown: there was no clear answer, and it may be committed.
+        :raises nebula.errors.ProducerFenced: another client has the same `transactional_id` now, and this one can begin no more.
+        """
+        host = self._host.live
+        host.guard()
+        if records is not None and not isinstance(records, RecordsFace):
+            raise refused("records", records, "what `consume` has returned")
+        steps = TransactionSteps(host, records, timeout)
+        return checked(Block(host, steps.begin, steps.end))
+
+    @checked_call
+    def dead_letters(
+        self,
+        record: Message,
+        topic: str | None = None,
+        *,
+        errors: type[Exception] | tuple[type[Exception], ...] = Exception,
+        tries: int | None = None,
+        pause: float = PAUSE_S,
+    ) -> BlockT:
+        """Set a record aside if the block fails: publish it to `topic`, by default the record's topic and "-dead", and go on.
+
+        ::
+
+            for record in client.consume("orders", group="billing"):
+                with client.dead_letters(record):       # `async with` for asyncio and Twisted
+                    bill(record.json())
+
+        Something else may be at fault: a database that is away. So the loop gets the record again first, six times within 15 s. Errors that
+        would only come again (ValueError, TypeError, KeyError and the like) set it aside at once, and so does any with a record that came
+        from `poll`. An outage of the cluster is raised. Headers say where the record was, and what failed; `resend_dead_letters` sends it
+        back.
+
+        :param errors: the exceptions that count. Others are raised.
+        :param tries: how often the record is tried, whatever the error.
+        :param pause: seconds before the second try; doubled before each further one.
+        """
+        given = rules(topic, errors, tries, pause)
+
+        async def end(error: BaseException | None) -> bool:
+            verdict = given.verdict(self._core, record, error) if isinstance(error, Exception) else None
+            if isinstance(verdict, float):
+                await self._host.sleep(verdict)
+            elif verdict is not None:
+                await self._publish(verdict["topic"], None, verdict["key"], verdict["value"], None, verdict["headers"])
+            return verdict is not None
+
+        return checked(Block(self._host, None, end))
+
+    @call
+    async def consume(
+        self,
+        topic: str | Sequence[str],
+        partition: int | Sequence[int] | None = None,
+        offset: Where = "earliest",
+        *,
+        until: Where | None = None,
+        group: str | None = None,
+        timeout: float | None = None,
+        until_end: bool = False,
+        **more: Unpack[ConsumeArguments],
+    ) -> RecordsT:
+        """Read one or more topics: all their partitions or some, alone or as a member of a group.
+
+        :param offset: where to begin: an offset, "earliest", "latest", a moment (a datetime, or text such as "2026-11-25T10:00:00"), an age
+            such as "10m", or -10 for the last ten records of each partition. In a group this is used only where nothing is committed.
+        :param until: where to stop, in the same forms; the record there is left out. What lies in the future counts as the present end.
+        :param timeout: the iterator ends when no record came for so many seconds; None: it waits forever.
+        :param until_end: the same as until="latest": the end that the partitions have now.
+        :param more: other fields of `nebula.client.Consume`: auto_commit, assignors, instance, reset …
+
+        ::
+
+            for record in client.consume("alerts", group="mailers"):
+                send(record.value)
+
+        :raises nebula.errors.NoSuchTopic: a topic or partition does not exist. In a group, the topic may appear later.
+        """
+        given = reading(topic, partition, offset, until, until_end, group, dict(more))
+        host = self._host.live
+        if group is not None:
+            host.guard()
+        return await self._records(host, lambda deadline: host.core.consumer(topic, deadline, given), timeout)
+
+    @call
+    async def close(self, timeout: float | None = None) -> None:
+        """Leave groups, wait for unacknowledged records, and close all connections. A closed client cannot be used again.
+
+        Records that are not acknowledged in time fail with `ClientClosed`.
+        """
+        await self._host.shut(timeout, finished=True)
+
+    async def _exit(self, failed: BaseException | None) -> None:
+        await self._host.shut(None if failed is None else HASTE_S, finished=failed is None)
+
+
+def _patience(timeout: Any) -> float | None:
+    return None if timeout is None else seconds("timeout", timeout)
+
+
+def _handed_over(host: ClientHost, accept: Callable[..., object], topic: str, record: tuple[Any, ...]) -> Any:
+    """The future of a record, which the core has by then. If it fails, so does its transaction: nobody may look at the future."""
+    target, producer = host.target(topic), host.core.producer
+    try:
+        host.tell(accept, topic, producer.prepared(*record), target)
+    except ClientError as error:
+        target.refused(error)
+        if producer.transactions is not None:
+            with suppress(ClientClosed):
+                host.tell(producer.spoil, error)
+    return target.future
+
+
+class TransactionSteps:
+    """What the block of a transaction does when it begins and when it ends."""
+
+    def __init__(self, host: ClientHost, records: RecordsFace | None, timeout: float | None) -> None:
+        self._host = host
+        self._records = records
+        self._timeout = host.core.settings.timeout if timeout is None else timeout
+        self._reader: GroupConsumer | None = None
+        """The consumer whose offsets are committed too."""
+
+    async def begin(self) -> None:
+        core = self._host.core
+        transactions = core.producer.transactions
+        if transactions is None:
+            raise TransactionMisuse("this client has no transactional_id: make it with transactional_id=…")
+        if self._records is not None:
+            reader = await self._records._opened()
+            if not isinstance(reader, GroupConsumer) or reader.coordinator.cluster is not core.cluster:
+                raise refused(
+                    "records", self._records, "a consumer of this client in a group: client.consume(…, group=…)"
+                )
+            self._reader = reader
+
+        async def begin(deadline: float) -> None:
+            await transactions.begin(deadline)
+            if self._reader is not None:
+                self._reader.enter_transaction()
+
+        await self._host.run(begin, self._timeout)
+
+    async def end(self, failed: BaseException | None) -> bool:
+        """Commit or, if the block has failed, abort."""
+        core, reader = self._host.core, self._reader
+        spare = ABORT_S + core.settings.request_timeout  # after the timeout, to find out what has become of it
+
+        async def end(deadline: float) -> None:
+            transactions = core.producer.transactions
+            assert transactions is not None
+            try:
+                if failed is None:
+                    await transactions.commit(core.publisher, reader, deadline - spare)
+                else:
+                    await transactions.abort(core.publisher, reader, deadline)
+            finally:
+                if reader is not None:
+                    reader.leave_transaction()
+
+        patience = self._timeout + spare if failed is None else ABORT_S if isinstance(failed, Exception) else HASTE_S
+        try:
+            if self._host.live is not self._host:
+                raise MadeBeforeFork("the parent process ends the transaction")
+            await self._host.run(end, patience)
+        except ClientError:
+            if failed is None:
+                raise  # otherwise the block's own error says more
+        return False
+
+
+class RecordsFace:
+    """The methods of what `consume` returns."""
+
+    def __init__(self, host: ClientHost, begin: CoreCall[Consumer], timeout: float | None) -> None:
+        self._host = host
+        self._begin = begin
+        self._timeout = timeout
+        self._consumer: Consumer | None = None
+        self._closed = False
+        self._records: Iterator[Message] = iter(())
+
+    def __del__(self) -> None:
+        _drop(self._consumer)
+
+    async def _opened(self, timeout: float | None = None) -> Consumer:
+        if self._consumer is None:
+            if self._closed:
+                raise ClientClosed("the consumer was closed")
+            self._consumer = await self._host.run(self._begin, timeout, _drop)
+        return self._consumer
+
+    async def _read(self, most: int, timeout: float | None, mark: bool) -> list[Message]:
+        consumer = await self._opened()
+        return await self._host.run(
+            lambda _deadline: consumer.records(most, timeout, mark), LONGEST_S, consumer.give_back
+        )
+
+    async def _more(self) -> bool:
+        """Wait for the next records of a loop; False if it is over."""
+        try:
+            consumer = await self._opened()
+            found = [] if consumer.at_end else await self._read(MOST, self._timeout, mark=False)
+        except ClientClosed:
+            if self._closed if self._consumer is None else self._host.ends_loop(self._consumer):
+                return False
+            raise
+        if not found and consumer.outage.error is not None and not consumer.at_end:
+            raise consumer.outage.error  # nobody knows whether there are more records
+        self._records = one_by_one(consumer, found)
+        return bool(found)
+
+    @call
+    async def poll(self, timeout: float | None = 0.0, max_records: int = MOST) -> list[Message]:
+        """Return up to `max_records` records. If there are none, wait up to `timeout` seconds for some (None: forever).
+
+        The records of the previous poll now count as processed, so they may be committed.
+
+        :raises nebula.errors.OffsetOutOfRange: a partition does not hold the next offset; `low` and `high` are its ends.
+        """
+        self._records = iter(())
+        return await self._read(max_records, timeout, mark=True)
+
+    @checked_call
+    def assignment(self) -> list[TopicPartition]:
+        """The partitions that this consumer reads now. In a group, a rebalance changes them."""
+        return [] if self._consumer is None else sorted(self._consumer.positions)
+
+    @checked_call
+    def position(self, topic: str, partition: int) -> int:
+        """The offset of the next record that you get; -1 until it is known.
+
+        :raises nebula.errors.NotAssigned: this consumer does not read the partition.
+        """
+        return self._reading().position(TopicPartition(topic, partition)).handed
+
+    @checked_call
+    def lag(self, topic: str, partition: int) -> int:
+        """How many records lie between the position and the partition's end, as of the last fetch; -1 until both are known."""
+        return self._reading().position(TopicPartition(topic, partition)).lag
+
+    def _reading(self) -> Consumer:
+        if self._consumer is None:
+            raise NotAssigned("this consumer has not begun to read")
+        return self._consumer
+
+    @call
+    async def seek(self, topic: str, partition: int, offset: Where) -> None:
+        """Continue from there: an offset, "earliest", "latest", a moment or an age, as for `consume`."""
+        await self._do(lambda consumer: consumer.seek(TopicPartition(topic, partition), checked(offset)))
+
+    @call
+    async def pause(self, *places: PartitionName) -> None:
+        """Return no more records of these partitions, each (topic, partition); without arguments, of all."""
+        await self._do(lambda consumer: consumer.pause(checked(places)))
+
+    @call
+    async def resume(self, *places: PartitionName) -> None:
+        """Return records of paused partitions again; without arguments, of all."""
+        await self._do(lambda consumer: consumer.pause(checked(places), paused=False))
+
+    async def _do(self, act: Callable[[Consumer], object]) -> None:
+        consumer = await self._opened()
+        await self._host.do(lambda: act(consumer))
+
+    @call
+    async def commit(self, offsets: Mapping[PartitionName, Any] | None = None, timeout: float | None = None) -> None:
+        """Commit all records that you got or, if given, these offsets: {(topic, partition): offset or (offset, text)}.
+
+        :raises nebula.errors.CommitFailed: there is no group, or the partitions now belong to another member.
+        """
+        consumer = await self._opened()
+        if not isinstance(consumer, GroupConsumer):
+            raise CommitFailed("this consumer belongs to no group")
+        await self._host.run(lambda deadline: consumer.commit(deadline, checked(offsets)), timeout)
+
+    @call
+    async def close(self, timeout: float | None = None) -> None:
+        """Stop reading. In a group, commit all records that you got (with auto_commit), then leave the group."""
+        await self._exit(None, timeout)
+
+    async def _exit(self, failed: BaseException | None, timeout: float | None = None) -> None:
+        self._closed, consumer = True, self._consumer
+        if consumer is None or consumer.closed is not None:
+            return
+        patience = self._host.core.settings.timeout if timeout is None else timeout
+        with suppress(ClientClosed, MadeBeforeFork):
+            if isinstance(consumer, GroupConsumer):
+                await self._host.run(lambda _deadline: consumer.leave(patience, failed is None), patience)
+            else:
+                await self._host.do(consumer.close)
+
+
+def _drop(consumer: Consumer | None) -> None:
+    if consumer is not None:
+        consumer.dropped = True
+
+
+class ClosedByAsyncWith:
+    """A client or consumer that ``async with`` closes."""
+
+    _exit: Callable[..., Awaitable[None]]
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, kind: object, value: BaseException | None, tb: object) -> None:
+        await self._exit(value)
+
+    if not TYPE_CHECKING:
+
+        def __enter__(self):
+            raise TypeError("this client's blocks begin with `async with`")
+
+        __exit__ = __enter__
+
+
+class AwaitedRecords(RecordsFace, ClosedByAsyncWith):
+    """Records for ``async for``."""
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> Message:
+        while (record := next(self._records, None)) is None:
+            if not await self._more():
+                raise StopAsyncIteration
+        return record
+
+    if not TYPE_CHECKING:
+
+        def __iter__(self):
+            raise TypeError("this client's records are read with `async for`")

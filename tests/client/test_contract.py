@@ -1,0 +1,231 @@
+"""What all three clients promise: each program here runs with threads, with asyncio and with Twisted, against a real broker."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+from collections.abc import AsyncIterator, Callable
+from concurrent.futures import Future
+from contextlib import asynccontextmanager
+from functools import wraps
+from typing import Any
+
+from twisted.internet.defer import Deferred
+from twisted.trial.unittest import TestCase
+
+from nebula.client import NebulaClient, aio, deferred
+from nebula.errors import BufferFull, ClientClosed, CommitFailed, InvalidRecord, TransactionAborted
+from nebula.testing import Broker
+
+NUMBERS = [str(number) for number in range(20)]
+PATIENCE = 30.0
+
+
+async def got(result: Any) -> Any:
+    """The result of a call, in whichever form it comes."""
+    if inspect.iscoroutine(result) or isinstance(result, Deferred | asyncio.Future):
+        return await result
+    return result.result(PATIENCE) if isinstance(result, Future) else result
+
+
+def program(test: Callable[[Any], Any]) -> Callable[[Any], Any]:
+    """A test that runs where its client is at home."""
+    return wraps(test)(lambda self: self.start(test(self)))
+
+
+class Contract:
+    """The programs."""
+
+    start: Any = staticmethod(asyncio.run)
+    make: Any
+
+    def setUp(self: Any) -> None:
+        self.broker = self.enterContext(Broker(group_initial_delay=0.0))
+        self.other = self.broker.client()
+        self.other.create_topic("out", 1)
+
+    @asynccontextmanager
+    async def block(self, manager: Any) -> AsyncIterator[Any]:
+        async with manager as entered:
+            yield entered
+
+    def client(self: Any, **settings: Any) -> Any:
+        return self.block(self.make(self.broker.bootstrap, heartbeat_interval=0.1, **settings))
+
+    async def later(self, client: Any, value: Any) -> Any:
+        """The future of a record."""
+        return await got(client.publish_later("out", "k", value))
+
+    def done(self, future: Any) -> bool:
+        return future.done()
+
+    async def each(self, records: Any) -> AsyncIterator[Any]:
+        async for record in records:
+            yield record
+
+    def stored(self: Any, topic: str = "out") -> list[str]:
+        return [record.text() for record in self.other.consume(topic, until_end=True)]
+
+    @program
+    async def test_records_keep_the_order_of_the_calls(self: Any) -> None:
+        """If this failed, a record would be overtaken by a later call, or be left behind by `flush` or `close`."""
+        async with self.client() as client:
+            await self.later(client, "1")
+            await got(client.publish("out", "k", "2"))
+            await self.later(client, "3")
+            await got(client.publish_many("out", [("k", "4")]))
+            futures = [await self.later(client, number) for number in NUMBERS]
+            await got(client.flush())
+            self.assertEqual([self.done(future) for future in futures], [True] * 20)
+            self.assertEqual(await got(futures[-1]), {"partition": 0, "offset": 23})
+            for number in NUMBERS:
+                await self.later(client, number)
+        self.assertEqual(self.stored(), ["1", "2", "3", "4", *NUMBERS, *NUMBERS])
+        with self.assertRaises(ClientClosed):
+            await got(await self.later(client, "late"))
+
+    @program
+    async def test_with_little_room(self: Any) -> None:
+        """If this failed, a small record would pass larger ones that wait for room."""
+        large = [number * 600 for number in "01234"]
+        async with self.client(buffer_bytes=1000) as client:
+            for value in large:
+                await self.later(client, value)
+            try:
+                await got(client.publish("out", "k", "small"))
+            except BufferFull:
+                await got(client.publish("out", "k", "small", timeout=PATIENCE))
+        self.assertEqual(self.stored(), [*large, "small"])
+
+    @program
+    async def test_exactly_once(self: Any) -> None:
+        """If this failed, a transaction would commit a group's offsets without the results, or those of a block that has failed."""
+        self.other.publish_many("in", [("k", number) for number in NUMBERS])
+        async with self.client(transactional_id="copy") as client:
+            records, copied, fails = await got(client.consume("in", group="copy")), 0, True
+            while copied < len(NUMBERS):
+                batch = await got(records.poll(timeout=PATIENCE, max_records=7))
+                try:
+                    async with self.block(client.transaction(records)):
+                        futures = [await self.later(client, record.value) for record in batch]
+                        if fails:
+                            await got(futures[-1])
+                            raise ZeroDivisionError
+                    copied += len(batch)
+                except ZeroDivisionError:
+                    fails = False
+        results = self.other.consume("out", timeout=PATIENCE)
+        self.assertEqual([next(results).text() for _ in NUMBERS], NUMBERS)
+        self.assertEqual(self.stored(), NUMBERS)
+
+    @program
+    async def test_a_refused_record_is_not_lost_in_silence(self: Any) -> None:
+        """If this failed, a transaction would be committed without a record whose future nobody has looked at."""
+        async with self.client(transactional_id="strict") as client:
+            with self.assertRaises((TransactionAborted, InvalidRecord)):
+                async with self.block(client.transaction()):
+                    futures = [await self.later(client, "good")]
+                    await got(futures.pop())
+                    futures.append(await self.later(client, 5))
+            for future in futures:
+                with self.assertRaises(InvalidRecord):
+                    await got(future)
+        self.assertEqual(self.stored(), [])
+
+    @program
+    async def test_loops_polls_and_seeks(self: Any) -> None:
+        """If this failed, a record would be skipped or come twice where a program changes between a loop and `poll`."""
+        self.other.publish_many("out", [("k", number) for number in NUMBERS])
+        async with self.client() as client, self.block(await got(client.consume("out", until_end=True))) as records:
+            loop = self.each(records)
+            seen = [await anext(loop), *await got(records.poll(timeout=PATIENCE, max_records=3))]
+            self.assertEqual((records.position("out", 0), records.lag("out", 0)), (4, 16))
+            seen += [record async for record in loop]
+            self.assertEqual([record.text() for record in seen], NUMBERS)
+            await got(records.pause())
+            await got(records.seek("out", 0, 18))
+            self.assertEqual(await got(records.poll(timeout=0.05)), [])
+            await got(records.resume(("out", 0)))
+            self.assertEqual([record.text() async for record in self.each(records)], NUMBERS[18:])
+            with self.assertRaises(CommitFailed):
+                await got(records.commit())
+
+    @program
+    async def test_a_loop_that_is_left(self: Any) -> None:
+        """If this failed, the loop after a `break` would silently miss the partitions of the first one."""
+        self.other.publish_many("jobs", [(number, number) for number in NUMBERS])
+        async with self.client() as client:
+            first = await got(client.consume("jobs", group="workers"))
+            await got(first.poll(timeout=PATIENCE, max_records=1))
+            del first
+            records, seen = await got(client.consume("jobs", group="workers")), []
+            while len(seen) < len(NUMBERS) and (batch := await got(records.poll(timeout=PATIENCE))):
+                seen += [record.text() for record in batch]
+        self.assertCountEqual(seen, NUMBERS)
+
+    @program
+    async def test_dead_letters(self: Any) -> None:
+        """If this failed, one bad record would stop a worker, or a good one would be set aside for a passing failure."""
+        self.other.publish_many("out", [("k", "1"), ("k", "no JSON"), ("k", "3")])
+        seen, away = [], [OSError("away")]
+        async with self.client() as client:
+            async for record in self.each(await got(client.consume("out", until_end=True))):
+                async with self.block(client.dead_letters(record, pause=0.01)):
+                    if away:
+                        raise away.pop()
+                    seen.append(record.json())
+        self.assertEqual((seen, self.stored("out-dead")), ([1, 3], ["no JSON"]))
+
+    @program
+    async def test_what_it_says_of_itself(self: Any) -> None:
+        """If this failed, a notebook would show an address in memory, and the wrong kind of block would get Python's own words."""
+        async with self.client() as client:
+            self.assertIn(f" {self.broker.bootstrap}, not connected yet>", repr(client))
+            await got(client.topics())
+            self.assertIn(", 1 node>", repr(client))
+            with self.assertRaisesRegex(TypeError, "begin with `(async )?with`"):
+                if isinstance(client, NebulaClient):
+                    await client.transaction().__aenter__()
+                client.transaction().__enter__()
+        self.assertIn(", closed>", repr(client))
+
+
+class ThreadTests(Contract, TestCase):
+    """`NebulaClient`."""
+
+    make = NebulaClient
+
+    @asynccontextmanager
+    async def block(self, manager: Any) -> AsyncIterator[Any]:
+        with manager as entered:
+            yield entered
+
+    async def later(self, client: Any, value: Any) -> Any:
+        return client.publish_later("out", "k", value)
+
+    async def each(self, records: Any) -> AsyncIterator[Any]:
+        for record in records:
+            yield record
+
+
+class AsyncioTests(Contract, TestCase):
+    """`nebula.client.aio.Client`."""
+
+    make = aio.Client
+
+
+class TwistedTests(Contract, TestCase):
+    """`nebula.client.deferred.Client`."""
+
+    start = staticmethod(Deferred.fromCoroutine)
+
+    def make(self, *args: Any, **settings: Any) -> deferred.Client:
+        from twisted.internet import reactor
+
+        return deferred.Client(reactor, *args, **settings)
+
+    async def later(self, client: Any, value: Any) -> Any:
+        return client.publish_later("out", "k", value)
+
+    def done(self, future: Any) -> bool:
+        return future.called
