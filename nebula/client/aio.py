@@ -30,6 +30,11 @@ def _from_core(future: asyncio.Future[Any], call: Callable[..., object], *args: 
         future.get_loop().call_soon_threadsafe(call, *args)
 
 
+def _settle(future: asyncio.Future[Any], settle: Callable[[Any], None], outcome: Any) -> None:
+    if not future.done():
+        settle(outcome)
+
+
 class AsyncioRecord:
     """The `FutureTarget` of one record. Cancelling its future withdraws the record if it was not sent yet."""
 
@@ -41,17 +46,15 @@ class AsyncioRecord:
         self.future.add_done_callback(self._done)
 
     def stored(self, _index: int, partition: int, offset: int) -> None:
-        _from_core(self.future, self._settle, self.future.set_result, {"partition": partition, "offset": offset})
+        _from_core(
+            self.future, _settle, self.future, self.future.set_result, {"partition": partition, "offset": offset}
+        )
 
     def failed(self, _index: int, error: ClientError) -> None:
-        _from_core(self.future, self._settle, self.future.set_exception, without_traceback(error))
+        _from_core(self.future, _settle, self.future, self.future.set_exception, without_traceback(error))
 
     def refused(self, error: ClientError) -> None:
         raise error
-
-    def _settle(self, settle: Callable[[Any], None], outcome: Any) -> None:
-        if not self.future.done():
-            settle(outcome)
 
     def _done(self, future: asyncio.Future[Published]) -> None:
         if future.cancelled():
@@ -62,7 +65,7 @@ class AsyncioSession(ClientSession):
     """A core with a thread of its own, for which tasks wait."""
 
     blocks = False
-    published = ClientHost.published
+    published = ClientHost.published  # type: ignore[assignment]
 
     async def ask(self, begin: Callable[[], Promise[T]], patience: float, unwanted: Callable[[T], object]) -> T:
         future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
@@ -71,7 +74,7 @@ class AsyncioSession(ClientSession):
         def start() -> None:
             if not future.cancelled():
                 promises.append(self.core.loop.promised(begin))
-                promises[0].then(lambda _settled: _from_core(future, lambda: future.done() or future.set_result(None)))
+                promises[0].then(lambda _settled: _from_core(future, _settle, future, future.set_result, None))
 
         def stop() -> None:
             for promise in promises:
@@ -139,7 +142,7 @@ class Client(
         """Create a client; it connects at its first call. The arguments are those of `NebulaClient`."""
         self._host = AsyncioSession(*cluster(brokers, port, seeds, dict(settings)), tls_context(ssl_context))
 
-    consume = immediate(ClientFace[Records, Any, Any].consume)  # type: ignore[assignment]
+    consume = immediate(ClientFace[Records, Any, Any].consume)  # type: ignore[assignment, arg-type]
 
     async def _records(self, host: ClientHost, begin: CoreCall[Consumer], timeout: float | None) -> Records:
         return Records(host, begin, timeout)

@@ -83,9 +83,9 @@ class Subscription(AwaitedRecords, Fires):
     It has the methods of the blocking client's `nebula.client.Records`; `poll`, `commit` and `close` return Deferreds.
     """
 
-    seek = immediate(RecordsFace.seek)  # type: ignore[assignment]
-    pause = immediate(RecordsFace.pause)  # type: ignore[assignment]
-    resume = immediate(RecordsFace.resume)  # type: ignore[assignment]
+    seek = immediate(RecordsFace.seek)  # type: ignore[assignment, arg-type]
+    pause = immediate(RecordsFace.pause)  # type: ignore[assignment, arg-type]
+    resume = immediate(RecordsFace.resume)  # type: ignore[assignment, arg-type]
     _poll = fired(RecordsFace.poll)
 
     @either_order
@@ -131,7 +131,7 @@ class Client(
             )
         self._host = ReactorHost(reactor, *cluster(brokers, port, seeds, dict(settings)), tls)
 
-    publish_later = fired(ClientFace.publish_later, at_once)  # type: ignore[assignment]  # its future is the Deferred
+    publish_later = fired(ClientFace[Any, Any, Any].publish_later, at_once)  # type: ignore[assignment, arg-type]  # its future is the Deferred
 
     async def _records(self, host: ClientHost, begin: CoreCall[Consumer], timeout: float | None) -> Subscription:
         records = Subscription(host, begin, None)

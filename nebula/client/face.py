@@ -17,18 +17,27 @@ from nebula.client.calls import reading, required, rules
 from nebula.client.checked_calls import at_once, call, checked, checked_call, checks_itself
 from nebula.client.core.arguments import REQUIRED, no_such_method
 from nebula.client.core.batches import Published, Target
+from nebula.client.core.building import Message, RecordValue
 from nebula.client.core.consumer import MOST, Consumer, one_by_one
 from nebula.client.core.dead_letters import PAUSE_S
 from nebula.client.core.group import GroupConsumer
+from nebula.client.core.share_group import ShareGroupConsumer
 from nebula.client.core.transactions import ABORT_S
 from nebula.client.core.values import LONGEST_S, refused, seconds
-from nebula.errors.client import ClientClosed, ClientError, CommitFailed, MadeBeforeFork, NotAssigned, TransactionMisuse
+from nebula.errors.client import (
+    ClientClosed,
+    ClientError,
+    CommitFailed,
+    InvalidArgument,
+    MadeBeforeFork,
+    NotAssigned,
+    TransactionMisuse,
+)
 from nebula.errors.words import counted
 from nebula.model import TopicPartition
 
 if TYPE_CHECKING:
     from nebula.client.core.arguments import PartitionName
-    from nebula.client.core.building import Message, RecordValue
     from nebula.client.core.client import Core
     from nebula.client.core.outgoing import Time
     from nebula.client.core.promise import Promise
@@ -555,6 +564,29 @@ class RecordsFace:
         if not isinstance(consumer, GroupConsumer):
             raise CommitFailed("this consumer belongs to no group")
         await self._host.run(lambda deadline: consumer.commit(deadline, checked(offsets)), timeout)
+
+    @call
+    async def release(self, record: Message, delay: float = 0.0) -> None:
+        """Give a record of a share group back: some member gets it again, after `delay` seconds at the earliest.
+
+        :raises nebula.errors.CommitFailed: it is not this member's any more.
+        """
+        queue = await self._queue(record)
+        await self._host.run(lambda _deadline: queue.release(record, delay), None)
+
+    @call
+    async def reject(self, record: Message) -> None:
+        """Give a record of a share group up: nobody gets it again. :raises nebula.errors.CommitFailed: it is not this member's any more."""
+        queue = await self._queue(record)
+        await self._host.run(lambda _deadline: queue.reject(record), None)
+
+    async def _queue(self, record: Message) -> ShareGroupConsumer:
+        consumer = await self._opened()
+        if not isinstance(record, Message):
+            raise refused("record", record, "one that this consumer has given")
+        if not isinstance(consumer, ShareGroupConsumer):
+            raise InvalidArgument("only a queue takes records back: consume(topic, group=…, protocol='share')")
+        return consumer
 
     @call
     async def close(self, timeout: float | None = None) -> None:
