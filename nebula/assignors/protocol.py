@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from typing import NamedTuple
 
 from nebula.model import DecodeError, TopicPartition
@@ -18,7 +18,7 @@ AssignedPartitions = list[TopicPartition]
 class TopicSubscription(NamedTuple):
     """The topics that a member wants to read, and the partitions that it has."""
 
-    topics: list[str]
+    topics: Collection[str]
     owned: AssignedPartitions
     """Its partitions before this rebalance."""
     generation: int = -1

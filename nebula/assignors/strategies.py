@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+import heapq
+from bisect import bisect_left
+from collections.abc import Iterable, Mapping
+from functools import cache
 from itertools import islice
 
 from nebula.assignors.protocol import AssignedPartitions, TopicSubscription
@@ -46,18 +49,34 @@ def in_order(members: Mapping[str, TopicSubscription]) -> list[str]:
     return sorted(members, key=lambda name: (members[name].instance is None, members[name].instance or "", name))
 
 
+def readers_of(topics: Iterable[str], members: Mapping[str, TopicSubscription]) -> dict[str, tuple[str, ...]]:
+    """Who subscribes to each topic, in order; topics that nobody reads are left out. Topics with the same readers share one tuple."""
+    order = {name: number for number, name in enumerate(in_order(members))}
+    alike: dict[frozenset[str], list[str]] = {}
+    for name in order:
+        alike.setdefault(frozenset(members[name].topics), []).append(name)
+    kinds: dict[str, list[int]] = {topic: [] for topic in sorted(topics)}
+    for kind, subscribed in enumerate(alike):
+        for topic in filter(kinds.__contains__, subscribed):
+            kinds[topic].append(kind)
+    names = list(alike.values())
+
+    @cache
+    def readers(of: tuple[int, ...]) -> tuple[str, ...]:
+        return tuple(sorted((name for kind in of for name in names[kind]), key=order.__getitem__))
+
+    return {topic: readers(tuple(of)) for topic, of in kinds.items() if of}
+
+
 def range_assign(
     partitions: Mapping[str, int], members: Mapping[str, TopicSubscription]
 ) -> dict[str, AssignedPartitions]:
     """Give each member a run of neighbouring partitions of each topic. If they do not divide evenly, the first members get one more."""
     result: dict[str, AssignedPartitions] = {name: [] for name in members}
-    for topic in sorted(partitions):
-        readers = [name for name in in_order(members) if topic in members[name].topics]
-        if not readers:
-            continue
+    for topic, readers in readers_of(partitions, members).items():
         share, more = divmod(partitions[topic], len(readers))
         at = 0
-        for place, name in enumerate(readers):
+        for place, name in enumerate(readers[: partitions[topic]]):
             size = share + (place < more)
             result[name] += [TopicPartition(topic, number) for number in range(at, at + size)]
             at += size
@@ -69,16 +88,12 @@ def round_robin_assign(
 ) -> dict[str, AssignedPartitions]:
     """Give the partitions of all topics, in order, to one member after the other."""
     result: dict[str, AssignedPartitions] = {name: [] for name in members}
-    names = in_order(members)
-    turn = 0
-    for topic in sorted(partitions):
-        if not any(topic in members[name].topics for name in names):
-            continue
+    order, turn = {name: number for number, name in enumerate(in_order(members))}, 0
+    for topic, readers in readers_of(partitions, members).items():
         for number in range(partitions[topic]):
-            while topic not in members[names[turn % len(names)]].topics:
-                turn += 1
-            result[names[turn % len(names)]].append(TopicPartition(topic, number))
-            turn += 1
+            name = readers[bisect_left(readers, turn, key=order.__getitem__) % len(readers)]
+            result[name].append(TopicPartition(topic, number))
+            turn = order[name] + 1
     return result
 
 
@@ -95,8 +110,9 @@ def owners(partitions: Mapping[str, int], members: Subscriptions) -> dict[TopicP
     """The present owner of each partition. If several members claim one, the newest generation wins; in the same generation, none does."""
     found: dict[TopicPartition, tuple[int, str | None]] = {}
     for name in in_order(members):
+        topics = frozenset(members[name].topics)
         for place in members[name].owned:
-            if place.partition >= partitions.get(place.topic, 0) or place.topic not in members[name].topics:
+            if place.partition >= partitions.get(place.topic, 0) or place.topic not in topics:
                 continue
             generation, owner = found.get(place, (-2, None))
             if members[name].generation > generation:
@@ -108,38 +124,68 @@ def owners(partitions: Mapping[str, int], members: Subscriptions) -> dict[TopicP
 
 def sticky_assign(partitions: Mapping[str, int], members: Subscriptions) -> dict[str, AssignedPartitions]:
     """Let members keep their partitions, assign the free ones, then move some until the loads are even."""
-    loads: dict[str, list[TopicPartition]] = {name: [] for name in in_order(members)}
-    readers = {topic: [name for name in loads if topic in members[name].topics] for topic in sorted(partitions)}
-    kept = owners(partitions, members)
+    readers, kept = readers_of(partitions, members), owners(partitions, members)
+    loads = MemberLoads(in_order(members), readers)
     for place, owner in sorted(kept.items()):
-        loads[owner].append(place)
-    for topic, names in readers.items():
-        for number in range(partitions[topic] if names else 0):
-            place = TopicPartition(topic, number)
-            if place not in kept:
-                loads[min(names, key=lambda name: len(loads[name]))].append(place)
-    _level(loads, readers)
-    return {name: sorted(places) for name, places in loads.items()}
+        loads.give(owner, place)
+    for place in (TopicPartition(topic, number) for topic in readers for number in range(partitions[topic])):
+        if place not in kept:
+            loads.give(loads.lightest(loads.circle_of[place.topic]), place)
+    loads.level()
+    return {name: sorted(place for some in held.values() for place in some) for name, held in loads.held.items()}
 
 
-def _level(loads: dict[str, list[TopicPartition]], readers: Mapping[str, list[str]]) -> None:
-    """Move partitions, one at a time, from the member with the most to the one with the fewest that can read it, until loads are even.
+class MemberLoads:
+    """What each member has. A *circle* is the members that read a topic; many topics have the same one, so work is done by circles."""
 
-    Each move lowers the sum of the squares of the loads, so this ends.
-    """
-    moved = True
-    while moved:
-        moved = False
-        for giver in sorted(loads, key=lambda name: -len(loads[name])):
-            for place in reversed(loads[giver]):
-                taker = min(readers[place.topic], key=lambda name: len(loads[name]))
-                if len(loads[giver]) - len(loads[taker]) >= 2:
-                    loads[giver].remove(place)
-                    loads[taker].append(place)
+    def __init__(self, names: list[str], readers: Mapping[str, tuple[str, ...]]) -> None:
+        self._order = {name: number for number, name in enumerate(names)}
+        self._loads = dict.fromkeys(names, 0)
+        self.circle_of = {topic: id(who) for topic, who in readers.items()}
+        self.held: dict[str, dict[int, AssignedPartitions]] = {name: {} for name in names}
+        """By member, and by each circle that it is in."""
+        self._heaps: dict[int, list[tuple[int, int, str]]] = {}
+        """Of each circle: (load, order, name). Each member has an entry that is not above its load."""
+        for circle, who in {id(who): who for who in readers.values()}.items():
+            self._heaps[circle] = [(0, self._order[name], name) for name in who]
+            for name in who:
+                self.held[name][circle] = []
+
+    def give(self, name: str, place: TopicPartition) -> None:
+        self.held[name][self.circle_of[place.topic]].append(place)
+        self._loads[name] += 1
+
+    def lightest(self, circle: int) -> str:
+        """The first of its members that have least."""
+        heap = self._heaps[circle]
+        while heap[0][0] != self._loads[name := heap[0][2]]:
+            heapq.heapreplace(heap, (self._loads[name], self._order[name], name))
+        return name
+
+    def level(self) -> None:
+        """Move partitions, one at a time, from the member with the most to the one with the fewest that can read it, until loads are even.
+
+        Each move lowers the sum of the squares of the loads, so this ends.
+        """
+        moved = True
+        while moved:
+            moved, givers = False, sorted((-load, self._order[name], name) for name, load in self._loads.items())
+            while givers:
+                _load, order, giver = heapq.heappop(givers)
+                if self._give_one(giver):
                     moved = True
-                    break
-            if moved:
-                break
+                    heapq.heappush(givers, (-self._loads[giver], order, giver))
+
+    def _give_one(self, giver: str) -> bool:
+        takers = {circle: self.lightest(circle) for circle, places in self.held[giver].items() if places}
+        circle = min(takers, key=lambda each: self._loads[takers[each]], default=None)
+        if circle is None or self._loads[giver] - self._loads[takers[circle]] < 2:
+            return False
+        self.give(takers[circle], self.held[giver][circle].pop())
+        self._loads[giver] -= 1
+        for each in self.held[giver]:
+            heapq.heappush(self._heaps[each], (self._loads[giver], self._order[giver], giver))
+        return True
 
 
 def cooperative_assign(partitions: Mapping[str, int], members: Subscriptions) -> dict[str, AssignedPartitions]:

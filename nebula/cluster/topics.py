@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
+from itertools import count
 from typing import Any
 
 from nebula.cluster.configs import restored
@@ -94,6 +95,10 @@ class Topic:
     """The configs that were set for this topic."""
 
 
+_VERSIONS = count(1)
+"""One for all managers: a snapshot puts another one into the place of the first."""
+
+
 class TopicManager:
     """Topics by name and by id. Changed only by `ClusterState.apply`."""
 
@@ -105,6 +110,8 @@ class TopicManager:
         self.defaults: Mapping[str, str] = {}
         """The cluster-wide defaults, under the names of topic configs."""
         self._keys: dict[str, str] = {}
+        self.version = next(_VERSIONS)
+        """Another number whenever a topic is made, is deleted or gets partitions."""
         for topic in topics:
             self.add(topic)
 
@@ -115,6 +122,9 @@ class TopicManager:
     def add(self, topic: Topic) -> None:
         """Add or replace `topic`, with its own configs over the cluster's."""
         topic = replace(topic, configs={**self.defaults, **topic.own})
+        before = self.by_id.get(topic.topic_id)
+        if before is None or len(before.partitions) != len(topic.partitions):
+            self.version = next(_VERSIONS)
         self.topics[topic.name] = self.by_id[topic.topic_id] = topic
         self._keys[collision_key(topic.name)] = topic.name
         for index, info in enumerate(topic.partitions):
@@ -122,7 +132,7 @@ class TopicManager:
 
     def remove(self, name: str) -> Topic:
         """Forget the topic `name`, which exists."""
-        topic = self.topics.pop(name)
+        topic, self.version = self.topics.pop(name), next(_VERSIONS)
         del self.by_id[topic.topic_id]
         del self._keys[collision_key(name)]
         for info in topic.partitions:

@@ -193,6 +193,9 @@ class CommitTests(ConsumerStory):
         self.beat("a", 2, owned=frozenset(FIRST))
         self.beat("b", 3)
         self.assertEqual([may_commit(member, place, 2) for place in ALL], [True, True, False, False])
+        self.assertTrue(
+            all(may_commit(member, place, member.epoch) for place in (*ALL, None)), "by its present epoch, any"
+        )
         other = self.group.roster.members["b"]
         self.assertEqual([may_commit(other, SECOND[0], epoch) for epoch in (2, 3)], [False, True])
 

@@ -97,9 +97,10 @@ class GroupReports:
         read = group.places if isinstance(group, ShareGroup) else group.offsets
         known = len(parts) >= len(read)  # else some leader has not said how far its partition is
         topics = sorted({topic for topic, _ in read} | (group.subscribed() or frozenset()))
-        lags: dict[str, tuple[int, float] | None] = {
-            topic: _lag([part for part in parts if part.topic == topic]) for topic in topics
-        }
+        by_topic: dict[str, list[PartitionLag]] = {}
+        for part in parts:
+            by_topic.setdefault(part.topic, []).append(part)
+        lags: dict[str, tuple[int, float] | None] = {topic: _lag(by_topic.get(topic, [])) for topic in topics}
         lag, seconds = _lag(parts) if known and parts else (None, None)
         history = self._history.get(group.name, ())
         return {

@@ -119,9 +119,10 @@ class ConsumedRounds:
     async def _share_rows(self, question: Question, shard: ShareStateShard) -> list[FloorRow]:
         """Where share groups are. One that reads a partition has its state written now and then, also if nothing comes."""
         rows: list[FloorRow] = []
+        asked = [(idle_ms, set(topics)) for idle_ms, topics in question]
         for number, (key, state) in enumerate(list(shard.states.items()), 1):
             topic = self._cluster.topic(None, bytes.fromhex(key.topic_id))
-            for idle_ms, topics in question:
+            for idle_ms, topics in asked:
                 if topic is not None and topic.name in topics and state.start != UNKNOWN:
                     live = state.start if state.written_ms >= self._clock.wall_ms() - idle_ms else None
                     rows.append((idle_ms, topic.name, key.partition, live, state.start))

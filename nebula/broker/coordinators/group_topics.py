@@ -16,7 +16,7 @@ from nebula.cluster.groups.assigned.host import AnySettings, AssignmentTask
 from nebula.cluster.groups.assigned.member import AnyPlace
 
 BESIDE = 5_000
-"""Members and partitions of a group from which on an assignment is computed on a thread. Smaller ones take some milliseconds."""
+"""The size of a task from which on an assignment is computed on a thread. Smaller ones take some milliseconds."""
 
 
 class GroupTopics:
@@ -34,9 +34,8 @@ class GroupTopics:
         return ConsumedTopic(bytes.fromhex(topic.topic_id), len(topic.partitions)) if topic is not None else None
 
     def version(self) -> int:
-        """Another number whenever the cluster's state has changed."""
-        controller = self._cluster.controller if self._cluster is not None else None
-        return controller.applied if controller is not None else 0
+        """Another number whenever a topic is made, is deleted or gets partitions."""
+        return self._cluster.state.topics.version if self._cluster is not None else 0
 
     def configured(self, group: str, settings: AnySettings) -> AnySettings:
         """The settings with what was set for this group, or for all groups."""

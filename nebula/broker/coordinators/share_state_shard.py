@@ -128,7 +128,9 @@ class ShareStateShard(Shard):
         self._flying[key] += 1
 
         def stored(code: int) -> None:
-            self._flying -= Counter((key,))
+            self._flying[key] -= 1
+            if not self._flying[key]:
+                del self._flying[key]
             if code:
                 if self.states.get(key) is state:
                     self._keep(key, before)

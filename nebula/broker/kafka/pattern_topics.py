@@ -26,9 +26,9 @@ if TYPE_CHECKING:
 NameSearch = Callable[[list[str]], list[str]]
 """Finds the names that match as a whole."""
 NAMES = 200
-"""Topics that are looked at together. A name that matches takes some 10 microseconds."""
+"""Topics that are looked at together. A name takes some 10 microseconds."""
 AGAIN_S = 2.0
-"""Seconds after which a pattern's topics are looked for again, if the cluster has changed meanwhile."""
+"""Seconds after which a pattern's topics are looked for again, if topics or rights have changed meanwhile."""
 MEMORY = 1 << 20
 """Bytes that one compiled expression may take."""
 
@@ -41,19 +41,14 @@ def compile_pattern(pattern: str) -> NameSearch:
         text = "Subscribing by a regular expression needs RE2 on the server: pip install 'nebula[patterns]'."
         raise GroupError(errors.INVALID_REGULAR_EXPRESSION, text) from None
     options = re2.Options()
-    options.log_errors, options.max_mem, options.never_nl, options.never_capture = False, MEMORY, True, True
+    options.log_errors, options.max_mem, options.never_capture = False, MEMORY, True
     try:
-        re2.compile(pattern.encode(), options)  # by itself first: "a)|(b" must not become valid between brackets
-        lines = re2.compile(b"(?m)^(?:%s)$" % pattern.encode(), options)
+        matches = re2.compile(pattern.encode(), options).fullmatch
     except re2.error as bad:
         said = bad.args[0].decode("utf-8", "replace") if bad.args else ""
         text = f"SubscribedTopicRegex `{pattern[:200]}` is not a valid regular expression: {said}."
         raise GroupError(errors.INVALID_REGULAR_EXPRESSION, text) from None
-
-    def search(names: list[str]) -> list[str]:
-        return [found[0].decode() for found in lines.finditer("\n".join(names).encode())]
-
-    return search
+    return lambda names: [name for name in names if matches(name.encode())]
 
 
 class PatternTopics:
@@ -63,13 +58,15 @@ class PatternTopics:
 
     def __init__(self, broker: KafkaBroker) -> None:
         self._broker = broker
-        self._looked: WeakKeyDictionary[ConsumerGroup, dict[str, tuple[int, float]]] = WeakKeyDictionary()
-        """By group and pattern: the version of the topics that were looked at, and when that began."""
+        self._looked: WeakKeyDictionary[ConsumerGroup, dict[str, tuple[object, float]]] = WeakKeyDictionary()
+        """By group and pattern: the versions of topics and rights that were looked at, and when that began."""
 
-    def look(self, group: ConsumerGroup, pattern: str, version: int, caller: Caller) -> None:
+    def look(self, group: ConsumerGroup, pattern: str, caller: Caller) -> None:
         """Tell the group which topics its pattern matches, if that may have changed. Only topics that `caller` may describe count."""
         now, looked = self._broker.groups.now(), self._looked.setdefault(group, {})
-        seen, since = looked.get(pattern, (-1, -AGAIN_S))
+        state = self._broker.cluster.state
+        version = state.topics.version, state.access.acls.version
+        seen, since = looked.get(pattern, (None, -AGAIN_S))
         if pattern in group.patterns and (seen == version or now - since < AGAIN_S):
             return
         if pattern not in group.patterns and seen == version and now - since < AGAIN_S:
@@ -87,6 +84,6 @@ class PatternTopics:
         while some := list(islice(names, NAMES)):
             matching = search(some)
             found.update(name for name in matching if broker.may(caller, Operation.DESCRIBE, Resource.TOPIC, name))
-            if pace.spend(len(some) + 15 * len(matching)):
+            if pace.spend(8 * (len(some) + len(matching))):
                 await pace.rest()
         group.resolved(pattern, frozenset(found), broker.groups.now())

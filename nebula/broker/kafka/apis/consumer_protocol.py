@@ -31,9 +31,6 @@ if TYPE_CHECKING:
         ConsumerGroupHeartbeatRequest,
     )
 
-NEW_PROTOCOL = 1
-"""The type of a member in ConsumerGroupDescribe."""
-
 
 def consumer_group_heartbeat(
     broker: KafkaBroker, body: ConsumerGroupHeartbeatRequest, version: int, caller: Caller
@@ -58,7 +55,7 @@ def consumer_group_heartbeat(
     group.heartbeat(ask, broker.groups.now(), reply)
     member = group.members.get(ask.member_id)
     if member is not None and member.pattern:
-        broker.patterns.look(group, member.pattern, shard.topics_version(), caller)
+        broker.patterns.look(group, member.pattern, caller)
     shard.tidy(group)
     return done
 
@@ -114,7 +111,7 @@ def _member(broker: KafkaBroker, group: ConsumerGroup, member: ConsumerMember) -
     return {
         "member_id": member.member_id, "instance_id": member.instance_id, "rack_id": member.rack, "member_epoch": member.epoch,
         "client_id": member.client_id, "client_host": member.client_host, "subscribed_topic_names": sorted(member.topics),
-        "subscribed_topic_regex": member.pattern, "member_type": NEW_PROTOCOL,
+        "subscribed_topic_regex": member.pattern, "member_type": int(not member.speaks_classic),
         "assignment": assigned_partitions(broker, member.assigned),
         "target_assignment": assigned_partitions(broker, group.goals.get(member.member_id, ())),
     }  # fmt: skip

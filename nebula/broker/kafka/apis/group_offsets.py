@@ -6,6 +6,8 @@ topic has is answered with UNKNOWN_TOPIC_ID for its partitions; the rest of the 
 
 from __future__ import annotations
 
+from itertools import groupby
+from operator import itemgetter
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from twisted.internet.defer import Deferred, gatherResults, maybeDeferred, succeed
@@ -86,16 +88,18 @@ def commit(
         group, member = _committing(shard, body, version, broker.groups.now(), in_transaction=producer is not None)
     except GroupError as refused:
         return _answer(refused_rows(body, code_of(refused)))
+    if member is not None and isinstance(group, AssignedGroup):
+        places = (
+            group.place_of(row["name"], part["partition_index"]) for row in body["topics"] for part in row["partitions"]
+        )
+        if not all(may_commit(member, place, body["generation_id_or_member_epoch"]) for place in places):
+            return _answer(refused_rows(body, _stale(in_transaction=producer is not None)))
     topics = refused_rows(body, 0)
     offsets: dict[tuple[str, int], Committed] = {}
     for wanted, answered in zip(body["topics"], topics, strict=True):
         topic = broker.cluster.topic(wanted["name"])
         for part, row in zip(wanted["partitions"], answered["partitions"], strict=True):
             row["error_code"] = _refusal(broker, topic, part, shard.settings.metadata_max)
-            if member is not None and isinstance(group, AssignedGroup) and not row["error_code"]:
-                place = group.place_of(wanted["name"], part["partition_index"])
-                allowed = may_commit(member, place, body["generation_id_or_member_epoch"])
-                row["error_code"] = 0 if allowed else _stale(in_transaction=producer is not None)
             if topic is not None and not row["error_code"]:
                 offsets[wanted["name"], part["partition_index"]] = Committed(
                     part["committed_offset"], part.get("committed_leader_epoch", -1),
@@ -269,10 +273,19 @@ def _offsets(
     """The group's offsets of topics that the caller may see. `stable`: not those that an open transaction may replace."""
     offsets = group.offsets if group is not None else {}
     unstable = group.offsets.waiting if group is not None and stable else ()
-    meant = {place: row for place, row in offsets.items() if broker.cluster.still_meant(place[0], row)}
+    places = offsets if asked is None else [(row["name"], index) for row in asked for index in row["partition_indexes"]]
+    meant = {
+        place: offsets[place]
+        for place in places
+        if place in offsets and broker.cluster.still_meant(place[0], offsets[place])
+    }
     if asked is None:
-        names = sorted(topic for topic in {place[0] for place in meant} if _seen(broker, caller, topic))
-        return [_fetched(name, sorted(p for t, p in meant if t == name), meant, 0, unstable) for name in names]
+        topics = groupby(sorted(meant), itemgetter(0))
+        return [
+            _fetched(name, [p for _t, p in same], meant, 0, unstable)
+            for name, same in topics
+            if _seen(broker, caller, name)
+        ]
     rows = []
     for topic in asked:
         seen = _seen(broker, caller, topic["name"])

@@ -47,8 +47,10 @@ def committing_member(
 
 
 def may_commit(member: AssignedMember[AnyPlace], place: AnyPlace | None, epoch: int) -> bool:
-    """May the member commit an offset of this place, by the epoch that it names? That may be an old one, if it has had the place
-    since then: a commit that crosses a rebalance is not lost."""
+    """May the member commit an offset of this place, by the epoch that it names? With its present one it may commit any, as in Kafka.
+    With an old one it may if it has had the place since then: a commit that crosses a rebalance is not lost."""
+    if epoch == member.epoch:
+        return True
     since = member.held_since(place) if place is not None else None
     return since is not None and since <= epoch
 

@@ -239,7 +239,7 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyPlace]):
         """:raises GroupError: the member says more of itself than the coordinator can keep."""
         if ask.nbytes > self.settings.member_bytes_max:
             raise GroupError(errors.INVALID_REQUEST, f"A subscription of {ask.nbytes} characters is too long.")
-        more = ask.nbytes - (member.nbytes if member is not None else 0)
+        more = ask.nbytes - (member.nbytes if member is not None and ask.nbytes else 0)
         if more > 0 and not self._coordinator.has_room(more, ask.client_host):
             raise GroupError(errors.GROUP_MAX_SIZE_REACHED, "The coordinator has no room for more members.")
 

@@ -30,8 +30,9 @@ class PartitionAssignment:
 
     @property
     def size(self) -> int:
-        """Members and partitions together; the work grows with them."""
-        return len(self.members) + sum(topic.partitions for topic in self.topics.values())
+        """Members and partitions together, and a tenth of the names in different subscriptions; the work grows with them."""
+        names = sum(map(len, {topics for _instance, topics, _goal in self.members.values()}))
+        return len(self.members) + sum(topic.partitions for topic in self.topics.values()) + names // 10
 
     def run(self) -> Goals:
         """Compute who shall read what. Members keep what they have as far as the assignor lets them."""
@@ -39,7 +40,7 @@ class PartitionAssignment:
         subscriptions = {}
         for member_id, (instance_id, topics, goal) in self.members.items():
             owned = [place for place in _by_name(goal, names) if place[0] in topics]
-            subscriptions[member_id] = TopicSubscription(list(topics), owned, instance=instance_id)
+            subscriptions[member_id] = TopicSubscription(topics, owned, instance=instance_id)
         partitions = {name: topic.partitions for name, topic in self.topics.items()}
         found = SERVER_ASSIGNORS[self.assignor](partitions, subscriptions)
         return {

@@ -16,7 +16,7 @@ from nebula.cluster.groups.assigned.roster import AssignedRoster
 from nebula.cluster.groups.classic.consumer import CONSUMER
 from nebula.cluster.groups.consumer.assignment import Goal, PartitionAssignment, preferred
 from nebula.cluster.groups.consumer.heartbeat import ConsumerHeartbeat, check_heartbeat
-from nebula.cluster.groups.consumer.member import ClassicPart, ConsumerMember, TopicIdPartition
+from nebula.cluster.groups.consumer.member import ClassicPart, ConsumerMember, TopicIdPartition, by_topic
 from nebula.model import DecodeError, TopicPartition
 
 
@@ -95,6 +95,10 @@ class ConsumerGroup(AssignedGroup[ConsumerHeartbeat, ConsumerMember, TopicIdPart
         self._host = host
         self.patterns: dict[str, frozenset[str]] = {}
         """Regular expression -> the topics that it matches, as far as members may see them."""
+        self._topics: frozenset[str] = frozenset()
+        """The list that a member has named last."""
+        self._named: tuple[object, dict[bytes, str]] = None, {}
+        """The names of its topics by their ids, and for which topics and epoch they were looked up."""
 
     @property
     def settings(self) -> ConsumerGroupSettings:
@@ -113,13 +117,13 @@ class ConsumerGroup(AssignedGroup[ConsumerHeartbeat, ConsumerMember, TopicIdPart
 
     def reads(self, member: ConsumerMember) -> dict[str, list[int]]:
         """The partitions that a member reads, by topic."""
-        found = {}
-        for name in sorted(self.subscription(member)):
-            topic = self._host.topic(name)
-            numbers = sorted(place.partition for place in member.assigned if topic and place.topic_id == topic.topic_id)
-            if numbers:
-                found[name] = numbers
-        return found
+        version = self._host.topics_version(), self.epoch
+        if self._named[0] != version:
+            found = {name: self._host.topic(name) for name in self.subscribed()}
+            self._named = version, {topic.topic_id: name for name, topic in found.items() if topic is not None}
+        names, wanted = self._named[1], (member.topics, self.patterns.get(member.pattern, ()))
+        rows = ((names.get(topic_id, ""), numbers) for topic_id, numbers in by_topic(member.assigned).items())
+        return {name: numbers for name, numbers in sorted(rows) if any(name in some for some in wanted)}
 
     def place_of(self, topic: str, number: int) -> TopicIdPartition | None:
         """What a member must have to commit offsets of this partition."""
@@ -133,11 +137,12 @@ class ConsumerGroup(AssignedGroup[ConsumerHeartbeat, ConsumerMember, TopicIdPart
 
     def subscription(self, member: ConsumerMember) -> frozenset[str]:
         """The topics that a member wants to read, by name and by pattern."""
-        return member.topics | self.patterns.get(member.pattern, frozenset())
+        found = self.patterns.get(member.pattern, frozenset())
+        return member.topics | found if member.topics and found else member.topics or found
 
     def subscribed(self) -> frozenset[str]:
         """The topics that members want to read."""
-        return frozenset().union(*map(self.subscription, self.roster))
+        return frozenset().union(*{member.topics for member in self.roster}, *self.patterns.values())
 
     # ── members ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -152,14 +157,25 @@ class ConsumerGroup(AssignedGroup[ConsumerHeartbeat, ConsumerMember, TopicIdPart
 
     def _update(self, member: ConsumerMember, ask: ConsumerHeartbeat) -> bool:
         """A new epoch is due only if the member wants to read something else."""
-        subscription = self.subscription(member)
+        topics, found = member.topics, self.patterns.get(member.pattern, frozenset())
         if not super()._update(member, ask):
             return False
-        if subscription != self.subscription(member):
+        self._share_topics(member)
+        if topics | found != self.subscription(member):
             self._changed, self._seen_version = True, -1
             self._narrow(member)
         self._drop_patterns()
         return True
+
+    def _share_topics(self, member: ConsumerMember) -> None:
+        """Members with the same list share one set: then it is united and assigned once, however many they are."""
+        member.topics = self._topics = self._topics if self._topics == member.topics else member.topics
+
+    def restore_member(self, member_id: str, fields: Mapping[str, Any], now: float) -> None:
+        """As in `AssignedGroup`."""
+        super().restore_member(member_id, fields, now)
+        if "topics" in fields:
+            self._share_topics(self.members[member_id])
 
     def _narrow(self, member: ConsumerMember) -> None:
         """What the member does not subscribe to any more is not its goal either, before the next assignment is computed."""
@@ -196,9 +212,15 @@ class ConsumerGroup(AssignedGroup[ConsumerHeartbeat, ConsumerMember, TopicIdPart
 
     def _task(self) -> PartitionAssignment:
         found = {name: self._host.topic(name) for name in self.subscribed()}
+        alike = {(member.topics, member.pattern): member for member in self.roster}
+        wanted = {key: self.subscription(member) for key, member in alike.items()}
         members = {
-            member.member_id: (member.instance_id, self.subscription(member), self.goals.get(member.member_id, Goal()))
-            for member in self.roster
+            each.member_id: (
+                each.instance_id,
+                wanted[each.topics, each.pattern],
+                self.goals.get(each.member_id, Goal()),
+            )
+            for each in self.roster
         }
         topics = {name: topic for name, topic in found.items() if topic is not None}
         return PartitionAssignment(self.epoch, self.assignor, topics, members)

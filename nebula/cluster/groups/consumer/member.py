@@ -50,7 +50,7 @@ class ConsumerMember(AssignedMember[TopicIdPartition]):
     def wants_nbytes(self) -> int:
         """How much `wants` takes, about."""
         metadata = sum(len(data) for _name, data in self.classic.protocols) if self.classic is not None else 0
-        return len(self.pattern) + sum(60 + len(topic) for topic in self.topics) + metadata
+        return len(self.pattern) + 60 * len(self.topics) + sum(map(len, self.topics)) + metadata
 
 
 def by_topic(places: Iterable[TopicIdPartition]) -> dict[bytes, list[int]]:

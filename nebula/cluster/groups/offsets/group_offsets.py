@@ -7,11 +7,8 @@ from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Mapping
 from functools import partial
 
-from nebula.cluster.groups.offsets.waiting_offsets import PartitionKey, WaitingOffsets
+from nebula.cluster.groups.offsets.waiting_offsets import PartitionKey, WaitingOffsets, size_of
 from nebula.cluster.groups.records import Committed
-
-ROW = 400
-"""Bytes of memory that an offset takes beside its metadata, as measured."""
 
 
 class GroupOffsets(dict[PartitionKey, Committed]):
@@ -29,7 +26,7 @@ class GroupOffsets(dict[PartitionKey, Committed]):
     @property
     def nbytes(self) -> int:
         """What they take, about."""
-        return sum(map(_size, self.values())) + sum(map(_size, self.waiting.rows()))
+        return sum(map(size_of, self.values())) + self.waiting.nbytes
 
     def move(self, grown: Callable[[int], None]) -> None:
         """Another group has them from now on, and `grown` hears of its memory."""
@@ -39,7 +36,7 @@ class GroupOffsets(dict[PartitionKey, Committed]):
 
     def growth(self, rows: Mapping[PartitionKey, Committed]) -> int:
         """By how many bytes `rows` would make the group grow."""
-        return sum(_size(row) - _size(self.get(place)) for place, row in rows.items())
+        return sum(size_of(row) - size_of(self.get(place)) for place, row in rows.items())
 
     def keep(self, rows: Mapping[PartitionKey, Committed]) -> None:
         """Keep offsets that were committed."""
@@ -60,14 +57,14 @@ class GroupOffsets(dict[PartitionKey, Committed]):
         self.update(found)
 
     def _change_waiting(self, change: Callable[[], None]) -> None:
-        before = sum(map(_size, self.waiting.rows()))
+        before = self.waiting.nbytes
         change()
-        self._grown(sum(map(_size, self.waiting.rows())) - before)
+        self._grown(self.waiting.nbytes - before)
 
     def drop(self, places: Iterable[PartitionKey]) -> None:
         """Forget offsets that were deleted from the log."""
         for place in places:
-            self._grown(-_size(self.pop(place, None)))
+            self._grown(-size_of(self.pop(place, None)))
 
     def in_use(self, place: PartitionKey) -> bool:
         """Is it being committed or deleted right now, or may an open transaction replace it?"""
@@ -76,11 +73,9 @@ class GroupOffsets(dict[PartitionKey, Committed]):
     def land(self, places: Collection[PartitionKey]) -> None:
         """These are no longer in flight: the log has them, or never will."""
         self.flying.subtract(places)
-        self.flying = +self.flying
-
-
-def _size(row: Committed | None) -> int:
-    return ROW + len(row.metadata) if row is not None else 0
+        for place in places:
+            if self.flying[place] <= 0:
+                del self.flying[place]
 
 
 class OffsetsOwner(ABC):

@@ -208,6 +208,8 @@ class ShareGroup(AssignedGroup[ShareHeartbeat, ShareMember, TopicIdPartition]):
         """The partitions that have a state for this group, by the ids of their topics."""
         self._beginning: set[TopicIdPartition] = set()
         """Those that will have one soon."""
+        self._complete_at = -1
+        """The version of the topics for which it has begun with all that members want, or is about to."""
         self._waiting: list[tuple[ShareHeartbeat, MembershipReply[TopicIdPartition]]] = []
         """Members that join, and are told where to read when the group has begun there."""
 
@@ -234,7 +236,7 @@ class ShareGroup(AssignedGroup[ShareHeartbeat, ShareMember, TopicIdPartition]):
 
     def subscribed(self) -> frozenset[str]:
         """The topics that members want to read."""
-        return frozenset().union(*(member.topics for member in self.roster))
+        return frozenset().union(*{member.topics for member in self.roster})
 
     def reads(self, member: ShareMember) -> dict[str, list[int]]:
         """The partitions that a member reads, by topic."""
@@ -252,9 +254,11 @@ class ShareGroup(AssignedGroup[ShareHeartbeat, ShareMember, TopicIdPartition]):
 
     def heartbeat(self, ask: ShareHeartbeat, now: float, reply: MembershipReply[TopicIdPartition]) -> None:
         """Handle a heartbeat. Who wants to read topics that are new to the group waits until it has begun with them."""
-        topics = frozenset() if self._refusal or leaves(ask) else self.subscribed() | (ask.topics or frozenset())
-        missing = self._missing(topics, ask.from_start)
-        self._begin(missing)
+        if not self._refusal and not leaves(ask):
+            topics, version = ask.topics or frozenset(), self._host.topics_version()
+            if version != self._complete_at:
+                topics, self._complete_at = topics | self.subscribed(), version
+            self._begin(self._missing(topics, ask.from_start))
         if ask.topics is not None and self._beginning:
             self._waiting.append((ask, reply))
         else:
@@ -309,6 +313,7 @@ class ShareGroup(AssignedGroup[ShareHeartbeat, ShareMember, TopicIdPartition]):
 
         def done(codes: Sequence[int]) -> None:
             self._beginning -= places
+            self._complete_at = -1  # some may have failed, or a waiting member's topics have changed
             self.set_begun([row for row, code in zip(rows, codes, strict=True) if not code])
             if self._beginning:
                 return
@@ -343,6 +348,7 @@ class ShareGroup(AssignedGroup[ShareHeartbeat, ShareMember, TopicIdPartition]):
         for topic_id in topic_ids:
             gone = self.begun.pop(topic_id, None)
             if gone is not None:
+                self._complete_at = -1
                 self._grown(-PLACE_BYTES * len(gone.partitions))
                 self._note_begun()
 

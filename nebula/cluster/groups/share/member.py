@@ -28,7 +28,7 @@ class ShareMember(AssignedMember[TopicIdPartition]):
     @property
     def wants_nbytes(self) -> int:
         """How much `wants` takes, about."""
-        return sum(60 + len(topic) for topic in self.topics)
+        return 60 * len(self.topics) + sum(map(len, self.topics))
 
 
 class ShareHeartbeat(NamedTuple):
