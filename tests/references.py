@@ -19,7 +19,7 @@ from functools import cache
 from pathlib import Path
 from pkgutil import resolve_name
 
-from nebula.broker.kafka.apis.features import SUPPORTED
+from nebula.broker.kafka.apis.cluster import SUPPORTED
 from nebula.cluster.config_edits import CLUSTER
 from nebula.cluster.configs import DEFINITIONS
 from nebula.cluster.group_configs import GROUPS

@@ -47,9 +47,9 @@ Creating a topic, moving a replica and registering a node are commands. They cha
 Where to look
 =============
 
-    a wrong answer to a client                      the call's function, by the table in `kafka/calls.py`
+    a wrong answer to a client                      the call's method,   by the table in `kafka/calls.py`
     a wrong error code                              `kafka/refusals.py`
-    a login that fails                              `kafka/login/machine.py`
+    a login that fails                              `kafka/login/logins.py`
     a right that is missing, or is not asked for    `kafka/rights.py`, and the call's row in `kafka/calls.py`
     nodes that do not trust each other              `trust/node_trust.py`
     who leads, as clients hear it                   `control/view.py`

@@ -26,38 +26,21 @@ from nebula.broker.console.node_report import NodeReporter
 from nebula.broker.console.partition_search import PartitionSearcher
 from nebula.broker.console.traffic_history import STEP_S, TrafficHistory
 from nebula.broker.control.cluster_formation import hello
-from nebula.broker.control.creation import TopicCreation
 from nebula.broker.control.identity import Identity
 from nebula.broker.control.membership import ClusterMembership, members
 from nebula.broker.control.securing import open_to
 from nebula.broker.coordinators.consumed_offsets import ConsumedRounds
-from nebula.broker.coordinators.consumer_groups import Coordinators, consumer_limits, limits, streams_limits
-from nebula.broker.coordinators.group_shards import GroupShards
-from nebula.broker.coordinators.group_topics import GroupTopics
 from nebula.broker.coordinators.lag import LagWatch
-from nebula.broker.coordinators.led_share_partitions import LedSharePartitions
-from nebula.broker.coordinators.share_group_states import ShareGroupStates
-from nebula.broker.coordinators.share_states import ShareStates
-from nebula.broker.coordinators.transaction_coordinators import TransactionCoordinators
 from nebula.broker.disk.data_directory import DataDirectory, refusing
 from nebula.broker.disk.descriptors import Descriptors
 from nebula.broker.disk.files import RealDisk
-from nebula.broker.disk.system import SYSTEM, System
+from nebula.broker.disk.system import SYSTEM, StoppableJobRunner, System
 from nebula.broker.guard.node_security import NodeSecurity
 from nebula.broker.guard.secured_start import secure_start
-from nebula.broker.kafka.apis import elections, quorum
-from nebula.broker.kafka.broker import Caller, KafkaBroker
-from nebula.broker.kafka.calls import Calls
-from nebula.broker.kafka.dead_letters import DeadLetters
-from nebula.broker.kafka.follower_reads import FollowerReads
-from nebula.broker.kafka.idle import IdleClients
-from nebula.broker.kafka.last_answers import finish
-from nebula.broker.kafka.login.logins import Logins
+from nebula.broker.kafka.connection import Caller
+from nebula.broker.kafka.connection_limits import finish
+from nebula.broker.kafka.host import ServiceHost
 from nebula.broker.kafka.login.passwords import read_password
-from nebula.broker.kafka.login.plain import Checks
-from nebula.broker.kafka.publish import InProcessPublisher
-from nebula.broker.kafka.samples import client_samples
-from nebula.broker.kafka.server import NodeServer, client_limits
 from nebula.broker.network.duplicate_names import DuplicateNames
 from nebula.broker.network.foreign_peers import ForeignPeers
 from nebula.broker.network.gossip import GossipProtocol, gossip_cluster, gossip_seal
@@ -106,6 +89,7 @@ class NebulaNode(MultiService):
         self._ticks = Repeated(self.clock, self._tick, lambda: self.host.pause)
         self._looks = Repeated(self.clock, self._look, lambda: self.membership.pause)
         self._begun = False
+        self._threads: list[StoppableJobRunner] = []
         self.stalls = Stalls()
         self.observer = Observer(
             settings.node, lambda name: self.peers.silence(name), lambda: self.health, lambda: self._samples
@@ -142,8 +126,8 @@ class NebulaNode(MultiService):
             self._hold_replicas()
             undo.callback(self.host.ballots.file.close)
             self._join()
-            self._coordinate()
             self._serve_clients()
+            self._keep_up()
             self.listeners.open(self.server, raft_factory(self.peers, self.replicas.step), self._refused_late)
             undo.callback(self.listeners.close)
             self._gossip()
@@ -187,7 +171,7 @@ class NebulaNode(MultiService):
             clock=self.clock.seconds, rng=self.rng,
         )  # fmt: skip
         times = RaftSettings(election_timeout=s.election_timeout, heartbeat=s.heartbeat)
-        self.jobs, self.surveys, self.searches = (self.system.jobs(self.reactor) for _ in range(3))
+        self.jobs, self.surveys, self.searches = (self._thread() for _ in range(3))
         self.repairs = Repairs(
             self.surveys, RealDisk(Descriptors(0, self.system), self.system), self.reactor.callLater,
             lambda group: self.membership.assignment.open_again(group),
@@ -204,48 +188,29 @@ class NebulaNode(MultiService):
         )  # fmt: skip
         self.view = self.membership.view
 
-    def _coordinate(self) -> None:
-        """Consumer groups, transactions, and the upkeep of logs, which asks them what they still need."""
-        s, peers, clock = self.settings, self.peers, self.clock
-        self.assignments = self.system.jobs(self.reactor)
-        states = ShareStates(self.view, self.replicas, peers, clock)
-        groups = GroupShards(
-            limits(s), clock, lambda: f"{self.rng.getrandbits(128):032x}", self.observer.rebalanced,
-            GroupTopics(self.view, self.assignments), consumer_limits(s), ShareGroupStates(states), streams_limits(s),
+    def _serve_clients(self) -> None:
+        """What clients may ask, and publishing in process."""
+        self.broker = broker = ServiceHost(
+            self.identity, self.view, self.replicas, self.peers, self.listeners, self.settings,
+            clock=self.clock, reactor=self.reactor, rng=self.rng, serve=self.calls.serve, jobs=self._thread, trust=self.trust,
+            rebalanced=self.observer.rebalanced, report=self._report, order=self._order, awaited=self._awaited, wall_ms=self.wall_ms,
         )  # fmt: skip
-        self.coordinators = Coordinators(groups, self.view, self.replicas)
-        self.view.listen(self.coordinators)
-        self.transactions = TransactionCoordinators(self.view, self.replicas, peers, clock, self.coordinators)
-        self.shares = LedSharePartitions(states, self.view, clock, lambda led, span: self.letters.write(led, span))
+        self.coordinators, self.server, self.publisher = broker.groups, broker.server, broker.publisher
+
+    def _thread(self) -> StoppableJobRunner:
+        """A thread for jobs, which stops with the node."""
+        self._threads.append(self.system.jobs(self.reactor))
+        return self._threads[-1]
+
+    def _keep_up(self) -> None:
+        """How far groups have read, and the upkeep of logs, which asks what they still need."""
+        s, peers, clock, states = self.settings, self.peers, self.clock, self.broker.shares.states
         self.lag = LagWatch(self.coordinators, states, self.view, self.replicas, peers, clock)
         self.consumed = ConsumedRounds(self.coordinators, states, self.view, peers, clock)
         self.upkeep = Upkeep(
             self.host, self.jobs, clock, every_s=s.retention_check, state=lambda: self.view.state,
             consumed=self.consumed.ask,
         )  # fmt: skip
-
-    def _serve_clients(self) -> None:
-        """What clients may ask, and publishing in process."""
-        s, trust = self.settings, self.trust
-        self.checks, self.fetches = (self.system.jobs(self.reactor) for _ in range(2))
-        self.broker = KafkaBroker(
-            identity=self.identity, cluster=self.view, replicas=self.replicas, groups=self.coordinators,
-            transactions=self.transactions, shares=self.shares,
-            topics=TopicCreation(self.view, s, self.rng), peers=self.peers, listeners=self.listeners,
-            settings=s, reactor=self.reactor, wall_ms=self.wall_ms, checks=Checks(self.checks),
-            follower_reads=FollowerReads(self.replicas, self.peers.call, self.calls.serve, self.clock.seconds),
-            secrets=lambda: trust.secrets if trust is not None else (), report=self._report,
-            order=self._order, awaited=self._awaited,
-        )  # fmt: skip
-        self.publisher = InProcessPublisher(self.broker)
-        self.letters = DeadLetters(self.broker, self.publisher)
-        self.logins = Logins(self.broker, self.fetches, optional=trust is not None and s.login == "auto")
-        self.kafka_calls = calls = Calls(self.broker)
-        self.server = NodeServer(
-            self.reactor, calls.dispatch, calls.short_way, runs=calls.runs, log_in=self.logins.begin,
-            limits=client_limits(s.connections, s.connections_each, self.broker.quotas.connect),
-        )  # fmt: skip
-        self.idle = IdleClients(self.server.connections, s.client_idle)
 
     def _gossip(self) -> None:
         """Who else is there, by word of mouth. It begins to listen."""
@@ -258,7 +223,7 @@ class NebulaNode(MultiService):
     def _secure(self) -> None:
         """What looks after the secret while the node runs."""
         self.security = NodeSecurity(
-            self.settings, self.identity, self.listeners, self.trust, self.peers, self.gossip, self.view, self.logins, self.server,
+            self.settings, self.identity, self.listeners, self.trust, self.peers, self.gossip, self.view, self.broker.logins, self.server,
             self.broker.audit,
         )  # fmt: skip
 
@@ -268,25 +233,20 @@ class NebulaNode(MultiService):
         self.health = Health(self.view, self.replicas, self.peers, self.space, self.clock, self._awaited)
         self._samples = (
             self.health.samples, self.stalls.samples, self.data.samples, ReplicaSamples(self.replicas).samples,
-            self.gossip.samples, self.coordinators.samples, self.shares.samples, self.lag.samples,
+            self.gossip.samples, self.coordinators.samples, self.broker.shares.samples, self.lag.samples,
             self.upkeep.samples,
             lambda: [("nebula_insecure", (), int(bool(open_to(self.settings, self.identity))))],
-            partial(client_samples, self.server, self.broker.backlog),
+            self.broker.samples,
         )  # fmt: skip
 
     def _serve_peers(self) -> None:
         """What the other nodes of the cluster may ask of this one."""
         serve = self.calls.serve
         self.host.serve_peers(serve)
-        self.transactions.serve_peers(serve)
-        self.shares.states.serve_peers(serve)
         self.security.serve_peers(serve)
         serve("lags", self.lag.here, [(str, int, int)])
         serve("ends", partial(ends, self.replicas), [int])
         serve("floors", self.consumed.here, [(int, [str])])
-        serve("hand_over", partial(elections.hand_over, self.broker), [int])
-        serve("quorum", partial(quorum.described, self.broker), int)
-        serve("publish", self.publisher.publish_here, (str, int, str))
 
     def _show(self) -> None:
         """The console's side of the node."""
@@ -294,15 +254,24 @@ class NebulaNode(MultiService):
             NodeLayout(self.data.path).events, self.observer.events, self.data.background, self.searches,
             partial(led_by, self.replicas), self.system.time,
         )  # fmt: skip
-        gauges = Gauges(self.broker, self.data, self.server, self.stalls, self.peers, self.gossip)
+        gauges = Gauges(self.view, self.data, self.server, self.stalls, self.peers, self.gossip)
         known = about(self.settings, list(map(text_of, self.listeners.client_addresses or ())))
         group_reports = GroupReports(self.coordinators, self.lag)
         traffic = TrafficHistory(self.replicas.groups.values, self.server.timings[PRODUCE])
-        reporter = NodeReporter(self.broker, self.observer.events, known, gauges.read, group_reports.rows, traffic)
+        reporter = NodeReporter(
+            self.replicas,
+            self.reactor,
+            self.broker.turns,
+            self.observer.events,
+            known,
+            gauges.read,
+            group_reports.rows,
+            traffic,
+        )
         searcher = PartitionSearcher(self.replicas, self.searches, hide=not self.settings.console_values)
-        readers = ConsoleUsers(self.broker, self.logins)
+        readers = ConsoleUsers(self.broker.rights, self.broker.logins)
         self.console = Console(
-            self.broker, reporter, group_reports, searcher, readers, self.calls, self.peers, self.kafka_calls, self.publisher,
+            self.broker, reporter, group_reports, searcher, readers, self.calls, self.peers, self.broker.calls, self.publisher,
             lambda what, text: self.observer.events.tell("console", what, cause=text), memory.past,
             Chaos(lambda: self.breaker),
         )  # fmt: skip
@@ -369,9 +338,7 @@ class NebulaNode(MultiService):
     def _tick(self, late: float) -> None:
         self.stalls.observe(late, self.clock.seconds())
         self.host.tick(late)
-        self.coordinators.tick()
-        self.transactions.tick()
-        self.shares.tick()
+        self.broker.tick()
 
     def _look(self, _late: float) -> None:
         self.disk.descriptors.fill_reserve()
@@ -379,11 +346,8 @@ class NebulaNode(MultiService):
             self.replicas.resume()
             self.membership.assignment.resume()
         self.drain.write_caching.sync()
-        self.idle.look()
-        self.broker.audit.look()
+        self.broker.look()
         self.security.look()
-        self.broker.quotas.look()
-        self.broker.follower_reads.look()
         self.membership.look()
         for name, node in self.view.state.nodes.items():
             self.peers.introduce(name, *node.raft_address)
@@ -397,7 +361,7 @@ class NebulaNode(MultiService):
         self.log.info("{node} is ready: clients on {at}", node=self.identity.node, at=at)
         self.observer.events.tell("node", "ready")
         if self._admin_password or self._first_password:
-            self.logins.make_first(self._admin_password or self._first_password)
+            self.broker.logins.make_first(self._admin_password or self._first_password)
         self.membership.become_current()
         for each in self.attached:
             each.ready()
@@ -460,12 +424,8 @@ class NebulaNode(MultiService):
         for outcome in (gossip, *self.listeners.close()):
             await _as_deferred(outcome)
         self.repairs.stop()
-        self.jobs.stop()
-        self.surveys.stop()
-        self.searches.stop()
-        self.checks.stop()
-        self.fetches.stop()
-        self.assignments.stop()
+        for thread in self._threads:
+            thread.stop()
         self.drain.write_caching.sync()
         self.data.stop()
         self.memory.stop()

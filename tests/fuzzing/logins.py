@@ -18,8 +18,8 @@ from nebula.broker.console.search import asked
 from nebula.broker.console.tables import page_of
 from nebula.broker.kafka.login.bearer import BearerExchange, Verifier
 from nebula.broker.kafka.login.exchange import LoginFailed, Proved, Reply
+from nebula.broker.kafka.login.logins import PlainExchange
 from nebula.broker.kafka.login.passwords import credential
-from nebula.broker.kafka.login.plain import PlainExchange
 from nebula.broker.kafka.login.scram import BY_TOKEN, ScramExchange
 from nebula.cluster.access.users import SetCredential
 from nebula.cluster.groups.classic.consumer import topics_of

@@ -13,12 +13,11 @@ from nebula.broker.coordinators.shard import Shard
 from nebula.broker.coordinators.transaction_coordinators import MarkerSender, TransactionCoordinators
 from nebula.broker.disk.commit import GroupCommit
 from nebula.broker.kafka.answer_slots import RunAnswers, SharedAnswers
-from nebula.broker.kafka.apis.fetch import FetchAttempts
+from nebula.broker.kafka.apis.fetch import FetchAttempts, Sessions
 from nebula.broker.kafka.client_sockets import answer_all
 from nebula.broker.kafka.login.scram import ScramExchange
 from nebula.broker.kafka.partition_servers import PartitionServers
 from nebula.broker.kafka.produce_runs import owe_all
-from nebula.broker.kafka.sessions import Sessions
 from nebula.broker.network import duplicate_names
 from nebula.broker.network.peers import Peers
 from nebula.broker.replicas.appends import Appends

@@ -13,29 +13,16 @@ from twisted.internet.defer import Deferred
 from twisted.internet.task import Clock
 
 from nebula import wire
-from nebula.broker.control.creation import TopicCreation
 from nebula.broker.control.identity import Identity
 from nebula.broker.control.membership import ClusterMembership
-from nebula.broker.coordinators.consumer_groups import Coordinators, consumer_limits, limits, streams_limits
-from nebula.broker.coordinators.group_shards import GroupShards
-from nebula.broker.coordinators.group_topics import GroupTopics
-from nebula.broker.coordinators.led_share_partitions import LedSharePartitions
-from nebula.broker.coordinators.share_group_states import ShareGroupStates
-from nebula.broker.coordinators.share_states import ShareStates
-from nebula.broker.coordinators.transaction_coordinators import TransactionCoordinators
-from nebula.broker.kafka.broker import ANONYMOUS, Caller, KafkaBroker
-from nebula.broker.kafka.calls import Calls
-from nebula.broker.kafka.dead_letters import DeadLetters
-from nebula.broker.kafka.follower_reads import FollowerReads
-from nebula.broker.kafka.login.logins import Logins
-from nebula.broker.kafka.login.plain import Checks
-from nebula.broker.kafka.publish import InProcessPublisher
+from nebula.broker.kafka.connection import ANONYMOUS, Caller
+from nebula.broker.kafka.host import ServiceHost
 from nebula.broker.kafka.server import ClientProtocol, NodeServer
 from nebula.broker.network.peer_calls import PeerCalls
 from nebula.broker.replicas.environment import Hello, Syncer
 from nebula.broker.settings import load_settings
 from nebula.cluster.commands import CreateTopic, RegisterNode
-from nebula.model import Buffer, NodeName, Voter
+from nebula.model import Buffer, NebulaError, NodeName, Voter
 from nebula.storage.disk import Disk
 from nebula.storage.layout import NodeLayout
 from tests.simulator.host import ME, HostInHand
@@ -82,6 +69,10 @@ class ClientInHand(ClientProtocol):
             data = data[4 + size :]
 
 
+async def _unknown(name: str, *_more: Any) -> None:
+    raise NebulaError(f"a node in hand has no report or order {name!r}")
+
+
 class BrokerInHand(HostInHand):
     """The node n1, unless it is told another name."""
 
@@ -106,30 +97,13 @@ class BrokerInHand(HostInHand):
             joined=lambda _cluster: None, caught_up=self._caught_up, look_within=lambda _seconds: None,
         )  # fmt: skip
         self.cluster = self.membership.view
-        topics = GroupTopics(self.cluster, JobsAtOnce())
-        states = ShareStates(self.cluster, self.replicas, self, self.clock)
-        shards = GroupShards(
-            limits(self.settings), self.clock, lambda: f"{rng.getrandbits(64):x}", topics=topics,
-            consumer_settings=consumer_limits(self.settings), states=ShareGroupStates(states),
-            streams_settings=streams_limits(self.settings),
+        self.broker = broker = ServiceHost(
+            identity, self.cluster, self.replicas, self, self, self.settings, clock=self.clock, reactor=self.clock, rng=rng,
+            serve=self.peer_calls.serve, jobs=JobsAtOnce, trust=None, rebalanced=lambda *_told: None, report=_unknown, order=_unknown,
+            awaited=str, wall_ms=self.wall_ms,
         )  # fmt: skip
-        self.groups = Coordinators(shards, self.cluster, self.replicas)
-        self.cluster.listen(self.groups)
-        self.transactions = TransactionCoordinators(self.cluster, self.replicas, self, self.clock, self.groups)
-        self.shares = LedSharePartitions(states, self.cluster, self.clock, lambda led, span: letters.write(led, span))
-        self.broker = KafkaBroker(
-            identity=identity, cluster=self.cluster, replicas=self.replicas, groups=self.groups,
-            transactions=self.transactions, shares=self.shares,
-            topics=TopicCreation(self.cluster, self.settings, rng), peers=self, listeners=self,
-            settings=self.settings, reactor=self.clock, wall_ms=self.wall_ms, checks=Checks(JobsAtOnce()),
-            follower_reads=FollowerReads(self.replicas, self.call, self.peer_calls.serve, self.clock.seconds),
-        )  # fmt: skip
-        letters = DeadLetters(self.broker, InProcessPublisher(self.broker))
-        self.calls = Calls(self.broker)
-        self.server = NodeServer(
-            self.clock, self.calls.dispatch, self.calls.short_way, runs=self.calls.runs,
-            log_in=Logins(self.broker, JobsAtOnce()).begin,
-        )  # fmt: skip
+        self.groups, self.transactions, self.shares = broker.groups, broker.transactions, broker.shares
+        self.calls, self.server = broker.calls, broker.server
         self.client = ClientInHand(self.server)
         self.membership.begin()
         while not self.cluster.caught_up:
@@ -150,9 +124,7 @@ class BrokerInHand(HostInHand):
         self.now += seconds
         self.clock.advance(seconds)
         self.tick()
-        self.groups.tick()
-        self.transactions.tick()
-        self.shares.tick()
+        self.broker.tick()
         self.run()
 
     def submit(self, *commands: Any) -> None:

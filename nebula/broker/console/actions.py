@@ -16,7 +16,7 @@ from nebula.broker.console.node_removal import NodeRemoval
 from nebula.broker.console.patience import LeaderMoving
 from nebula.broker.console.tables import BadQuestion, near, text, whole
 from nebula.broker.console.topics import no_topic
-from nebula.broker.kafka.broker import Caller
+from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.publish import InProcessPublisher
 from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
 from nebula.cluster.config_units import plain_number

@@ -45,8 +45,9 @@ from nebula.broker.console.tables import BadQuestion, moment, near, number, one,
 from nebula.broker.console.topics import TopicAnswers, no_topic
 from nebula.broker.console.traffic_history import joined
 from nebula.broker.control.links import Links
-from nebula.broker.kafka.broker import ANONYMOUS, Caller, KafkaBroker
 from nebula.broker.kafka.calls import Calls
+from nebula.broker.kafka.connection import ANONYMOUS, Caller
+from nebula.broker.kafka.host import ServiceHost
 from nebula.broker.kafka.publish import InProcessPublisher
 from nebula.broker.network.peer_calls import PeerCalls
 from nebula.broker.process.clock import within
@@ -75,7 +76,7 @@ class Console:
     """One node's. It fits `nebula.http`'s `ConsoleSource` by shape. Whoever asks is a `Caller`, which `reader` gives."""
 
     def __init__(
-        self, broker: KafkaBroker, reporter: NodeReporter, group_reports: GroupReports, searcher: PartitionSearcher,
+        self, broker: ServiceHost, reporter: NodeReporter, group_reports: GroupReports, searcher: PartitionSearcher,
         readers: ConsoleUsers, calls: PeerCalls, links: Links, kafka: Calls, publisher: InProcessPublisher,
         tell: Callable[[str, str], object], past: Callable[[int, int], Deferred[ArchivedPeriod]], chaos: Chaos,
     ) -> None:  # fmt: skip
@@ -93,13 +94,16 @@ class Console:
         calls.serve("past", past, (int, int))
         calls.serve("span", searcher.span, SPAN)
         calls.serve("look", searcher.look, LOOK)
-        calls.serve("needed", lambda: needed(broker.authorizer), None)
+        calls.serve("needed", lambda: needed(broker.rights), None)
         events = MergedEvents()
         self._snapshot = ClusterSnapshot(
             broker.cluster.me.node, lambda: broker.cluster.state, broker.reactor.seconds, broker.cluster.is_there
         )
         permissions = PermissionAnswers(
-            self._snapshot, broker, lambda node: within(broker.reactor, PATIENCE_S, self._ask(node, "needed", None))
+            self._snapshot,
+            broker.rights,
+            broker.reactor,
+            lambda node: within(broker.reactor, PATIENCE_S, self._ask(node, "needed", None)),
         )
         self._answers = AnswersByPath(
             self._snapshot, events, links,
@@ -113,7 +117,7 @@ class Console:
             self._followers.told,
         )  # fmt: skip
         self._searches = 0
-        internal_calls = InternalCalls(broker, kafka, self._ask)
+        internal_calls = InternalCalls(broker.cluster, broker.reactor, kafka, self._ask)
         calls.serve("errand", internal_calls.here, ERRAND)
         calls.serve("yield", broker.replicas.hand_over, None)
         self._actions = Actions(
@@ -153,7 +157,7 @@ class Console:
         settings, user = self._broker.settings, reader.principal.removeprefix("User:")
         return {
             "writes": settings.console == "write", "values": settings.console_values, "chaos": self._chaos.there,
-            "user": None if reader.principal == ANONYMOUS else user, "open": not self._broker.guarded,
+            "user": None if reader.principal == ANONYMOUS else user, "open": not self._broker.rights.guarded,
         }  # fmt: skip
 
     def _me(self, reader: Caller) -> ReaderAnswer:

@@ -13,11 +13,10 @@ from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.python.failure import Failure
 
 from nebula.broker.console.tables import BadQuestion
-from nebula.broker.kafka.broker import ANONYMOUS, Caller, KafkaBroker
-from nebula.broker.kafka.connection import KafkaConnection
+from nebula.broker.kafka.connection import ANONYMOUS, Caller, KafkaConnection, RefusedBatches
 from nebula.broker.kafka.login.exchange import LoginFailed, Proved, Reply
 from nebula.broker.kafka.login.logins import Logins
-from nebula.broker.kafka.refused_batches import RefusedBatches
+from nebula.broker.kafka.rights import Authorizer
 from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
 
 PLAIN = "PLAIN"
@@ -72,8 +71,8 @@ class LoginNeeded(BadQuestion):
 class ConsoleUsers:
     """Those of one node."""
 
-    def __init__(self, broker: KafkaBroker, logins: Logins) -> None:
-        self._broker = broker
+    def __init__(self, rights: Authorizer, logins: Logins) -> None:
+        self._rights = rights
         self._logins = logins
         self._known: dict[bytes, tuple[Proved, str]] = {}
         """Digests of what was said, with who that is, and what the password was checked with."""
@@ -83,7 +82,7 @@ class ConsoleUsers:
 
         Failures count like those of clients.
         """
-        if not authorization or not self._broker.guarded or self._who(authorization) is not None:
+        if not authorization or not self._rights.guarded or self._who(authorization) is not None:
             return None
 
         def proved(reply: Reply) -> None:
@@ -117,7 +116,7 @@ class ConsoleUsers:
 
         :raises LoginNeeded: this cluster's clients log in, and it is no user with the right password, or `prove` was not asked.
         """
-        if not self._broker.guarded:
+        if not self._rights.guarded:
             return caller(ANONYMOUS, host)
         proved = self._who(authorization)
         if proved is None:
@@ -130,20 +129,20 @@ class ConsoleUsers:
 
     def sees(self, reader: Caller, resource: Resource, name: str) -> bool:
         """May the reader know that this is there?"""
-        return self._broker.may(reader, Operation.DESCRIBE, resource, name)
+        return self._rights.may(reader, Operation.DESCRIBE, resource, name)
 
     def sees_any(self, reader: Caller, resource: Resource) -> bool:
         """May the reader know of anything of this kind, whether it exists or not?"""
-        return self._broker.may_somewhere(reader, Operation.DESCRIBE, resource)
+        return self._rights.somewhere(reader, Operation.DESCRIBE, resource)
 
     def writes(self, reader: Caller, topic: str) -> bool:
         """May the reader publish to this topic?"""
-        return self._broker.may(reader, Operation.WRITE, Resource.TOPIC, topic)
+        return self._rights.may(reader, Operation.WRITE, Resource.TOPIC, topic)
 
     def check(self, reader: Caller, operation: Operation, resource: Resource, name: str) -> None:
         """:raises BadQuestion: the reader has not that right."""
-        if not self._broker.may(reader, operation, resource, name):
-            raise BadQuestion(self._broker.denied(reader, operation, resource, name), "", 403)
+        if not self._rights.may(reader, operation, resource, name):
+            raise BadQuestion(self._rights.denied(reader, operation, resource, name), "", 403)
 
     @contextmanager
     def without_suggestions(self, reader: Caller) -> Iterator[None]:

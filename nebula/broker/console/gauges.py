@@ -10,8 +10,8 @@ from typing import Any
 from nebula import __version__, kernel, wire
 from nebula.addresses import text_of
 from nebula.broker.console.report_types import NodeAbout, NodeGauges
+from nebula.broker.control.view import ClusterView
 from nebula.broker.disk.data_directory import DataDirectory
-from nebula.broker.kafka.broker import KafkaBroker
 from nebula.broker.kafka.server import NodeServer
 from nebula.broker.network.gossip import GossipProtocol
 from nebula.broker.network.peers import Peers
@@ -61,9 +61,9 @@ class Gauges:
     """Reads them off a node's parts."""
 
     def __init__(
-        self, broker: KafkaBroker, data: DataDirectory, server: NodeServer, stalls: Stalls, peers: Peers, gossip: GossipProtocol
+        self, cluster: ClusterView, data: DataDirectory, server: NodeServer, stalls: Stalls, peers: Peers, gossip: GossipProtocol
     ) -> None:  # fmt: skip
-        self._broker = broker
+        self._cluster = cluster
         self._data = data
         self._server = server
         self._stalls = stalls
@@ -74,7 +74,7 @@ class Gauges:
         """All of them."""
         disk = os.statvfs(self._data.path)
         return {
-            "at": round(time.time(), 3), "ready": self._broker.cluster.caught_up, "clients": len(self._server.connections),
+            "at": round(time.time(), 3), "ready": self._cluster.caught_up, "clients": len(self._server.connections),
             "stall_ms": round(self._stalls.max_s * 1000, 1), "disk_free": disk.f_bavail * disk.f_frsize,
             "disk_size": disk.f_blocks * disk.f_frsize, "disk_full": self._data.space.full, "memory": resident_bytes(),
             "histograms": {
@@ -86,7 +86,7 @@ class Gauges:
     def _links(self) -> dict[NodeName, tuple[bool, str]]:
         """For each other node: is there a connection for Raft, and what does gossip believe of it?"""
         members = self._gossip.cluster.members()
-        others = [name for name in self._broker.cluster.state.nodes if name != self._broker.cluster.me.node]
+        others = [name for name in self._cluster.state.nodes if name != self._cluster.me.node]
         return {
             name: (self._peers.up(name), str(members[name].status) if name in members else "unknown") for name in others
         }

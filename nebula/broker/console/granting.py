@@ -11,7 +11,7 @@ from nebula.broker.console.cluster_snapshot import ClusterSnapshot
 from nebula.broker.console.internal_calls import InternalCalls
 from nebula.broker.console.permissions import operation_of, principal_of, resource_of, words
 from nebula.broker.console.tables import BadQuestion, text
-from nebula.broker.kafka.broker import Caller
+from nebula.broker.kafka.connection import Caller
 from nebula.cluster.access.acls import ANYWHERE, CLUSTER_NAME, Filter, Operation, Pattern, Resource, Rule, told
 from nebula.errors.rights import user
 

@@ -13,9 +13,10 @@ from nebula.broker.console.console_users import caller
 from nebula.broker.console.patience import LeaderMoving, patiently
 from nebula.broker.console.report_types import GroupPortrait
 from nebula.broker.console.tables import BadQuestion
-from nebula.broker.kafka.broker import Caller, KafkaBroker
+from nebula.broker.control.view import ClusterView
 from nebula.broker.kafka.calls import Calls
-from nebula.broker.process.clock import within
+from nebula.broker.kafka.connection import Caller
+from nebula.broker.process.clock import Clock, within
 from nebula.errors.registry import BY_KAFKA
 from nebula.model import NodeName
 from nebula.wire import errors
@@ -36,8 +37,8 @@ FindNode = Callable[[], Awaitable[NodeName]]
 class InternalCalls:
     """Those of one node."""
 
-    def __init__(self, broker: KafkaBroker, calls: Calls, ask: CallNode) -> None:
-        self._broker = broker
+    def __init__(self, cluster: ClusterView, reactor: Clock, calls: Calls, ask: CallNode) -> None:
+        self._cluster, self._reactor = cluster, reactor
         self._calls = calls
         self._ask = ask
 
@@ -47,7 +48,7 @@ class InternalCalls:
             raise BadQuestion(f"the console does not make the call {call!r}")
         request = wire.Request(wire.NUMBERS[call], VERSIONS[call], 1, "console", body)
         made: Deferred[Any] = maybeDeferred(self._calls.dispatch, request, caller(principal, host))
-        return within(self._broker.reactor, CALL_S, made)
+        return within(self._reactor, CALL_S, made)
 
     async def run(
         self, call: str, body: dict[str, Any], reader: Caller, rows: str = "", coordinator: FindNode | None = None
@@ -63,7 +64,7 @@ class InternalCalls:
 
         async def attempt() -> Any:
             nonlocal doubt
-            node = self._broker.cluster.me.node if coordinator is None else await coordinator()
+            node = self._cluster.me.node if coordinator is None else await coordinator()
             before, doubt = doubt, not body.get("validate_only")
             answer = await self._ask(node, "errand", params)
             found = [answer]
@@ -77,7 +78,7 @@ class InternalCalls:
             check(row for row in found if not (doubt and row["error_code"] == DONE_ALREADY.get(call)))
             return answer
 
-        return await patiently(self._broker.reactor, attempt)
+        return await patiently(self._reactor, attempt)
 
     async def group(self, coordinator: FindNode, name: str) -> GroupPortrait | None:
         """What its coordinator knows of a group."""
@@ -86,7 +87,7 @@ class InternalCalls:
             found: GroupPortrait | None = await self._ask(await coordinator(), "group", name)
             return found
 
-        return await patiently(self._broker.reactor, attempt)
+        return await patiently(self._reactor, attempt)
 
 
 def check(rows: Iterable[dict[str, Any]]) -> None:

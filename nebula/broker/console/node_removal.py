@@ -10,7 +10,7 @@ from nebula.broker.console.cluster_snapshot import ClusterSnapshot
 from nebula.broker.console.internal_calls import InternalCalls
 from nebula.broker.console.partition_words import partitions_in_words
 from nebula.broker.console.tables import BadQuestion, near, text
-from nebula.broker.kafka.broker import Caller
+from nebula.broker.kafka.connection import Caller
 from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
 from nebula.cluster.placement import drained
 from nebula.errors.words import counted

@@ -15,9 +15,10 @@ from twisted.internet.defer import Deferred
 
 from nebula.broker.console.report_types import GroupReport, NodeAbout, NodeAccount, NodeGauges
 from nebula.broker.console.traffic_history import TrafficHistory
-from nebula.broker.kafka.broker import KafkaBroker
-from nebula.broker.process.turns import Pace
+from nebula.broker.process.clock import Clock
+from nebula.broker.process.turns import Pace, Turns
 from nebula.broker.replicas.replica import Replica
+from nebula.broker.replicas.replicas import Replicas
 from nebula.broker.watch.events import EventLog
 from nebula.model import GroupID, NodeName, Offset, Term
 
@@ -79,14 +80,14 @@ class NodeReporter:
     """Answers the peers' call "account"."""
 
     def __init__(
-        self, broker: KafkaBroker, events: EventLog, about: NodeAbout, gauges: Callable[[], NodeGauges],
+        self, replicas: Replicas, reactor: Clock, turns: Turns, events: EventLog, about: NodeAbout, gauges: Callable[[], NodeGauges],
         groups: Callable[[Pace], Awaitable[dict[str, GroupReport]]], traffic: TrafficHistory,
     ) -> None:  # fmt: skip
         """`about` does not change while the process lives. `gauges` are numbers of now, and `groups` makes a row for each consumer group
         that is coordinated here."""
         self.life = uuid.uuid4().hex[:12]
         """The serial numbers are those of this process."""
-        self._broker = broker
+        self._replicas, self._reactor, self._turns = replicas, reactor, turns
         self._events = events
         self._about = about
         self._gauges = gauges
@@ -104,7 +105,7 @@ class NodeReporter:
 
     async def account(self, life: str, replicas: int, groups: int, event: int, beat: int) -> NodeAccount:
         """The news since these serial numbers of `life`."""
-        if self._broker.reactor.seconds() - self._gathered >= FRESH_S:
+        if self._reactor.seconds() - self._gathered >= FRESH_S:
             await self._gather()
         if life != self.life:
             replicas = groups = 0
@@ -113,7 +114,7 @@ class NodeReporter:
         replica_part, group_part = self._replica_sheet.since(replicas, ROWS), self._group_sheet.since(groups, ROWS)
         return {
             "life": self.life, "about": None if life == self.life else self._about, "now": self._now, "look": self._look,
-            "age": round(self._broker.reactor.seconds() - self._gathered, 3), "replicas": replica_part,
+            "age": round(self._reactor.seconds() - self._gathered, 3), "replicas": replica_part,
             "more": replica_part[0] < self._replica_sheet.serial or group_part[0] < self._group_sheet.serial, "groups": group_part,
             "beats": self._traffic.since(beat), "events": [each for each in recent if each["id"] > event][-EVENTS:],
         }  # fmt: skip
@@ -132,8 +133,8 @@ class NodeReporter:
         await mine
 
     async def _go_through(self) -> None:
-        pace = Pace(self._broker.turns)
-        replicas = self._broker.replicas.groups
+        pace = Pace(self._turns)
+        replicas = self._replicas.groups
         asleep: dict[GroupID, tuple[int, Term, Offset]] = {}
         for group in list(replicas):
             replica = replicas.get(group)
@@ -156,7 +157,7 @@ class NodeReporter:
         self._group_sheet.keep(found)
         self._now = self._gauges()
         self._look += 1
-        self._gathered = self._broker.reactor.seconds()
+        self._gathered = self._reactor.seconds()
 
 
 K = TypeVar("K", bound=Hashable)

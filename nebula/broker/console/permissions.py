@@ -10,8 +10,9 @@ from twisted.internet.defer import Deferred, gatherResults
 
 from nebula.broker.console.cluster_snapshot import ClusterSnapshot
 from nebula.broker.console.tables import BadQuestion, near, one, table
-from nebula.broker.kafka.authorizer import Authorizer
-from nebula.broker.kafka.broker import Caller, KafkaBroker
+from nebula.broker.kafka.connection import Caller
+from nebula.broker.kafka.rights import Authorizer
+from nebula.broker.process.clock import Clock
 from nebula.cluster.access.acls import (
     ANYBODY,
     CLUSTER_NAME,
@@ -97,17 +98,16 @@ def needed(authorizer: Authorizer) -> list[Rule] | None:
 class PermissionAnswers:
     """Answers about who may do what, from this node's copy of the rules."""
 
-    def __init__(self, snapshot: ClusterSnapshot, broker: KafkaBroker, used: AskUsedRules) -> None:
+    def __init__(self, snapshot: ClusterSnapshot, rights: Authorizer, reactor: Clock, used: AskUsedRules) -> None:
         self._snapshot = snapshot
-        self._broker = broker
-        self._authorizer = broker.authorizer
+        self._authorizer, self._reactor = rights, reactor
         self._used = used
         self._known: tuple[set[Rule], float | None] = set(), None
         self._asked_at = float("-inf")
 
     async def rights(self, query: Query) -> RightsAnswer:
         """The rules. With `unused` those that nobody needed."""
-        rules = self._snapshot.state.access.acls.rules if self._broker.guarded else set()
+        rules = self._snapshot.state.access.acls.rules if self._authorizer.guarded else set()
         used, since = await self._needed() if rules else (set(), None)
         rows: list[UsedRuleRow] = [
             {**row_of(rule), "used": True if rule in used else None if since is None else False} for rule in rules
@@ -115,11 +115,11 @@ class PermissionAnswers:
         if one(query, "unused"):
             rows = [row for row in rows if row["used"] is False]
         numbers, rows = table(rows, "right", query)
-        return {**numbers, "open": not self._broker.guarded, "used_since": since, "rows": rows}
+        return {**numbers, "open": not self._authorizer.guarded, "used_since": since, "rows": rows}
 
     async def _needed(self) -> tuple[set[Rule], float | None]:
         """The rules that decided something, and from when on no other rule did: all nodes remember that time."""
-        now = self._broker.reactor.seconds()
+        now = self._reactor.seconds()
         if now - self._asked_at >= FRESH_S:
             self._asked_at = now
             names, heard = list(self._snapshot.news), self._snapshot.heard
@@ -144,7 +144,7 @@ class PermissionAnswers:
     def users(self, query: Query, reader: Caller) -> UsersAnswer:
         """Everybody who has a password, a right of their own, or every right."""
         access = self._snapshot.state.access
-        quotas = self._broker.may(reader, Operation.DESCRIBE_CONFIGS, Resource.CLUSTER, CLUSTER_NAME)
+        quotas = self._authorizer.may(reader, Operation.DESCRIBE_CONFIGS, Resource.CLUSTER, CLUSTER_NAME)
         rights: dict[str, int] = dict.fromkeys((f"User:{name}" for name in access.users.credentials), 0)
         rights |= dict.fromkeys(self._authorizer.super_users, 0)
         for rule in access.acls.rules:
@@ -164,14 +164,14 @@ class PermissionAnswers:
             {"for": _entity(each), "quotas": values} for each, values in limits.items() if each not in named
         ]
         numbers, rows = table(rows, "user", query)
-        return {**numbers, "open": not self._broker.guarded, "rows": rows, "other_quotas": others[:MOST_QUOTAS]}
+        return {**numbers, "open": not self._authorizer.guarded, "rows": rows, "other_quotas": others[:MOST_QUOTAS]}
 
     def may(self, query: Query) -> MayAnswer:
         """May somebody do something, and which rule says so?"""
         name, host = one(query, "user"), one(query, "host")
         principal, operation = principal_of(name), operation_of(one(query, "do", "read"))
         resource, about = resource_of(one(query, "kind", "topic"), one(query, "name"))
-        if not self._broker.guarded:
+        if not self._authorizer.guarded:
             return {"allowed": True, "text": "Everybody may do everything.", "why": OPEN, "rule": None, "command": None}
         verdict = self._authorizer.verdict(Requester(principal, host), operation, resource, about)
         if verdict.rule is not None:

@@ -101,6 +101,21 @@ class ClusterView(ReplicaListener):
         place = topics.by_group.get(group)
         return topics.topics[place[0]].partitions[place[1]] if place is not None else None
 
+    def node_id(self, name: NodeName | None) -> int:
+        """A node's permanent id; -1 when unknown."""
+        info = self.state.nodes.get(name) if name is not None else None
+        return info.node_id if info is not None else -1
+
+    @property
+    def my_id(self) -> int:
+        """This node's."""
+        return self.node_id(self.me.node)
+
+    @property
+    def controller_id(self) -> int:
+        """The node's that leads the controller's log."""
+        return self.node_id(self.leader(CONTROLLER)[0])
+
     def still_meant(self, name: str, row: Committed) -> bool:
         """Is the topic the one whose offset was committed? One made again under its name begins anew, for every group."""
         topic = self.topic(name)

@@ -16,7 +16,7 @@ from nebula.broker.control.identity import Identity
 from nebula.broker.control.securing import beyond_loopback, secret_path
 from nebula.broker.control.view import ClusterView
 from nebula.broker.guard.rotation import Rotation, RotationOrder
-from nebula.broker.kafka.broker import ANONYMOUS, Caller
+from nebula.broker.kafka.connection import ANONYMOUS, Caller
 from nebula.broker.kafka.login.logins import Logins
 from nebula.broker.kafka.server import ClientProtocol, NodeServer
 from nebula.broker.network.changeover import Changeover

@@ -7,16 +7,15 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Iterable
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from twisted.internet.defer import Deferred
 
 from nebula.broker.kafka.apis.acls import ALLOW
+from nebula.broker.kafka.connection import Caller
+from nebula.broker.process.audit import Audit
 from nebula.cluster.access.acls import Operation, Resource
 from nebula.wire import errors
-
-if TYPE_CHECKING:
-    from nebula.broker.kafka.broker import Caller, KafkaBroker
 
 Change = tuple[str, int]
 """What was to be changed, and Kafka's code for the outcome."""
@@ -96,19 +95,19 @@ def removed_node(asked: Any, answer: Any) -> Iterable[Change]:
     return [(str(asked["broker_id"]), answer["error_code"])]
 
 
-def audited(broker: KafkaBroker, name: str, changes: Changes, caller: Caller, asked: Any, outcome: Any) -> Any:
+def audited(audit: Audit, name: str, changes: Changes, caller: Caller, asked: Any, outcome: Any) -> Any:
     """Tell the audit log what the call `name` has changed, once it is known. Returns `outcome` as it is."""
     if asked.get("validate_only"):
         return outcome
     if isinstance(outcome, Deferred):
-        return outcome.addCallback(lambda answer: _tell(broker, name, changes, caller, asked, answer))
-    return _tell(broker, name, changes, caller, asked, outcome)
+        return outcome.addCallback(lambda answer: _tell(audit, name, changes, caller, asked, answer))
+    return _tell(audit, name, changes, caller, asked, outcome)
 
 
-def _tell(broker: KafkaBroker, name: str, changes: Changes, caller: Caller, asked: Any, answer: Any) -> Any:
+def _tell(audit: Audit, name: str, changes: Changes, caller: Caller, asked: Any, answer: Any) -> Any:
     outcomes: dict[int, list[str]] = defaultdict(list)
     for changed, code in changes(asked, answer):
         outcomes[code].append(changed)
     for code, names in outcomes.items():
-        broker.audit.changed(caller, name, names, NAMES.get(code, str(code)) if code else "")
+        audit.changed(caller, name, names, NAMES.get(code, str(code)) if code else "")
     return answer

@@ -1,4 +1,4 @@
-"""ConnectionLimits: how many clients may be connected, in all and from one address.
+"""Bounds on clients' connections: how many there may be, how long they may be silent, their memory, and their end when the node stops.
 
 Every connection takes a descriptor, and whoever takes all of them would keep others out. So one address gets half of the places at most.
 When all are taken, a client that has not asked for anything yet makes room for the next one: the oldest of the address that has most. So a
@@ -7,9 +7,19 @@ newcomer whose request was not read yet is not the one that goes.
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Callable, Iterator
-from typing import TYPE_CHECKING
+from collections import Counter, OrderedDict
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
+from socket import IPPROTO_TCP, TCP_USER_TIMEOUT
+from time import perf_counter
+from typing import TYPE_CHECKING, Any
+from weakref import WeakSet
+
+from twisted.logger import Logger
+
+from nebula import wire
+from nebula.broker.kafka.connection import KafkaConnection
+from nebula.broker.process.clock import Clock, Timer, pause
 
 if TYPE_CHECKING:
     from nebula.broker.kafka.server import ClientProtocol
@@ -72,3 +82,196 @@ class ConnectionLimits:
             self._each[address] -= 1
             if not self._each[address]:
                 del self._each[address]
+
+
+# Client connections that nobody uses, or that somebody uses to keep a node's memory: closed after a while.
+#
+# A client that has connected says at once what it wants. One that makes no request for FIRST_S, or does not get through its TLS
+# handshake, only takes a place.
+#
+# A client that vanishes behind a NAT or a firewall never says good-bye, and its connection would stand for good. Kafka closes after
+# ten minutes (`connections.max.idle.ms`), and every client knows how to connect again.
+#
+# A client that has sent a part of a request, or is sent answers, has to go on with it: LEAST_BYTES in SLOW_S. Otherwise a few bytes a
+# minute would keep megabytes for ever. Where clients leave more than UNREAD_BYTES of answers unread all together, those that take nothing
+# for HURRY_S are closed, too.
+
+FIRST_S = 10.0
+"""Seconds from the connection to the first whole request, a TLS handshake included."""
+SLOW_S = 30.0
+LEAST_BYTES = 16 << 10
+"""A request that is smaller must be whole after SLOW_S."""
+UNREAD_BYTES = 256 << 20
+HURRY_S = 5.0
+UNTAKEN_MS = 130_000
+"""If a client acknowledges nothing for so long, the system ends its connection. With less, an idle one would end at the first of the probes
+(`nebula.broker.network.transport.KEEPALIVE`) that is lost."""
+HELD_MS = 30_000
+"""The same while the node holds answers for it, up to `HIGH_WATER` and the largest answer: then the client is gone or means harm."""
+LOOKS = 10
+"""Looks at all connections within the shortest time that they may be silent: each is closed at most a tenth late."""
+
+
+def limit_silence(transport: Any, limit_ms: int) -> None:
+    """Let the system end a connection whose other side acknowledges nothing for so long."""
+    with suppress(AttributeError, OSError):  # not TCP, or gone
+        transport.socket.setsockopt(IPPROTO_TCP, TCP_USER_TIMEOUT, limit_ms)
+
+
+class IdleClients:
+    """One node's rounds over its client connections."""
+
+    log = Logger()
+
+    def __init__(self, connections: Iterable[ClientProtocol], after_s: float) -> None:
+        self._connections = connections
+        self._after = after_s
+        self._next = perf_counter()
+        self._held: WeakSet[ClientProtocol] = WeakSet()
+        """Clients for which answers waited at the last look."""
+        self._moving: dict[ClientProtocol, tuple[object, int, float]] = {}
+        """What each client is in the middle of, how many bytes were left of it, and when that was seen first."""
+
+    def look(self) -> None:
+        """Called about once a second."""
+        now = perf_counter()
+        if now < self._next:
+            return
+        pause = min(self._after, FIRST_S) / LOOKS
+        late, self._next = now - self._next > FIRST_S / 2, now + pause
+        if late:
+            return  # the node itself did not run, so requests may wait to be read
+        connections = list(self._connections)
+        for silent in [each for each in connections if not each.asked and now - each.made >= FIRST_S]:
+            silent.abort()
+        self._close_slow(connections, now)
+        idle = [each for each in connections if each.asked and now - each.asked >= self._after and each.is_quiet]
+        for connection in idle:
+            connection.end()
+        if idle:
+            self.log.info("{count} client connections were idle and are closed", count=len(idle))
+
+    def _limit(self, connection: ClientProtocol) -> None:
+        """A client for which answers wait may be silent for less long."""
+        waits = bool(connection.pending_bytes)
+        if waits != (connection in self._held):
+            (self._held.add if waits else self._held.discard)(connection)
+            limit_silence(connection.transport, HELD_MS if waits else UNTAKEN_MS)
+
+    def _close_slow(self, connections: Iterable[ClientProtocol], now: float) -> None:
+        before, self._moving = self._moving, {}
+        unread = 0
+        for connection in connections:
+            self._limit(connection)
+            task = connection.task()
+            if task is None:
+                continue
+            what, left = task
+            known = before.get(connection)
+            if known is None or known[0] != what or known[1] - left >= LEAST_BYTES:
+                known = what, left, now
+            self._moving[connection] = known
+            unread += connection.pending_bytes
+        patience = HURRY_S if unread > UNREAD_BYTES else SLOW_S
+        for connection, (_what, _left, since) in self._moving.items():
+            if now - since >= patience and (patience == SLOW_S or connection.pending_bytes):
+                connection.give_up("sends and reads next to nothing in the middle of a request or an answer")
+
+
+INTAKE_BYTES = 512 << 20
+"""Memory for all large requests together. A single request that is larger is admitted alone."""
+STUCK_S = 10.0
+"""A client that is alive sends or reads something within this time."""
+LOOK_S = 1.0
+"""Between two looks for such clients, while anybody waits."""
+
+
+class RequestMemory:
+    """The memory of large requests that clients are sending, bounded over all connections.
+
+    A request of up to 64 KiB comes in a block that all connections share. A larger one gets a buffer of its own when it begins, and that
+    counts here until the request has been carried out: also while it waits for room in a partition (`apis/produce.py`). Where there is no
+    memory left, the connection is not read on, and those that wait are served in the order they came.
+
+    A client that sends half a request and then nothing would keep others waiting. So while anybody waits, a connection on which
+    nothing has moved for STUCK_S is closed.
+
+    The large requests of one node.
+    """
+
+    def __init__(self, reactor: Clock) -> None:
+        self._reactor = reactor
+        self.bytes = 0
+        self._begun: dict[KafkaConnection, int] = {}
+        self._line: OrderedDict[KafkaConnection, int] = OrderedDict()
+        self._seen: dict[KafkaConnection, tuple[object, float]] = {}
+        """What moved last on each connection, and when that was seen first."""
+        self._timer: Timer | None = None
+
+    def admit(self, connection: KafkaConnection, size: int) -> bool:
+        """May a request of `size` bytes begin? After False `connection.admitted` is called once it may."""
+        if self._line or not self._fits(size):
+            self._line[connection] = size
+            if self._timer is None:
+                self._timer = self._reactor.callLater(LOOK_S, self._look)
+            return False
+        self._begin(connection, size)
+        return True
+
+    def let_go(self, connection: KafkaConnection) -> None:
+        """The request was carried out, or the connection has ended."""
+        self._line.pop(connection, None)
+        self.bytes -= self._begun.pop(connection, 0)
+        while self._line:
+            first, size = next(iter(self._line.items()))
+            if not self._fits(size):
+                return
+            del self._line[first]
+            self._begin(first, size)
+            first.admitted()
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+            self._seen.clear()
+
+    def _fits(self, size: int) -> bool:
+        return not self._begun or self.bytes + size <= INTAKE_BYTES
+
+    def _begin(self, connection: KafkaConnection, size: int) -> None:
+        self._begun[connection] = size
+        self.bytes += size
+
+    def _look(self) -> None:
+        """Somebody waits: who keeps them waiting and does nothing?"""
+        self._timer = self._reactor.callLater(LOOK_S, self._look)
+        now, before, self._seen = self._reactor.seconds(), self._seen, {}
+        for connection in list(self._begun):
+            movement = connection.movement()
+            known = before.get(connection)
+            since = known[1] if known is not None and known[0] == movement else now
+            if movement is not None and now - since >= STUCK_S:
+                connection.give_up()
+            else:
+                self._seen[connection] = movement, since
+
+
+# LastAnswers: a node that stops gives its clients all answers, and closes their connections in order.
+#
+# By then other nodes lead what they can. So most requests that still come are only told who leads now, and the connections fall silent. A
+# client whose publish was taken and not answered would send it again, and without idempotence it would be stored twice.
+
+WAITS = frozenset(wire.NUMBERS[name] for name in ("Fetch", "JoinGroup", "SyncGroup"))
+"""Calls that may wait for long. They need no answer: their clients ask the next node."""
+LOOKS_S, TAKEN_S, DONE_S = 1.0, 2.0, 5.0
+"""How long the node goes on to look at requests, how long it waits until clients have taken their answers, and how long for its own work: a
+node without others has handed nothing over, and its disk may be slow. Some supervisors kill ten seconds after the signal."""
+PAUSE_S = 0.01
+
+
+async def finish(connections: ConnectionLimits, clock: Clock) -> None:
+    """Fires when all connections are closed, or time is up."""
+    began, owes = clock.seconds(), True
+    while len(connections) and clock.seconds() < began + (DONE_S if owes else TAKEN_S):
+        looks = clock.seconds() < began + LOOKS_S
+        owes = sum(connection.finish(looks) for connection in connections) > 0
+        await pause(clock, PAUSE_S)

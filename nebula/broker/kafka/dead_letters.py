@@ -10,8 +10,9 @@ from collections.abc import Sequence
 
 from twisted.logger import Logger
 
+from nebula.broker.control.creation import TopicCreation
+from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.led_share_partition import LedSharePartition
-from nebula.broker.kafka.broker import KafkaBroker
 from nebula.broker.kafka.publish import InProcessPublisher
 from nebula.cluster.config_edits import LETTER_TOPICS, in_force
 from nebula.cluster.configs import effective
@@ -33,8 +34,8 @@ class DeadLetters:
 
     log = Logger()
 
-    def __init__(self, broker: KafkaBroker, publisher: InProcessPublisher) -> None:
-        self._broker = broker
+    def __init__(self, cluster: ClusterView, topics: TopicCreation, publisher: InProcessPublisher) -> None:
+        self._cluster, self._topics = cluster, topics
         self._publisher = publisher
 
     async def write(self, led: LedSharePartition, given_up: RecordSpan) -> None:
@@ -56,10 +57,10 @@ class DeadLetters:
 
     async def _target(self, name: str) -> Topic:
         """The topic for the letters. :raises NebulaError: there is none that takes them."""
-        cluster = self._broker.cluster
+        cluster = self._cluster
         if cluster.topic(name) is None and in_force(LETTER_TOPICS, cluster.state.cluster_configs):
-            made = self._broker.topics.plan(name, configs={LETTERS_ALLOWED: "true"})
-            await self._broker.topics.create(made)
+            made = self._topics.plan(name, configs={LETTERS_ALLOWED: "true"})
+            await self._topics.create(made)
         topic = cluster.topic(name)
         if topic is None:
             raise NebulaError(f"there is no topic {name!r}, and {LETTER_TOPICS.name} is not true")

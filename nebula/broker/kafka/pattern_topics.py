@@ -8,20 +8,20 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from itertools import islice
-from typing import TYPE_CHECKING
 from weakref import WeakKeyDictionary
 
 from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 
-from nebula.broker.process.turns import Pace
+from nebula.broker.control.view import ClusterView
+from nebula.broker.coordinators.consumer_groups import Coordinators
+from nebula.broker.kafka.connection import Caller
+from nebula.broker.kafka.rights import Authorizer
+from nebula.broker.process.turns import Pace, Turns
 from nebula.cluster.access.acls import Operation, Resource
 from nebula.cluster.groups import GroupError
 from nebula.cluster.groups.consumer import ConsumerGroup
 from nebula.wire import errors
-
-if TYPE_CHECKING:
-    from nebula.broker.kafka.broker import Caller, KafkaBroker
 
 NameSearch = Callable[[list[str]], list[str]]
 """Finds the names that match as a whole."""
@@ -56,15 +56,15 @@ class PatternTopics:
 
     log = Logger()
 
-    def __init__(self, broker: KafkaBroker) -> None:
-        self._broker = broker
+    def __init__(self, cluster: ClusterView, groups: Coordinators, rights: Authorizer, turns: Turns) -> None:
+        self._cluster, self._groups, self._rights, self._turns = cluster, groups, rights, turns
         self._looked: WeakKeyDictionary[ConsumerGroup, dict[str, tuple[object, float]]] = WeakKeyDictionary()
         """By group and pattern: the versions of topics and rights that were looked at, and when that began."""
 
     def look(self, group: ConsumerGroup, pattern: str, caller: Caller) -> None:
         """Tell the group which topics its pattern matches, if that may have changed. Only topics that `caller` may describe count."""
-        now, looked = self._broker.groups.now(), self._looked.setdefault(group, {})
-        state = self._broker.cluster.state
+        now, looked = self._groups.now(), self._looked.setdefault(group, {})
+        state = self._cluster.state
         version = state.topics.version, state.access.acls.version
         seen, since = looked.get(pattern, (None, -AGAIN_S))
         if pattern in group.patterns and (seen == version or now - since < AGAIN_S):
@@ -79,11 +79,13 @@ class PatternTopics:
         )
 
     async def _find(self, group: ConsumerGroup, pattern: str, caller: Caller) -> None:
-        broker, pace, search = self._broker, Pace(self._broker.turns), compile_pattern(pattern)
-        names, found = iter(list(broker.cluster.state.topics.topics)), set[str]()
+        pace, search = Pace(self._turns), compile_pattern(pattern)
+        names, found = iter(list(self._cluster.state.topics.topics)), set[str]()
         while some := list(islice(names, NAMES)):
             matching = search(some)
-            found.update(name for name in matching if broker.may(caller, Operation.DESCRIBE, Resource.TOPIC, name))
+            found.update(
+                name for name in matching if self._rights.may(caller, Operation.DESCRIBE, Resource.TOPIC, name)
+            )
             if pace.spend(8 * (len(some) + len(matching))):
                 await pace.rest()
-        group.resolved(pattern, frozenset(found), broker.groups.now())
+        group.resolved(pattern, frozenset(found), self._groups.now())

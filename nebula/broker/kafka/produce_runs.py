@@ -6,18 +6,21 @@ Nothing is refused here: in front of the first request that is not an everyday o
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from time import perf_counter
 from typing import TYPE_CHECKING, Any
 
+from nebula.broker.control.view import ClusterView
 from nebula.broker.kafka.answer_slots import RunAnswers, SharedAnswers
+from nebula.broker.kafka.quotas import ClientQuotas
+from nebula.broker.kafka.rights import Authorizer
+from nebula.broker.replicas.replicas import Replicas
 from nebula.cluster.access.acls import Operation, Resource
 from nebula.cluster.topics import Topic
 from nebula.kernel import take, take_all
 from nebula.model import Buffer
 
 if TYPE_CHECKING:
-    from nebula.broker.kafka.broker import KafkaBroker
     from nebula.broker.kafka.client_sockets import ClientSockets
     from nebula.broker.kafka.server import ClientProtocol
     from nebula.broker.replicas.open_runs import Runs
@@ -62,9 +65,22 @@ class Writable:
 class ProduceRuns:
     """The everyday publishes of all clients of a node."""
 
-    def __init__(self, broker: KafkaBroker) -> None:
-        self._broker = broker
-        self._guarded = broker.guarded
+    def __init__(
+        self,
+        cluster: ClusterView,
+        replicas: Replicas,
+        rights: Authorizer,
+        quotas: ClientQuotas,
+        wall_ms: Callable[[], int],
+    ) -> None:
+        self._cluster, self._replicas, self._rights, self._quotas, self._wall_ms = (
+            cluster,
+            replicas,
+            rights,
+            quotas,
+            wall_ms,
+        )
+        self._guarded = self._rights.guarded
         self._everybody = Writable()
         """Where no rights are asked for, all connections share this."""
         self._runs: dict[str, Runs] = {}
@@ -74,19 +90,18 @@ class ProduceRuns:
     @property
     def off(self) -> bool:
         """Is nothing everyday now? With quotas, each publish is charged by itself."""
-        return self._broker.quotas.on
+        return self._quotas.on
 
     def take(self, connection: ClientProtocol, data: Buffer, at: int, end: int, bare: bool) -> int:
         """Take the everyday publishes between `at` and `end`, and owe `connection` their answers. `bare`: there is one, without its length.
 
         Returns where the first other request begins.
         """
-        broker = self._broker
         if self.off:
             return at
-        broker.replicas.step_down_after_pause()
+        self._replicas.step_down_after_pause()
         writable = connection.writable if self._guarded else self._everybody
-        topics = writable.in_turn(broker.replicas.turn)
+        topics = writable.in_turn(self._replicas.turn)
         while True:
             at, answers, missing = take(data, at, end, bare, connection.free_places, topics)
             for each in answers:
@@ -101,9 +116,8 @@ class ProduceRuns:
 
         `ends` says where the bytes of each end, and `sockets` will send the answers. Returns where the first other request of each begins.
         """
-        broker = self._broker
-        broker.replicas.step_down_after_pause()
-        turn = broker.replicas.turn
+        self._replicas.step_down_after_pause()
+        turn = self._replicas.turn
         writable = [each.writable if self._guarded else self._everybody for each in connections]
         topics, most = [each.in_turn(turn) for each in writable], [each.free_places for each in connections]
         rests: list[int] = []
@@ -123,20 +137,40 @@ class ProduceRuns:
 
     def _open(self, connection: ClientProtocol, writable: Writable, key: bytes, index: int) -> bool:
         """Open a run of the partition that a client calls so. False: the generic call has to look at the request."""
-        broker = self._broker
-        topics = broker.cluster.state.topics
+        topics = self._cluster.state.topics
         by_id = key[:1] == BY_ID
         topic = topics.by_id.get(key[1:].hex()) if by_id else topics.topics.get(str(key, "utf-8", "replace"))
-        replica = everyday_replica(broker, connection, topic, index)
+        replica = self.everyday_replica(connection, topic, index)
         if topic is None or replica is None:
             return False
-        if self._turn != broker.replicas.turn:
-            self._turn = broker.replicas.turn
+        if self._turn != self._replicas.turn:
+            self._turn = self._replicas.turn
             self._runs.clear()
         runs = writable.topics[key] = self._runs.setdefault(topic.name, {})
         if index in runs and len(runs[index].data) <= runs[index].room:
             return True  # it was opened under the topic's other name
-        return replica.appends.open_run(runs, index, broker.wall_ms())
+        return replica.appends.open_run(runs, index, self._wall_ms())
+
+    def everyday_replica(self, connection: ClientProtocol, topic: Topic | None, index: int) -> Replica | None:
+        """The replica that takes a client's everyday publishes to a partition. None: the generic call has to look at them."""
+        if topic is None or not self._may_write(connection, topic):
+            return None
+        replica = self._replicas.by_name.get((topic.name, index))  # type: ignore[call-overload]  # equal as tuples
+        if replica is None or not replica.leads:
+            return None
+        if replica.admission.configs is not topic.configs:
+            replica.admit(topic.configs)
+        return replica if replica.admission.plain else None
+
+    def _may_write(self, connection: ClientProtocol, topic: Topic) -> bool:
+        """Has the client the right to write there? It is judged again only when a rule has changed."""
+        if not self._rights.guarded or connection.writable.allows(topic, self._cluster.state.access.acls.version):
+            return True
+        caller = connection.caller(connection.client_id)
+        if not self._rights.may(caller, Operation.WRITE, Resource.TOPIC, topic.name):
+            return False
+        connection.writable.allow(topic)
+        return True
 
 
 def owe(connection: ClientProtocol, answers: Answers) -> None:
@@ -168,28 +202,3 @@ def owe_all(
         connection.row.append(slot)
         connection.owed = answers[0][1]
         connection.asked = now
-
-
-def everyday_replica(
-    broker: KafkaBroker, connection: ClientProtocol, topic: Topic | None, index: int
-) -> Replica | None:
-    """The replica that takes a client's everyday publishes to a partition. None: the generic call has to look at them."""
-    if topic is None or not may_write(broker, connection, topic):
-        return None
-    replica = broker.replicas.by_name.get((topic.name, index))  # type: ignore[call-overload]  # equal as tuples
-    if replica is None or not replica.leads:
-        return None
-    if replica.admission.configs is not topic.configs:
-        replica.admit(topic.configs)
-    return replica if replica.admission.plain else None
-
-
-def may_write(broker: KafkaBroker, connection: ClientProtocol, topic: Topic) -> bool:
-    """Has the client the right to write there? It is judged again only when a rule has changed."""
-    if not broker.guarded or connection.writable.allows(topic, broker.cluster.state.access.acls.version):
-        return True
-    caller = connection.caller(connection.client_id)
-    if not broker.may(caller, Operation.WRITE, Resource.TOPIC, topic.name):
-        return False
-    connection.writable.allow(topic)
-    return True

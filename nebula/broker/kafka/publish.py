@@ -3,20 +3,20 @@
 from __future__ import annotations
 
 import base64
-from collections.abc import Sequence
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Sequence
 
 from twisted.internet.defer import Deferred
 
+from nebula.broker.control.creation import TopicCreation
+from nebula.broker.control.links import Links
+from nebula.broker.control.view import ClusterView
 from nebula.broker.kafka.apis.produce import checked
-from nebula.broker.process.clock import pause
+from nebula.broker.process.clock import Clock, pause
+from nebula.broker.replicas.replicas import Replicas
 from nebula.cluster.topics import INTERNAL, BadTopicName, Topic, validate_name
 from nebula.model import InvalidBatch, NebulaError, NotLeading, TopicPartition
 from nebula.records.partitioner import partition_of
 from nebula.records.record import HeaderPair, build_batch
-
-if TYPE_CHECKING:
-    from nebula.broker.kafka.broker import KafkaBroker
 
 ATTEMPTS = 100
 PAUSE = 0.1
@@ -32,8 +32,23 @@ class PublishFailed(NebulaError):
 class InProcessPublisher:
     """One node's in-process publishes."""
 
-    def __init__(self, broker: KafkaBroker) -> None:
-        self._broker = broker
+    def __init__(
+        self,
+        cluster: ClusterView,
+        replicas: Replicas,
+        topics: TopicCreation,
+        peers: Links,
+        reactor: Clock,
+        wall_ms: Callable[[], int],
+    ) -> None:
+        self._cluster, self._replicas, self._topics, self._peers, self._reactor, self._wall_ms = (
+            cluster,
+            replicas,
+            topics,
+            peers,
+            reactor,
+            wall_ms,
+        )
         self._turn = 0
 
     def publish(
@@ -47,17 +62,17 @@ class InProcessPublisher:
         """
         validate_name(topic)
         _refuse_internal(topic)
-        record = _as_bytes(key, "key"), _as_bytes(value, "value"), headers, self._broker.wall_ms()
+        record = _as_bytes(key, "key"), _as_bytes(value, "value"), headers, self._wall_ms()
         return Deferred.fromCoroutine(self._publish(topic, record, partition))
 
     async def _publish(
         self, topic: str, record: tuple[bytes | None, bytes | None, Sequence[HeaderPair], int], partition: int | None
     ) -> dict[str, int]:  # fmt: skip
-        broker, key = self._broker, record[0]
+        key = record[0]
         batch = build_batch([record])
         error: Exception | None = None
         for _ in range(ATTEMPTS):
-            known = broker.cluster.topic(topic)
+            known = self._cluster.topic(topic)
             if known is not None:
                 index = self._partition(len(known.partitions), key) if partition is None else partition
                 try:
@@ -66,9 +81,9 @@ class InProcessPublisher:
                     raise  # it would be refused again
                 except NebulaError as refused:
                     error = refused
-            elif broker.cluster.state.nodes:
-                error = await broker.topics.first_use(topic) or error
-            await pause(broker.reactor, PAUSE)
+            elif self._cluster.state.nodes:
+                error = await self._topics.first_use(topic) or error
+            await pause(self._reactor, PAUSE)
         raise PublishFailed(f"NEB-2302 no leader took a record for {topic} in time; last: {error}") from error
 
     def _partition(self, count: int, key: bytes | None) -> int:
@@ -78,13 +93,13 @@ class InProcessPublisher:
         return self._turn % count
 
     async def _send(self, known: Topic, topic: str, index: int, batch: bytearray) -> dict[str, int]:
-        leader, _term = self._broker.cluster.leader(known.partitions[index].group)
-        if leader == self._broker.cluster.me.node:
+        leader, _term = self._cluster.leader(known.partitions[index].group)
+        if leader == self._cluster.me.node:
             return await self._here(topic, index, bytearray(batch))
         if leader is None:
             raise NotLeading(f"{topic}-{index} has no leader right now")
         encoded = base64.b64encode(batch).decode()
-        return dict(await self._broker.peers.call(leader, "publish", [topic, index, encoded]))
+        return dict(await self._peers.call(leader, "publish", [topic, index, encoded]))
 
     def publish_here(self, topic: str, index: int, batch: str) -> Deferred[dict[str, int]]:
         """A peer's publish for a partition that this node leads. It is checked as a client's is: the peer may have a fault."""
@@ -92,14 +107,13 @@ class InProcessPublisher:
 
     async def _here(self, topic: str, index: int, batch: bytearray) -> dict[str, int]:
         _refuse_internal(topic)
-        broker = self._broker
-        known = broker.cluster.topic(topic)
-        replica = broker.replicas.by_name.get(TopicPartition(topic, index))
+        known = self._cluster.topic(topic)
+        replica = self._replicas.by_name.get(TopicPartition(topic, index))
         if known is None or replica is None:
             raise NotLeading(f"{topic}-{index} is not here")
         admission = replica.admit(known.configs)
         records = memoryview(batch)
-        records, header = admission.take(replica.name, records, checked(admission, records), broker.wall_ms())
+        records, header = admission.take(replica.name, records, checked(admission, records), self._wall_ms())
         return {"partition": index, "offset": await replica.append(records, header)}
 
 

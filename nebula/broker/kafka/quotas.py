@@ -18,13 +18,13 @@ from typing import TYPE_CHECKING, Any, Protocol
 from twisted.internet.defer import Deferred
 
 from nebula import wire
+from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.refusals import CallRefused
 from nebula.broker.process.clock import Clock
 from nebula.cluster.access.quotas import CONNECTIONS, FETCHED, IP, MUTATIONS, PRODUCED, TIME, Entity
 from nebula.wire import errors
 
 if TYPE_CHECKING:
-    from nebula.broker.kafka.broker import Caller
     from nebula.cluster.state import ClusterState
 
 WINDOWS = 11

@@ -9,7 +9,6 @@ from twisted.python.failure import Failure
 
 from nebula.broker.control import change_refusals
 from nebula.broker.control.controller import ControllerUnreachable
-from nebula.broker.kafka.publish_queues import PublishOverdue
 from nebula.broker.network.peer_link import PeerGone
 from nebula.broker.replicas.appends import ReplicasLost, ReplicasUnreachable
 from nebula.broker.replicas.log_start_agreement import TooManyWaits
@@ -26,6 +25,13 @@ from nebula.storage import DamagedLog
 from nebula.wire import errors
 
 log = Logger()
+
+
+class PublishOverdue(NebulaError):
+    """The partition had no room for the batch within the request's own timeout; nothing was stored."""
+
+    code = "NEB-2113"
+
 
 CODES: dict[type[BaseException], int] = {
     # Batches and their producers.

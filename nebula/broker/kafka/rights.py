@@ -7,7 +7,7 @@ Rules:
 
 1. Whether a refused topic exists is not told. So the name is judged, not the topic.
 2. A refused row repeats what the client said, and adds nothing: the row of a name has no id, and that of an id no name.
-3. Fetch sessions and questions about "all topics" name nothing that could be judged here. Such calls ask `KafkaBroker.may` themselves; the
+3. Fetch sessions and questions about "all topics" name nothing that could be judged here. Such calls ask `Authorizer.may` themselves; the
    table has their right as `CheckedByCall`.
 """
 
@@ -15,16 +15,30 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from twisted.internet.defer import Deferred
 
+from nebula.addresses import plain_if_address
+from nebula.broker.control.identity import Identity
+from nebula.broker.control.view import ClusterView
+from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.refusals import CloseConnection
-from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
+from nebula.broker.process.audit import Audit
+from nebula.broker.settings import NodeSettings, principals
+from nebula.cluster.access.acls import (
+    CLUSTER_NAME,
+    MAX_RULES,
+    AccessDecision,
+    Acls,
+    Operation,
+    Requester,
+    Resource,
+    Rule,
+    may,
+)
+from nebula.errors.rights import missing
 from nebula.wire import errors
-
-if TYPE_CHECKING:
-    from nebula.broker.kafka.broker import Caller, KafkaBroker
 
 CODES = {
     Resource.TOPIC: errors.TOPIC_AUTHORIZATION_FAILED,
@@ -54,16 +68,16 @@ class RequestRefused(Exception):
 class CheckedRequest:
     """One request at the gate."""
 
-    broker: KafkaBroker
+    authorizer: Authorizer
     caller: Caller
     version: int
     body: Any
 
     def may(self, operation: Operation, resource: Resource, name: str) -> bool:
-        return self.broker.may(self.caller, operation, resource, name)
+        return self.authorizer.may(self.caller, operation, resource, name)
 
     def denied(self, operation: Operation, resource: Resource, name: str) -> str:
-        return self.broker.denied(self.caller, operation, resource, name)
+        return self.authorizer.denied(self.caller, operation, resource, name)
 
 
 # ── what is answered for a refused part ─────────────────────────────────────────────────────────────────────────────
@@ -131,7 +145,7 @@ class Right:
 
 @dataclass(frozen=True, slots=True)
 class CheckedByCall(Right):
-    """The call's own function asks, with `KafkaBroker.may`."""
+    """The call's own function asks, with `Authorizer.may`."""
 
     def judge(self, _asked: CheckedRequest) -> Finish | None:
         return None
@@ -158,7 +172,7 @@ def topic_of(asked: CheckedRequest, row: Any) -> RightTarget | None:
         return Resource.TOPIC, row
     name = row.get("name") or row.get("topic")
     if not name:
-        topic = asked.broker.cluster.topic(None, row.get("topic_id"))
+        topic = asked.authorizer.cluster.topic(None, row.get("topic_id"))
         name = topic.name if topic is not None else None
     return (Resource.TOPIC, name) if name else None
 
@@ -218,10 +232,15 @@ class ShownRows(Right):
 
 
 def judge(
-    rights: tuple[Right, ...], call: Callable[[Any], Any], broker: KafkaBroker, body: Any, version: int, caller: Caller
+    rights: tuple[Right, ...],
+    call: Callable[[Any], Any],
+    authorizer: Authorizer,
+    body: Any,
+    version: int,
+    caller: Caller,
 ) -> Any:
     """What `call` answers to as much of a request as its caller has the rights for, and the refusals of the rest."""
-    asked = CheckedRequest(broker, caller, version, body)
+    asked = CheckedRequest(authorizer, caller, version, body)
     try:
         finishes = [finish for finish in _finishes(rights, asked) if finish is not None]
     except RequestRefused as refused:
@@ -250,3 +269,241 @@ def _unless_silent(body: Any, answer: Any) -> Any:
     if body.get("acks") == 0:
         raise CloseConnection
     return answer
+
+
+NOT_ASKED = -(2**31)
+"""The field when nobody asked for it, or nobody can tell (gotcha 33)."""
+_CONFIGS = (Operation.DESCRIBE_CONFIGS, Operation.ALTER_CONFIGS)
+EXISTING = {
+    Resource.TOPIC: (
+        Operation.READ, Operation.WRITE, Operation.CREATE, Operation.DELETE, Operation.ALTER, Operation.DESCRIBE, *_CONFIGS,
+    ),
+    Resource.GROUP: (Operation.READ, Operation.DELETE, Operation.DESCRIBE, *_CONFIGS),
+    Resource.CLUSTER: (
+        Operation.CREATE, Operation.ALTER, Operation.DESCRIBE, Operation.CLUSTER_ACTION, Operation.IDEMPOTENT_WRITE, *_CONFIGS,
+    ),
+}  # fmt: skip
+"""The operations that exist for a kind of resource."""
+ALL = {kind: sum(1 << operation for operation in existing) for kind, existing in EXISTING.items()}
+MOST = 20_000
+"""Answers that are remembered. When there are more, all are forgotten; each takes some microseconds to find again."""
+LONGEST = 249
+"""Letters of a name whose answer is remembered: no topic has more, and strangers choose the names."""
+
+
+def requester(caller: Caller) -> Requester:
+    """A client as ACLs know it: rules name the plain address."""
+    return Requester(caller.principal, plain_if_address(caller.host.removeprefix("/")))
+
+
+class Authorizer:
+    """May this caller do that? Decided from this node's own copy of the ACLs, and remembered until they change.
+
+    One node's.
+    """
+
+    def __init__(self, cluster: ClusterView, settings: NodeSettings, identity: Identity, audit: Audit) -> None:
+        self.cluster, self.audit = cluster, audit
+        self._login, self._identity = settings.login, identity
+        self.super_users = frozenset(principals(settings.super_users))
+        self.needed: set[Rule] = set()
+        """Rules that decided a question since this node started."""
+        self._version = -1
+        self._known: dict[tuple[str, str, Operation, Resource, str | None], bool] = {}
+
+    @property
+    def guarded(self) -> bool:
+        """Must clients log in, and are their rights checked?"""
+        return self._login == "on" or (self._login == "auto" and self._identity.guarded)
+
+    def fresh(self) -> Acls:
+        """The rules of now. What was concluded from others is forgotten."""
+        acls = self.cluster.state.access.acls
+        if acls.version != self._version or len(self._known) > MOST:
+            self._version = acls.version
+            self._known.clear()
+            if len(self.needed) > MAX_RULES:
+                self.needed &= acls.rules
+        return acls
+
+    def may(self, caller: Caller, operation: Operation, resource: Resource, name: str) -> bool:
+        """Has the caller the right to do that? In an open cluster everybody has every right."""
+        if not self.guarded:
+            return True
+        acls = self.fresh()
+        key = caller.principal, caller.host, operation, resource, name
+        known = self._known.get(key)
+        if known is None:
+            known, rule = may(acls, self.super_users, requester(caller), operation, resource, name)
+            if rule is not None:
+                self.needed.add(rule)
+            if len(name) <= LONGEST:
+                self._known[key] = known
+        return known
+
+    def somewhere(self, caller: Caller, operation: Operation, resource: Resource) -> bool:
+        """Has the caller that right for any resource of this kind, whether it exists or not?"""
+        if not self.guarded:
+            return True
+        acls = self.fresh()
+        key = caller.principal, caller.host, operation, resource, None
+        known = self._known.get(key)
+        if known is None:
+            known = caller.principal in self.super_users or acls.somewhere(requester(caller), operation, resource)
+            self._known[key] = known
+        return known
+
+    def denied(self, caller: Caller, operation: Operation, resource: Resource, name: str) -> str:
+        """The caller is refused for want of this right: have that written down. Returns what to tell people."""
+        self.audit.denied(caller, operation.name, f"{resource.name}:{name}")
+        return missing(caller.principal, operation.name, resource.name, name)
+
+    def allowed(self, caller: Caller, resource: Resource, name: str = CLUSTER_NAME) -> int:
+        """What the caller may do to one resource, a bit for each operation (KIP-430). In an open cluster that is everything that exists for
+        it."""
+        if not self.guarded:
+            return ALL[resource]
+        return sum(1 << each for each in EXISTING[resource] if self.may(caller, each, resource, name))
+
+    def verdict(self, asked: Requester, operation: Operation, resource: Resource, name: str) -> AccessDecision:
+        """The answer with its reason, for people."""
+        return may(self.cluster.state.access.acls, self.super_users, asked, operation, resource, name)
+
+
+# Required rights: what the rows of the table of calls (`calls.py`) are written with.
+#
+# `rights.py` has the general forms of rights, and the gate that asks for them. Here are those that only some calls need, and short names.
+
+READ, WRITE, CREATE, DELETE = Operation.READ, Operation.WRITE, Operation.CREATE, Operation.DELETE
+ALTER, DESCRIBE = Operation.ALTER, Operation.DESCRIBE
+DESCRIBE_CONFIGS, ALTER_CONFIGS = Operation.DESCRIBE_CONFIGS, Operation.ALTER_CONFIGS
+TOPIC, GROUP, CLUSTER, TRANSACTIONAL_ID = Resource.TOPIC, Resource.GROUP, Resource.CLUSTER, Resource.TRANSACTIONAL_ID
+
+CONFIGURED = {2: TOPIC, 32: GROUP}
+"""Resources of configs that are no part of the cluster itself, as the calls about configs number them."""
+V3 = "v3_and_below_"
+"""How the fields of AddPartitionsToTxn begin that producers send."""
+TRANSACTIONS = 1
+"""The kind of key under which FindCoordinator takes transactional ids."""
+
+
+def configured(_asked: CheckedRequest, row: Any) -> RightTarget:
+    """What has the configs that a row is about. Those of brokers are the cluster's."""
+    kind = CONFIGURED.get(row["resource_type"])
+    return (kind, row["resource_name"]) if kind is not None else (CLUSTER, CLUSTER_NAME)
+
+
+def coordinated(asked: CheckedRequest, key: Any) -> RightTarget:
+    """What a coordinator is looked for."""
+    return (TRANSACTIONAL_ID if asked.body.get("key_type") == TRANSACTIONS else GROUP), key
+
+
+def transactional(_asked: CheckedRequest, name: str) -> RightTarget:
+    """A row that is a transactional id."""
+    return TRANSACTIONAL_ID, name
+
+
+class TransactionTopics(Right):
+    """AddPartitionsToTxn is for producers before version 4, and for brokers since."""
+
+    __slots__ = ()
+
+    def judge(self, asked: CheckedRequest) -> Finish | None:
+        if asked.version >= 4:
+            return WholeRequest(Operation.CLUSTER_ACTION, CLUSTER).judge(asked)
+        refuse = rows(V3 + "topics", "results_by_topic_v3_and_below", _unadded)
+        WholeRequest(WRITE, TRANSACTIONAL_ID, V3 + "transactional_id", refuse).judge(asked)
+        answered = "results_by_topic_v3_and_below"
+        return EachRow(self.operation, self.resource, V3 + "topics", answered, _unadded).judge(asked)
+
+
+def _unadded(topic: Any, code: int, _text: str) -> Any:
+    """A topic that is not added to a transaction."""
+    partitions = [{"partition_index": index, "partition_error_code": code} for index in topic["partitions"]]
+    return {"name": topic["name"], "results_by_partition": partitions}
+
+
+def no_markers(body: Any, code: int, text: str) -> Any:
+    """WriteTxnMarkers has topics below each transaction."""
+    refuse = parts("partition_indexes")
+    return {
+        "markers": [
+            {"producer_id": row["producer_id"], "topics": [refuse(topic, code, text) for topic in row["topics"]]}
+            for row in body["markers"]
+        ]
+    }
+
+
+class CoordinatorLookup(EachRow):
+    """FindCoordinator asks for one key before version 4, and for a list since."""
+
+    __slots__ = ()
+
+    def judge(self, asked: CheckedRequest) -> Finish | None:
+        if asked.version >= 4:
+            return EachRow.judge(self, asked)
+        thing = coordinated(asked, asked.body["key"])
+        if not asked.may(self.operation, *thing):
+            text = asked.denied(self.operation, *thing)
+            raise RequestRefused({"error_code": CODES[thing[0]], "error_message": text, "node_id": -1, "port": -1})
+        return None
+
+
+class Idempotence(Right):
+    """An idempotent producer needs to be allowed to write some topic. A transaction needs its own right."""
+
+    __slots__ = ()
+
+    def judge(self, asked: CheckedRequest) -> Finish | None:
+        name = asked.body["transactional_id"]
+        if name is not None:
+            return WholeRequest(WRITE, TRANSACTIONAL_ID, "transactional_id", _no_producer).judge(asked)
+        if not asked.authorizer.somewhere(asked.caller, WRITE, TOPIC):
+            WholeRequest(Operation.IDEMPOTENT_WRITE, CLUSTER, refuse=_no_producer).judge(asked)
+        return None
+
+
+def _no_producer(_body: Any, code: int, _text: str) -> Any:
+    return {"error_code": code, "producer_id": -1, "producer_epoch": -1}
+
+
+def no_offsets(body: Any, code: int, text: str) -> Any:
+    """OffsetFetch has the error of a group in its partitions before version 2."""
+    refuse = parts("partition_indexes", committed_offset=-1)
+    return {"error_code": code, "topics": [refuse(row, code, text) for row in body["topics"] or ()]}
+
+
+def no_moves(body: Any, code: int, text: str) -> Any:
+    """AlterReplicaLogDirs has topics below each directory, and is answered with a list of topics."""
+    refuse = parts(name="topic_name")
+    topics = [{**topic, "topic_name": topic["name"]} for where in body["dirs"] for topic in where["topics"]]
+    return {"results": [refuse(topic, code, text) for topic in topics]}
+
+
+def no_users(body: Any, code: int, text: str) -> Any:
+    """AlterUserScramCredentials is answered once for each user."""
+    users = dict.fromkeys(row["name"] for row in (*body["deletions"], *body["upsertions"]))
+    return {"results": [{"user": name, "error_code": code, "error_message": text} for name in users]}
+
+
+def named_topic(_asked: CheckedRequest, row: Any) -> RightTarget:
+    """The topic of a row in the calls about offsets of share groups."""
+    return TOPIC, row["topic_name"]
+
+
+def unaltered(topic: Any, code: int, text: str) -> Any:
+    """A topic in which a share group does not begin elsewhere."""
+    refused = {"error_code": code, "error_message": text}
+    partitions = [{"partition_index": row["partition_index"], **refused} for row in topic["partitions"]]
+    return {"topic_name": topic["topic_name"], "partitions": partitions}
+
+
+batch_rows = parts("partition_data", "index", called="partition_responses", numbered="index", base_offset=-1)
+election_rows = parts(name="topic", called="partition_result", numbered="partition_id")
+config_rows = same("resource_name", "resource_type")
+
+FREE: tuple[Right, ...] = ()
+"""For everybody: how to talk to a broker, and who one is."""
+ADMINISTER = (WholeRequest(ALTER, CLUSTER),)
+LOOK = (WholeRequest(DESCRIBE, CLUSTER),)
+MEMBER = (WholeRequest(READ, GROUP, "group_id"),)

@@ -26,16 +26,11 @@ from nebula import wire
 from nebula.broker.disk.descriptors import connections
 from nebula.broker.disk.system import allowed
 from nebula.broker.kafka.answer_slots import AnswerSlot
-from nebula.broker.kafka.broker import ANONYMOUS, Caller
 from nebula.broker.kafka.client_sockets import ClientSockets
-from nebula.broker.kafka.connection_limits import ConnectionLimits
-from nebula.broker.kafka.idle import UNTAKEN_MS, limit_silence
-from nebula.broker.kafka.last_answers import WAITS
-from nebula.broker.kafka.login.machine import Login
+from nebula.broker.kafka.connection import ANONYMOUS, Caller, ConnectionLogin, RefusedBatches
+from nebula.broker.kafka.connection_limits import UNTAKEN_MS, WAITS, ConnectionLimits, RequestMemory, limit_silence
 from nebula.broker.kafka.produce_runs import ProduceRuns, Writable
 from nebula.broker.kafka.refusals import NO_HTTP, CloseConnection
-from nebula.broker.kafka.refused_batches import RefusedBatches
-from nebula.broker.kafka.request_memory import RequestMemory
 from nebula.broker.network.transport import HIGH_WATER, FramedProtocol, GatherTransport
 from nebula.broker.process.clock import Clock
 from nebula.broker.process.counters import Histogram
@@ -95,7 +90,7 @@ class ClientProtocol(FramedProtocol):
         self._appetite = FIRST_ANSWER
         self.high_water = min(HIGH_WATER, 2 * FIRST_ANSWER)
         self._held = 0
-        """Batches of the latest publish that wait for room in their partitions (`publish_queues.py`)."""
+        """Batches of the latest publish that wait for room in their partitions (`apis/produce.py`)."""
         self._large = False
         """The latest large request counts in the node's `RequestMemory`."""
         self._waits = False
@@ -114,9 +109,9 @@ class ClientProtocol(FramedProtocol):
         self.made = perf_counter()
         self.asked = 0.0
         """When the latest request came; 0 before the first."""
-        self.login: Login | None = None
+        self.login: ConnectionLogin | None = None
         """How this client logs in; None if it need not."""
-        self.gate: Login | None = None
+        self.gate: ConnectionLogin | None = None
         """The same while it has to. It is asked about each frame before anything else looks at it."""
         self.principal = ANONYMOUS
         self.client_id: str | None = None
@@ -476,7 +471,7 @@ class NodeServer(Factory):
         self, reactor: Clock, dispatch: Callable[[wire.Request, Caller], Any],
         short_way: Callable[[SingleBatch, AnswerSlot], bool], *,
         runs: ProduceRuns | None = None,
-        log_in: Callable[[ClientProtocol], Login | None] = lambda _connection: None, limits: ConnectionLimits | None = None,
+        log_in: Callable[[ClientProtocol], ConnectionLogin | None] = lambda _connection: None, limits: ConnectionLimits | None = None,
     ) -> None:  # fmt: skip
         """Requests are answered by `dispatch`, but for everyday publishes that `runs` or `short_way` accepts.
 

@@ -39,7 +39,7 @@ LONGEST = 256
 
 
 class Actor(Protocol):
-    """Whoever does something: `nebula.broker.kafka.broker.Caller` fits."""
+    """Whoever does something: `nebula.broker.kafka.connection.Caller` fits."""
 
     @property
     def principal(self) -> str: ...

@@ -29,9 +29,8 @@ from nebula.broker.console.tables import BadQuestion
 from nebula.broker.console.traffic_history import TrafficHistory, TrafficSample, joined
 from nebula.broker.control.controller import ControllerUnreachable
 from nebula.broker.coordinators.lag import LagWatch
-from nebula.broker.kafka.login.logins import EACH, PERIOD_S, Logins
+from nebula.broker.kafka.login.logins import EACH, PERIOD_S
 from nebula.broker.kafka.login.passwords import credential
-from nebula.broker.kafka.publish import InProcessPublisher
 from nebula.broker.watch.events import EventLog
 from nebula.cluster.access.acls import CLUSTER_NAME, AddRules, Filter, Operation, Pattern, RemoveRules, Resource, Rule
 from nebula.http.answers.changes import ACTIONS, ActionAnswer
@@ -61,7 +60,9 @@ class ConsoleCase(SynchronousTestCase):
             "memory": 1, "histograms": {"sync": [0, 9], "ack": [0, 9]}, "links": {},
         }  # fmt: skip
         reporter = NodeReporter(
-            node.broker,
+            node.replicas,
+            node.clock,
+            node.broker.turns,
             self.events,
             about(node.settings, ["127.0.0.1:7001"]),
             lambda: gauges,
@@ -72,9 +73,9 @@ class ConsoleCase(SynchronousTestCase):
             self.mktemp(), self.events, ImmediateBackground(), JobsAtOnce(), partial(led_by, node.replicas), time.time
         )
         searcher = PartitionSearcher(node.replicas, JobsAtOnce(), hide=False)
-        readers = ConsoleUsers(node.broker, Logins(node.broker, JobsAtOnce()))
+        readers = ConsoleUsers(node.broker.rights, node.broker.logins)
         self.console = Console(
-            node.broker, reporter, group_reports, searcher, readers, node.peer_calls, node, node.calls, InProcessPublisher(node.broker),
+            node.broker, reporter, group_reports, searcher, readers, node.peer_calls, node, node.calls, node.broker.publisher,
             lambda what, text: self.events.tell("console", what, cause=text), self.memory.past, Chaos(str),
         )  # fmt: skip
         if "login" not in self.settings:

@@ -10,8 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.broker.console.console import MOST_WATCHED, LiveStream, LiveStreams, split
 from nebula.broker.console.merged_events import MergedEvents
 from nebula.broker.console.tables import BadQuestion
-from nebula.broker.kafka.broker import Caller
-from nebula.broker.kafka.connection import KafkaConnection
+from nebula.broker.kafka.connection import Caller, KafkaConnection
 
 READER = Caller(cast(KafkaConnection, None))
 

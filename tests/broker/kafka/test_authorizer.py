@@ -7,8 +7,8 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.kafka.authorizer import Authorizer
 from nebula.broker.kafka.login.passwords import credential
+from nebula.broker.kafka.rights import Authorizer
 from nebula.cluster.access.acls import AddRules, Filter, Operation, Pattern, RemoveRules, Resource, Rule
 from nebula.cluster.commands import encode
 from nebula.cluster.state import ClusterState
@@ -22,7 +22,8 @@ class AuthorizerTests(SynchronousTestCase):
 
     def setUp(self) -> None:
         self.state = ClusterState("c")
-        self.authorizer = Authorizer(SimpleNamespace(state=self.state), ())  # type: ignore[arg-type]
+        parts: Any = SimpleNamespace(state=self.state, login="on", super_users="")
+        self.authorizer = Authorizer(parts, parts, parts, parts)
         self.alice: Any = SimpleNamespace(principal="User:alice", host="/10.0.0.1")
         self.judged = 0
 

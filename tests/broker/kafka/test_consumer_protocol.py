@@ -102,7 +102,7 @@ class CallsTests(SynchronousTestCase):
 
     def test_ids(self) -> None:
         """Broken: clients with version 0 cannot join, for they have no id yet; or with version 1 two members have an empty one."""
-        self.assertEqual(len(self.beat("", 0, version=0)["member_id"]), 16)
+        self.assertEqual(len(self.beat("", 0, version=0)["member_id"]), 32)
         self.assertEqual(self.beat("", 0, version=1)["error_code"], errors.INVALID_REQUEST)
 
     def test_a_group_that_is_not_there(self) -> None:

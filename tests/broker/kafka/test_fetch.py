@@ -216,9 +216,9 @@ class PollTests(SynchronousTestCase):
     def test_a_client_that_follows_another_leader_is_told(self) -> None:
         """If this failed, a consumer with old metadata would not notice that its records were replaced (scenario 63; gotcha 16)."""
         topic = self.node.cluster.topic("t")
-        self.assertIs(self.node.broker.led(topic, 0, 1), self.parts[0])
+        self.assertIs(self.node.broker.partitions.leader(topic, 0, 1), self.parts[0])
         for epoch, code in ((0, errors.FENCED_LEADER_EPOCH), (2, errors.UNKNOWN_LEADER_EPOCH)):
-            refused = self.assertRaises(CallRefused, self.node.broker.led, topic, 0, epoch)
+            refused = self.assertRaises(CallRefused, self.node.broker.partitions.leader, topic, 0, epoch)
             self.assertEqual(refused.kafka_code, code)
 
     def test_nobody_is_a_replica_here(self) -> None:

@@ -8,7 +8,7 @@ from typing import Any
 from twisted.internet.defer import Deferred, succeed
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.kafka.follower_reads import LASTS_S
+from nebula.broker.kafka.partition_servers import LASTS_S
 from nebula.cluster.commands import FinalizeLevel, RegisterNode
 from nebula.levels import THIRD
 from nebula.model import START, Position, TopicPartition, Voter

@@ -10,7 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import wire
 from nebula.broker.disk.space import Unlimited
-from nebula.broker.kafka.refused_batches import LOOKED_BACK
+from nebula.broker.kafka.connection import LOOKED_BACK
 from nebula.model import START, DiskFull, NotLeading, Position
 from nebula.raft import messages as m
 from nebula.records import control

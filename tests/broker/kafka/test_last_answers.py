@@ -10,7 +10,7 @@ from twisted.internet.testing import StringTransport
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import wire
-from nebula.broker.kafka.last_answers import DONE_S, LOOKS_S, PAUSE_S, TAKEN_S, finish
+from nebula.broker.kafka.connection_limits import DONE_S, LOOKS_S, PAUSE_S, TAKEN_S, finish
 from nebula.broker.kafka.server import ClientProtocol, NodeServer
 from tests.simulator.broker import TurnClock
 

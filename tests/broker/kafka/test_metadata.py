@@ -8,9 +8,7 @@ from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import wire
-from nebula.broker.kafka.apis.metadata import START_S
-from nebula.broker.kafka.rows import TopicRows
-from nebula.broker.kafka.topic_metadata_cache import PARTITION, TopicMetadataCache
+from nebula.broker.kafka.apis.metadata import PARTITION, START_S, TopicMetadataCache, TopicRows
 from nebula.broker.process.turns import Pace
 from nebula.cluster.topics import PartitionPlacement, Topic
 from nebula.model import TopicPartition
@@ -164,7 +162,7 @@ class InStepTests(SynchronousTestCase):
         node.create("t", replicas=("n1", "n2", "n3"))
 
         def row() -> tuple[list[int], list[int]]:
-            found = TopicRows(node.broker).partition(node.cluster.state.topics.topics["t"], 0)
+            found = TopicRows(node.cluster, node.replicas).partition(node.cluster.state.topics.topics["t"], 0)
             return found["isr_nodes"], found["offline_replicas"]
 
         self.assertEqual(row(), ([1, 2, 3], []))
@@ -181,13 +179,13 @@ class InStepTests(SynchronousTestCase):
         for name in ("n2", "n3"):
             node.meet(name)
         node.create("t", replicas=("n1", "n2", "n3"))
-        cache = TopicMetadataCache(node.broker)
+        cache = TopicMetadataCache(node.cluster, node.replicas)
 
         def told() -> list[int]:
             cache.fresh()
             topic = node.cluster.state.topics.topics["t"]
             cache.look(topic)
-            return TopicRows(node.broker).partition(topic, 0)["isr_nodes"]
+            return TopicRows(node.cluster, node.replicas).partition(topic, 0)["isr_nodes"]
 
         self.assertEqual(told(), [1, 2, 3])
         node.full.add("n2")

@@ -9,7 +9,6 @@ from typing import Any
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.kafka.publish import InProcessPublisher
 from nebula.cluster.topics import BadTopicName
 from nebula.cluster.validation import RecordsRefused
 from nebula.model import Buffer, NotLeading
@@ -28,7 +27,7 @@ class PeersPublishTests(SynchronousTestCase):
         return Leader(folder.name, **configs)
 
     def publish(self, leader: Leader, records: Buffer, topic: str = TOPIC, index: int = 0) -> Deferred[Any]:
-        done = InProcessPublisher(leader.broker).publish_here(topic, index, base64.b64encode(records).decode())
+        done = leader.broker.publisher.publish_here(topic, index, base64.b64encode(records).decode())
         leader.run()
         leader.acknowledge()
         return done

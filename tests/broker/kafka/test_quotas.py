@@ -7,7 +7,7 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import wire
-from nebula.broker.kafka.broker import Caller
+from nebula.broker.kafka.connection import Caller
 from nebula.cluster.access.quotas import CONNECTIONS, FETCHED, MUTATIONS, PRODUCED, TIME, AlterQuotas, Quotas
 from nebula.cluster.commands import decode, encode
 from nebula.records.record import build_batch

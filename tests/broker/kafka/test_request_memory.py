@@ -9,8 +9,8 @@ from twisted.internet.testing import StringTransport
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import wire
-from nebula.broker.kafka import request_memory
-from nebula.broker.kafka.broker import Caller
+from nebula.broker.kafka import connection_limits
+from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.server import ClientProtocol, NodeServer
 from nebula.records.record import build_batch
 from tests.simulator.broker import TurnClock
@@ -32,7 +32,7 @@ class RequestMemoryTests(SynchronousTestCase):
     """A node with memory for two large requests."""
 
     def setUp(self) -> None:
-        self.patch(request_memory, "INTAKE_BYTES", 2 * SIZE + 1000)
+        self.patch(connection_limits, "INTAKE_BYTES", 2 * SIZE + 1000)
         self.turns: list[Callable[[], None]] = []
         self.clock = TurnClock(self.turns)
         self.looked_at: list[Any] = []
@@ -59,7 +59,7 @@ class RequestMemoryTests(SynchronousTestCase):
         clients = [self.client() for _ in range(5)]
         for protocol, _transport in clients:
             protocol.dataReceived(self.request[:30_000])
-        self.assertLessEqual(self.server.request_memory.bytes, request_memory.INTAKE_BYTES)
+        self.assertLessEqual(self.server.request_memory.bytes, connection_limits.INTAKE_BYTES)
         states = [transport.producerState for _protocol, transport in clients]
         self.assertEqual(states, ["producing"] * 2 + ["paused"] * 3)
         for protocol, transport in clients:
@@ -97,7 +97,7 @@ class RequestMemoryTests(SynchronousTestCase):
 
     def test_one_that_is_larger_than_all_memory(self) -> None:
         """If this failed, a request of the largest size that is taken would wait for ever."""
-        self.patch(request_memory, "INTAKE_BYTES", 1000)
+        self.patch(connection_limits, "INTAKE_BYTES", 1000)
         for _ in range(2):
             protocol, _transport = self.client()
             protocol.dataReceived(self.request)

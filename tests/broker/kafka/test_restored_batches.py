@@ -37,7 +37,7 @@ class RestoredBatchTests(SynchronousTestCase):
 
     def log(self) -> list[tuple[int, int, int]]:
         """Base offset, end and number of records of each batch."""
-        replica = self.node.broker.led(self.node.cluster.topic("t"), 0)
+        replica = self.node.broker.partitions.leader(self.node.cluster.topic("t"), 0)
         data = b"".join(map(bytes, replica.read(0, 1 << 20)))
         return [(header.base_offset, header.end_offset, header.count) for _at, header in walk(data)]
 

@@ -290,7 +290,7 @@ class PublishTests(SynchronousTestCase):
         self.node.submit(allow(WRITE))
         self.assertEqual(self.publish(), {0})
         asked = []
-        self.patch(self.node.broker, "may", lambda *args: asked.append(args))
+        self.patch(self.node.broker.rights, "may", lambda *args: asked.append(args))
         self.assertEqual((self.publish(), asked), ({0}, []))
         self.node.submit(RemoveRules((Filter(),)))
         self.assertEqual(self.publish(), {errors.TOPIC_AUTHORIZATION_FAILED})

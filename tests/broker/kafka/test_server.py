@@ -17,7 +17,7 @@ from twisted.internet.testing import StringTransport
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import wire
-from nebula.broker.kafka import answer_slots, idle
+from nebula.broker.kafka import answer_slots, connection_limits
 from nebula.broker.kafka import server as clients
 from nebula.broker.kafka.server import NodeServer
 from nebula.broker.network.transport import KEEPALIVE, listen_tcp
@@ -99,11 +99,11 @@ class IdleTests(SynchronousTestCase):
 
     def setUp(self) -> None:
         self.now = 0.0
-        for module in (clients, answer_slots, idle):
+        for module in (clients, answer_slots, connection_limits):
             self.patch(module, "perf_counter", lambda: self.now)
         self.clock = Clock()
         self.server = NodeServer(self.clock, lambda _request, _caller: Deferred(), lambda *_: False)
-        self.rounds = idle.IdleClients(self.server.connections, 600.0)
+        self.rounds = connection_limits.IdleClients(self.server.connections, 600.0)
 
     def connect(self, data: bytes = b"", address: str = "10.0.0.9") -> Quiet:
         connection, transport = (
@@ -233,11 +233,11 @@ class UntakenTests(SynchronousTestCase):
         connection, limits = clients.ClientProtocol(server), list[int]()
         told = SimpleNamespace(setsockopt=lambda *given: limits.append(given[2]))
         connection.transport = SimpleNamespace(socket=told)
-        rounds = idle.IdleClients([connection], 600.0)
+        rounds = connection_limits.IdleClients([connection], 600.0)
         for waiting in (0, 10, 20, 0, 0):
             connection.pending_bytes = waiting
             rounds._limit(connection)
-        self.assertEqual(limits, [idle.HELD_MS, longest])
+        self.assertEqual(limits, [connection_limits.HELD_MS, longest])
 
 
 class PauseTests(SynchronousTestCase):

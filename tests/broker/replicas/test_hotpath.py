@@ -10,7 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import wire
 from nebula.broker.disk.files import RealDisk, RealFile
-from nebula.broker.kafka.broker import Caller
+from nebula.broker.kafka.connection import Caller
 from nebula.model import Buffer, Position, TopicPartition, Voter
 from nebula.raft import codec
 from nebula.raft.messages import Append, AppendReply, PreVote, PreVoteReply, Vote, VoteReply

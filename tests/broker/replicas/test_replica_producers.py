@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.kafka.apis import describe
+from nebula.broker.kafka.apis import logs
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.upkeep import upkeep
 from nebula.broker.upkeep.upkeep import EVERY_S, ProducerExpiry
@@ -145,7 +145,7 @@ class ListTests(SynchronousTestCase):
         node.create("t")
         for producer in range(100):
             publish(node, node.replicas.by_name[TopicPartition("t", 0)], producer)
-        self.patch(describe, "MAX_PRODUCERS", 150)
+        self.patch(logs, "MAX_PRODUCERS", 150)
         body = {"topics": [{"name": "t", "partition_indexes": [0] * 1000}]}
         (topic,) = node.ask("DescribeProducers", 0, body)["topics"]
         rows = topic["partitions"]

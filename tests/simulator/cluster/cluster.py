@@ -21,7 +21,7 @@ from unittest import mock
 from twisted.logger import LogLevel, globalLogPublisher
 
 from nebula.broker.control.controller import Controller
-from nebula.broker.kafka import answer_slots, idle, quotas, server
+from nebula.broker.kafka import answer_slots, connection_limits, quotas, server
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.settings import NodeSettings
 from nebula.client.reactors import ReactorHost
@@ -42,7 +42,7 @@ from tests.simulator.invariants import ClusterInvariants, SimulationFailed
 PORT = 5001
 REMEMBERED = 60
 """What happened last, as the text of a failure tells it."""
-MEASURING = answer_slots, idle, quotas, server
+MEASURING = answer_slots, connection_limits, quotas, server
 """Modules that ask the machine how long a client's request takes. Here it takes no time."""
 EXPECTED = ("NEB-1301", "NEB-1303", "NEB-1304", "NEB-1306", "NEB-1308")
 """Errors that nodes log of disks that fail, rot or are full, and of descriptors that have run out."""

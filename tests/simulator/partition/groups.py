@@ -20,9 +20,10 @@ from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.consumer_groups import Coordinators
 from nebula.broker.coordinators.group_shard import GroupShard
 from nebula.broker.coordinators.group_shards import GroupShards
-from nebula.broker.kafka.apis import group_offsets, groups
-from nebula.broker.kafka.broker import Caller
-from nebula.broker.kafka.connection import KafkaConnection
+from nebula.broker.kafka.apis.group_offsets import OffsetApi
+from nebula.broker.kafka.apis.groups import GroupApi
+from nebula.broker.kafka.calls import bound
+from nebula.broker.kafka.connection import Caller, KafkaConnection
 from nebula.broker.replicas.replica import Replica
 from nebula.cluster.commands import CreateTopic, RegisterNode, encode
 from nebula.cluster.groups import GroupSettings
@@ -73,10 +74,14 @@ class CoordinatingNode:
     def __init__(self, world: GroupWorld, node: SimulatedNode) -> None:
         self.node, self.boot = node, node.boot
         clock = BootClock(world.clock, node.later)
-        self.wall_ms = clock.wall_ms
         self.cluster = KnownTopics()
         shards = GroupShards(SETTINGS, clock, lambda: f"{world.rng.getrandbits(64):x}")
         self.groups = Coordinators(shards, self.cluster, node.host.replicas)
+        me: Any = self  # the rights; it also stands for the parts that no call here uses
+        self._owners = GroupApi(me, self.groups), OffsetApi(self.cluster, me, me, self.groups, me, clock.wall_ms)
+
+    def call(self, method: Any, body: dict[str, Any], version: int, caller: Caller) -> Any:
+        return bound(method, self._owners)(body, version, caller)
 
     @property
     def up(self) -> bool:
@@ -111,7 +116,7 @@ class CoordinatorClient:
         def deliver() -> None:
             if chosen.up and serial == self._serial:
                 self.delivered(body)
-                outcome = call(chosen, {"group_id": self.group, **body}, version, self._caller)
+                outcome = chosen.call(call, {"group_id": self.group, **body}, version, self._caller)
                 if isinstance(outcome, Deferred):
                     outcome.addCallback(answered)
                 else:
@@ -141,7 +146,7 @@ class Onlooker(CoordinatorClient):
     def start(self) -> None:
         self.before: dict[Place, int] = {}
         topics = [{"name": TOPIC, "partition_indexes": list(range(PARTITIONS))}]
-        self.ask(group_offsets.offset_fetch, 7, {"topics": topics}, self._again)
+        self.ask(OffsetApi.offset_fetch, 7, {"topics": topics}, self._again)
 
     def _again(self, _answer: dict[str, Any]) -> None:
         self.world.clock.later(self.world.rng.expovariate(20.0), self.start)
@@ -183,7 +188,7 @@ class GroupClient(CoordinatorClient):
             "rebalance_timeout_ms": REBALANCE_MS,
             "protocol_type": "consumer", "protocols": [{"name": "range", "metadata": b""}],
         }  # fmt: skip
-        self.ask(groups.join_group, 5, body, self._joined)
+        self.ask(GroupApi.join_group, 5, body, self._joined)
 
     def _joined(self, answer: dict[str, Any]) -> None:
         code = answer.get("error_code", -1)
@@ -199,7 +204,7 @@ class GroupClient(CoordinatorClient):
             for name in ids
         ]
         body = {**self._own(), "assignments": rows}
-        self.ask(groups.sync_group, 3, body, self._synced)
+        self.ask(GroupApi.sync_group, 3, body, self._synced)
 
     def _refused(self, code: int) -> None:
         if code in (errors.UNKNOWN_MEMBER_ID, errors.FENCED_INSTANCE_ID):
@@ -219,13 +224,13 @@ class GroupClient(CoordinatorClient):
         if dice < 0.02 and self.instance is not None:
             self._soon(self.start)
         elif dice < 0.02:
-            self.ask(groups.leave_group, 1, {"member_id": self.member_id}, lambda _answer: self._soon(self.start))
+            self.ask(GroupApi.leave_group, 1, {"member_id": self.member_id}, lambda _answer: self._soon(self.start))
         elif dice < 0.04:
             self.world.clock.later(self.world.rng.uniform(0.5, 4.0), self._live)
         elif dice < 0.5 and self.owned:
             self._commit(self.world.rng.choice(self.owned))
         else:
-            self.ask(groups.heartbeat, 3, self._own(), lambda answer: self._heard(answer.get("error_code", -1)))
+            self.ask(GroupApi.heartbeat, 3, self._own(), lambda answer: self._heard(answer.get("error_code", -1)))
 
     def _own(self) -> dict[str, Any]:
         return {"member_id": self.member_id, "group_instance_id": self.instance, "generation_id": self.generation}
@@ -237,7 +242,7 @@ class GroupClient(CoordinatorClient):
         body = {"member_id": self.member_id, "group_instance_id": self.instance,
                 "generation_id_or_member_epoch": self.generation,
                 "topics": [{"name": TOPIC, "partitions": [row]}]}  # fmt: skip
-        self.ask(group_offsets.offset_commit, 7, body, lambda answer: self._heard(_code_of(answer)))
+        self.ask(OffsetApi.offset_commit, 7, body, lambda answer: self._heard(_code_of(answer)))
 
     def _heard(self, code: int) -> None:
         again = (-1, errors.COORDINATOR_NOT_AVAILABLE, errors.NOT_COORDINATOR)

@@ -13,8 +13,8 @@ import random
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
+from nebula.broker.kafka.connection import RefusedBatches
 from nebula.broker.kafka.refusals import code_of
-from nebula.broker.kafka.refused_batches import RefusedBatches
 from nebula.cluster.producers import SequenceGap
 from nebula.model import NebulaError, Offset
 from nebula.records.batch import read_header, walk

@@ -1,17 +1,21 @@
-"""DescribeAcls, CreateAcls and DeleteAcls: the rules that say who may do what. In an open cluster there are none, as in a Kafka without
-an authorizer."""
+"""Calls about who may do what, and how much: ACLs and quotas. An open cluster has no ACLs, like a Kafka without an authorizer."""
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from enum import IntEnum
 from itertools import groupby
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import Any, TypeVar
 
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import Deferred, gatherResults, succeed
 
 from nebula.addresses import plain_address, plain_if_address
-from nebula.broker.control.change_refusals import judged
+from nebula.broker.control.change_refusals import ClusterChangeRefused, judged
+from nebula.broker.control.view import ClusterView
+from nebula.broker.kafka.connection import Caller
+from nebula.broker.kafka.quotas import ClientQuotas
 from nebula.broker.kafka.refusals import CallRefused, refusal
+from nebula.broker.kafka.rights import Authorizer
 from nebula.cluster.access.acls import (
     ANYWHERE,
     CLUSTER_NAME,
@@ -24,11 +28,8 @@ from nebula.cluster.access.acls import (
     Rule,
     removed,
 )
-from nebula.wire import errors
-
-if TYPE_CHECKING:
-    from nebula.broker.kafka.broker import Caller, KafkaBroker
-    from nebula.wire.bodies import security as bodies
+from nebula.cluster.access.quotas import CLIENT, IP, USER, AlterQuotas, Entity, plain_entity, wrong
+from nebula.wire import bodies, errors
 
 NO_AUTHORIZER: bodies.CreateAclsAnswerResults = {
     "error_code": errors.SECURITY_DISABLED,
@@ -44,28 +45,91 @@ MOST = 1000
 LONGEST = 500
 """Letters of a principal or a name."""
 Word = TypeVar("Word", bound=IntEnum)
+EXACT, DEFAULT, ANY = 0, 1, 2
+"""How a component of a filter fits: this name, the default, either."""
 
 
-def describe_acls(
-    broker: KafkaBroker, body: bodies.DescribeAclsRequest, version: int, caller: Caller
-) -> bodies.DescribeAclsAnswer:
-    """The call: the rules that a filter fits, by what they are about."""
-    if not broker.guarded:
-        return {"throttle_time_ms": 0, **NO_AUTHORIZER, "resources": []}
-    try:
-        wanted = _filter(body)
-    except CallRefused as wrong:
-        return {"throttle_time_ms": 0, **refusal(wrong), "resources": []}
-    found = [
-        rule
-        for rule in broker.cluster.state.access.acls.listed(wanted)
-        if version >= USERS_SINCE or rule.resource is not Resource.USER
-    ]
-    resources: list[bodies.DescribeAclsAnswerResources] = [
-        {"resource_type": kind, "resource_name": name, "pattern_type": pattern, "acls": [_entry(r) for r in same]}
-        for (kind, pattern, name), same in groupby(sorted(found, key=_place), _place)
-    ]
-    return {"throttle_time_ms": 0, "error_code": 0, "error_message": None, "resources": resources}
+@dataclass(eq=False, repr=False)
+class AclApi:
+    """The rules that say who may do what."""
+
+    cluster: ClusterView
+    rights: Authorizer
+
+    def describe_acls(
+        self, body: bodies.DescribeAclsRequest, version: int, caller: Caller
+    ) -> bodies.DescribeAclsAnswer:
+        """DescribeAcls: the rules that a filter fits, by what they are about."""
+        if not self.rights.guarded:
+            return {"throttle_time_ms": 0, **NO_AUTHORIZER, "resources": []}
+        try:
+            wanted = _filter(body)
+        except CallRefused as wrong:
+            return {"throttle_time_ms": 0, **refusal(wrong), "resources": []}
+        found = [
+            rule
+            for rule in self.cluster.state.access.acls.listed(wanted)
+            if version >= USERS_SINCE or rule.resource is not Resource.USER
+        ]
+        resources: list[bodies.DescribeAclsAnswerResources] = [
+            {"resource_type": kind, "resource_name": name, "pattern_type": pattern, "acls": [_entry(r) for r in same]}
+            for (kind, pattern, name), same in groupby(sorted(found, key=_place), _place)
+        ]
+        return {"throttle_time_ms": 0, "error_code": 0, "error_message": None, "resources": resources}
+
+    def create_acls(
+        self, body: bodies.CreateAclsRequest, version: int, caller: Caller
+    ) -> bodies.CreateAclsAnswer | Deferred[bodies.CreateAclsAnswer]:
+        """Rules that cannot be are refused by themselves, the others are added together."""
+        if not self.rights.guarded:
+            return {"results": [NO_AUTHORIZER for _ in body["creations"]]}
+        rules: list[Rule] = []
+        results: list[bodies.CreateAclsAnswerResults] = []
+        for asked in body["creations"]:
+            try:
+                if len(rules) >= MOST:
+                    raise CallRefused(errors.POLICY_VIOLATION, f"At most {MOST} ACLs are created by one request.")
+                rules.append(_rule(asked))
+                results.append({"error_code": 0, "error_message": None})
+            except CallRefused as wrong:
+                results.append({**refusal(wrong)})
+        if not rules:
+            return {"results": results}
+
+        def refused(failure: Any) -> bodies.CreateAclsAnswer:
+            return {"results": [row if row["error_code"] else {**refusal(failure.value)} for row in results]}
+
+        answer: bodies.CreateAclsAnswer = {"results": results}
+        added = self.cluster.submit(AddRules(tuple(rules))).addCallback(judged)
+        return added.addCallbacks(lambda _none: answer, refused)
+
+    def delete_acls(
+        self, body: bodies.DeleteAclsRequest, version: int, caller: Caller
+    ) -> bodies.DeleteAclsAnswer | Deferred[bodies.DeleteAclsAnswer]:
+        """DeleteAcls: each filter is answered with the rules that it removed."""
+        if not self.rights.guarded:
+            return {"filter_results": [{**NO_AUTHORIZER, "matching_acls": []} for _ in body["filters"]]}
+
+        def all_refused(error: BaseException) -> bodies.DeleteAclsAnswer:
+            return {"filter_results": [{**refusal(error), "matching_acls": []} for _ in body["filters"]]}
+
+        try:
+            if len(body["filters"]) > MOST:
+                raise CallRefused(errors.POLICY_VIOLATION, f"At most {MOST} filters are taken by one request.")
+            filters = tuple(map(_filter, body["filters"]))
+        except CallRefused as wrong:
+            return all_refused(wrong)
+
+        def answered(outcome: Any) -> bodies.DeleteAclsAnswer:
+            return {
+                "filter_results": [
+                    {"error_code": 0, "error_message": None, "matching_acls": [_matching(rule) for rule in rules]}
+                    for rules in removed(outcome)
+                ]
+            }
+
+        done = self.cluster.submit(RemoveRules(filters)).addCallback(judged)
+        return done.addCallbacks(answered, lambda failure: all_refused(failure.value))
 
 
 def _place(rule: Rule) -> tuple[Resource, Pattern, str]:
@@ -79,70 +143,11 @@ def _entry(rule: Rule) -> bodies.DescribeAclsAnswerAcls:
     }  # fmt: skip
 
 
-def create_acls(
-    broker: KafkaBroker, body: bodies.CreateAclsRequest, version: int, caller: Caller
-) -> bodies.CreateAclsAnswer | Deferred[bodies.CreateAclsAnswer]:
-    """The call. Rules that cannot be are refused by themselves, the others are added together."""
-    if not broker.guarded:
-        return {"results": [NO_AUTHORIZER for _ in body["creations"]]}
-    rules: list[Rule] = []
-    results: list[bodies.CreateAclsAnswerResults] = []
-    for asked in body["creations"]:
-        try:
-            if len(rules) >= MOST:
-                raise CallRefused(errors.POLICY_VIOLATION, f"At most {MOST} ACLs are created by one request.")
-            rules.append(_rule(asked))
-            results.append({"error_code": 0, "error_message": None})
-        except CallRefused as wrong:
-            results.append({**refusal(wrong)})
-    if not rules:
-        return {"results": results}
-
-    def refused(failure: Any) -> bodies.CreateAclsAnswer:
-        return {"results": [row if row["error_code"] else {**refusal(failure.value)} for row in results]}
-
-    answer: bodies.CreateAclsAnswer = {"results": results}
-    added = broker.cluster.submit(AddRules(tuple(rules))).addCallback(judged)
-    return added.addCallbacks(lambda _none: answer, refused)
-
-
-def delete_acls(
-    broker: KafkaBroker, body: bodies.DeleteAclsRequest, version: int, caller: Caller
-) -> bodies.DeleteAclsAnswer | Deferred[bodies.DeleteAclsAnswer]:
-    """The call: each filter is answered with the rules that it removed."""
-    if not broker.guarded:
-        return {"filter_results": [{**NO_AUTHORIZER, "matching_acls": []} for _ in body["filters"]]}
-
-    def all_refused(error: BaseException) -> bodies.DeleteAclsAnswer:
-        return {"filter_results": [{**refusal(error), "matching_acls": []} for _ in body["filters"]]}
-
-    try:
-        if len(body["filters"]) > MOST:
-            raise CallRefused(errors.POLICY_VIOLATION, f"At most {MOST} filters are taken by one request.")
-        filters = tuple(map(_filter, body["filters"]))
-    except CallRefused as wrong:
-        return all_refused(wrong)
-
-    def answered(outcome: Any) -> bodies.DeleteAclsAnswer:
-        return {
-            "filter_results": [
-                {"error_code": 0, "error_message": None, "matching_acls": [_matching(rule) for rule in rules]}
-                for rules in removed(outcome)
-            ]
-        }
-
-    done = broker.cluster.submit(RemoveRules(filters)).addCallback(judged)
-    return done.addCallbacks(answered, lambda failure: all_refused(failure.value))
-
-
 def _matching(rule: Rule) -> bodies.DeleteAclsAnswerMatchingAcls:
     return {
         "error_code": 0, "error_message": None, "resource_type": rule.resource, "resource_name": rule.name,
         "pattern_type": rule.pattern, **_entry(rule),
     }  # fmt: skip
-
-
-# ── from the protocol ───────────────────────────────────────────────────────────────────────────────────────────────
 
 
 def _word(kind: type[Word], number: int, *not_these: Word) -> Word:
@@ -199,3 +204,96 @@ def _host(text: str) -> str:
         return plain_address(text)
     except ValueError as wrong:
         raise CallRefused(errors.INVALID_REQUEST, f"A host is an IP address, or *; not {text[:80]!r}.") from wrong
+
+
+@dataclass(eq=False, repr=False)
+class QuotaApi:
+    """How much users, client ids and addresses may do."""
+
+    cluster: ClusterView
+    quotas: ClientQuotas
+
+    def describe_client_quotas(
+        self, body: bodies.DescribeClientQuotasRequest, version: int, caller: Caller
+    ) -> bodies.DescribeClientQuotasAnswer:
+        """DescribeClientQuotas: entities that have all components of the filter, and, if it is strict, no others."""
+        wanted = {part["entity_type"]: part for part in body["components"]}
+        if len(wanted) < len(body["components"]) or any(
+            p["match_type"] not in (EXACT, DEFAULT, ANY) for p in wanted.values()
+        ):
+            text = "A filter names each kind of entity once, and matches a name, the default, or any."
+            return {"error_code": errors.INVALID_REQUEST, "error_message": text, "entries": None}
+        if strange := sorted(wanted.keys() - {USER, CLIENT, IP, ""}):
+            text = f"Quotas are for user, client-id and ip, not for {strange[0]!r}."
+            return {"error_code": errors.UNSUPPORTED_VERSION, "error_message": text, "entries": None}
+        if "" in wanted or (IP in wanted and len(wanted) > 1):
+            text = "A filter is for user and client-id, or for ip alone."
+            return {"error_code": errors.INVALID_REQUEST, "error_message": text, "entries": None}
+
+        names = dict(plain_entity(tuple((kind, part["match"]) for kind, part in wanted.items())))
+
+        def fits(entity: Entity) -> bool:
+            parts = dict(entity)
+            if not wanted.keys() <= parts.keys() or (body["strict"] and wanted.keys() != parts.keys()):
+                return False
+            return all(
+                part["match_type"] == ANY or parts[kind] == (names[kind] if part["match_type"] == EXACT else None)
+                for kind, part in wanted.items()
+            )
+
+        rows: list[bodies.DescribeClientQuotasAnswerEntries] = [
+            {
+                "entity": [{"entity_type": kind, "entity_name": name} for kind, name in entity],
+                "values": [{"key": key, "value": value} for key, value in sorted(values.items())],
+            }
+            for entity, values in self.cluster.state.access.quotas.rows.items()
+            if fits(entity)
+        ]
+        return {"error_code": 0, "error_message": None, "entries": rows}
+
+    def alter_client_quotas(
+        self, body: bodies.AlterClientQuotasRequest, version: int, caller: Caller
+    ) -> Deferred[bodies.AlterClientQuotasAnswer]:
+        """AlterClientQuotas: each entity on its own."""
+        waits = [self._one(entry, body["validate_only"]) for entry in body["entries"]]
+        return gatherResults(waits).addCallback(lambda rows: {"throttle_time_ms": 0, "entries": rows})
+
+    def _one(
+        self, entry: bodies.AlterClientQuotasRequestEntries, validate_only: bool
+    ) -> Deferred[bodies.AlterClientQuotasAnswerEntries]:
+        row: bodies.AlterClientQuotasAnswerEntries = {
+            "error_code": 0, "error_message": None,
+            "entity": [{"entity_type": p["entity_type"], "entity_name": p["entity_name"]} for p in entry["entity"]],
+        }  # fmt: skip
+
+        def refused(error: BaseException) -> bodies.AlterClientQuotasAnswerEntries:
+            return {**row, **refusal(error)}
+
+        entity = tuple(
+            sorted(((p["entity_type"], p["entity_name"]) for p in entry["entity"]), key=lambda part: part[0])
+        )
+        command = AlterQuotas(entity, tuple((op["key"], None if op["remove"] else op["value"]) for op in entry["ops"]))
+        problem = wrong(command) or _no_address(command)
+        if problem:
+            return succeed(refused(ClusterChangeRefused(problem)))
+        if validate_only:
+            return succeed(row)
+
+        def done(_outcome: Any) -> bodies.AlterClientQuotasAnswerEntries:
+            self.quotas.look()
+            return row
+
+        return (
+            self.cluster.submit(command).addCallback(judged).addCallbacks(done, lambda failure: refused(failure.value))
+        )
+
+
+def _no_address(command: AlterQuotas) -> str:
+    """Why a new quota for an address would never count: no client comes from there; empty if one may."""
+    for kind, name in command.entity:
+        if kind == IP and name is not None and any(value is not None for _key, value in command.values):
+            try:
+                plain_address(name)
+            except ValueError:
+                return f"The name of an ip is an IP address, such as 192.0.2.1 or 2001:db8::1, not {name[:80]!r}."
+    return ""

@@ -1,23 +1,469 @@
-"""What the calls have in common that are about groups whose coordinator assigns: consumer, share and streams groups."""
+"""Heartbeats and descriptions of groups whose coordinator assigns: consumer groups (KIP-848), share groups (KIP-932), and those of Kafka
+Streams (KIP-1071).
+"""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
-from typing import TYPE_CHECKING, Any, TypeVar
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, TypeVar
 
-from nebula.broker.kafka.apis import operations
+from twisted.internet.defer import Deferred
+from twisted.python.failure import Failure
+
+from nebula.assignors import SERVER_ASSIGNORS
+from nebula.broker.control.creation import TopicCreation
+from nebula.broker.control.view import ClusterView
+from nebula.broker.coordinators.consumer_groups import Coordinators
+from nebula.broker.coordinators.group_shard import GroupShard
+from nebula.broker.coordinators.led_share_partitions import LedSharePartitions
+from nebula.broker.kafka.connection import Caller
+from nebula.broker.kafka.pattern_topics import PatternTopics, compile_pattern
+from nebula.broker.kafka.quotas import ClientQuotas
 from nebula.broker.kafka.refusals import code_of
-from nebula.cluster.access.acls import Resource
+from nebula.broker.kafka.rights import NOT_ASKED, Authorizer
+from nebula.broker.process.clock import Clock
+from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
 from nebula.cluster.groups import GroupError
 from nebula.cluster.groups.assigned import AssignedGroup, MembershipAnswer
-from nebula.cluster.groups.consumer.member import TopicIdPartition, by_topic
-from nebula.wire import errors
+from nebula.cluster.groups.assigned.member import JOINS
+from nebula.cluster.groups.consumer import ConsumerGroup, ConsumerHeartbeat
+from nebula.cluster.groups.consumer.heartbeat import check_heartbeat
+from nebula.cluster.groups.consumer.member import ConsumerMember, TopicIdPartition, by_topic
+from nebula.cluster.groups.share import ShareGroup, ShareHeartbeat, ShareMember
+from nebula.cluster.groups.share.group import SIMPLE
+from nebula.cluster.groups.share.member import check_share_heartbeat
+from nebula.cluster.groups.streams import StreamsGroup, StreamsHeartbeat
+from nebula.cluster.groups.streams.heartbeat import check_streams_heartbeat
+from nebula.cluster.groups.streams.member import StreamsEndpoint, StreamsMember, StreamsTask, TaskRole, by_subtopology
+from nebula.cluster.groups.streams.topic_check import StreamsStatus
+from nebula.cluster.groups.streams.topology import InternalTopic, StreamsTopology, internal_rows, read_topology
+from nebula.cluster.shares.records import TOPIC
+from nebula.cluster.topics import INTERNAL, BadTopicName, validate_name
+from nebula.levels import CONSUMER_PROTOCOL, SHARE_GROUPS
+from nebula.model import NebulaError
+from nebula.wire import bodies, errors
 
-if TYPE_CHECKING:
-    from nebula.broker.coordinators.group_shard import GroupShard
-    from nebula.broker.kafka.broker import Caller, KafkaBroker
-
+NOT_YET = "Some node of this cluster does not know the {} group protocol yet. Finish the upgrade, or set group.protocol=classic."
 GroupOfKind = TypeVar("GroupOfKind", bound=AssignedGroup[Any, Any, Any])
+
+
+@dataclass(eq=False, repr=False)
+class AssignedGroupApi:
+    """A heartbeat is answered when what it tells the member is committed."""
+
+    cluster: ClusterView
+    rights: Authorizer
+    topics: TopicCreation
+    groups: Coordinators
+    shares: LedSharePartitions
+    patterns: PatternTopics
+    internal_topics: InternalTopics
+
+    def consumer_group_heartbeat(
+        self, body: bodies.ConsumerGroupHeartbeatRequest, version: int, caller: Caller
+    ) -> bodies.ConsumerGroupHeartbeatAnswer | Deferred[bodies.ConsumerGroupHeartbeatAnswer]:
+        """ConsumerGroupHeartbeat; answered when what it tells the member is committed."""
+        try:
+            ask = self._consumer_asks(body, version, caller)
+            if not body["group_id"]:
+                raise GroupError(errors.INVALID_REQUEST, "GroupId can't be empty.")
+            check_heartbeat(ask, SERVER_ASSIGNORS)  # before it is said that there is no such group
+            if ask.pattern:
+                compile_pattern(ask.pattern)
+            shard = self.groups.shard(body["group_id"])
+            group = _consumer_group(shard, body["group_id"], ask)
+        except GroupError as refused:
+            return {"error_code": code_of(refused), "error_message": str(refused), "member_id": body["member_id"]}
+        done: Deferred[bodies.ConsumerGroupHeartbeatAnswer] = Deferred()
+
+        def reply(answer: MembershipAnswer[TopicIdPartition]) -> None:
+            done.callback(heartbeat_answer(answer, group))
+
+        group.heartbeat(ask, self.groups.now(), reply)
+        member = group.members.get(ask.member_id)
+        if member is not None and member.pattern:
+            self.patterns.look(group, member.pattern, caller)
+        shard.tidy(group)
+        return done
+
+    def _consumer_asks(
+        self, body: bodies.ConsumerGroupHeartbeatRequest, version: int, caller: Caller
+    ) -> ConsumerHeartbeat:
+        """The request as groups know it. :raises GroupError: it cannot be served."""
+        if not self.cluster.finalized(CONSUMER_PROTOCOL):
+            text = NOT_YET.format("consumer")
+            raise GroupError(errors.UNSUPPORTED_VERSION, text)
+        names, owned = body["subscribed_topic_names"], body["topic_partitions"]
+        for name in names or ():
+            if not self.rights.may(caller, Operation.DESCRIBE, Resource.TOPIC, name):
+                text = self.rights.denied(caller, Operation.DESCRIBE, Resource.TOPIC, name)
+                raise GroupError(errors.TOPIC_AUTHORIZATION_FAILED, text)
+        member_id = body["member_id"]
+        if not member_id and version == 0 and body["member_epoch"] == JOINS:
+            member_id = self.groups.new_id()
+        places = None
+        if owned is not None:
+            places = frozenset(
+                TopicIdPartition(bytes(row["topic_id"]), number) for row in owned for number in row["partitions"]
+            )
+        return ConsumerHeartbeat(
+            member_id, body["member_epoch"], body["instance_id"], body["rack_id"], body["rebalance_timeout_ms"],
+            frozenset(names) if names is not None else None, body.get("subscribed_topic_regex"), body["server_assignor"], places,
+            caller.client_id or "", caller.host,
+        )  # fmt: skip
+
+    def consumer_group_describe(
+        self, body: bodies.ConsumerGroupDescribeRequest, version: int, caller: Caller
+    ) -> bodies.ConsumerGroupDescribeAnswer:
+        """A group of another protocol is not found, and Java's Admin then asks DescribeGroups."""
+
+        def details(group: ConsumerGroup) -> dict[str, Any]:
+            return {
+                "assignor_name": group.assignor,
+                "members": [self._consumer_member(group, member) for member in group.roster],
+            }
+
+        answer: bodies.ConsumerGroupDescribeAnswer = self._describe(body, caller, ConsumerGroup, "consumer", details)
+        return answer
+
+    def _consumer_member(
+        self, group: ConsumerGroup, member: ConsumerMember
+    ) -> bodies.ConsumerGroupDescribeAnswerMembers:
+        return {
+            "member_id": member.member_id, "instance_id": member.instance_id, "rack_id": member.rack, "member_epoch": member.epoch,
+            "client_id": member.client_id, "client_host": member.client_host, "subscribed_topic_names": sorted(member.topics),
+            "subscribed_topic_regex": member.pattern, "member_type": int(not member.speaks_classic),
+            "assignment": self._assignment(member.assigned),
+            "target_assignment": self._assignment(group.goals.get(member.member_id, ())),
+        }  # fmt: skip
+
+    async def share_group_heartbeat(
+        self, body: bodies.ShareGroupHeartbeatRequest, version: int, caller: Caller
+    ) -> bodies.ShareGroupHeartbeatAnswer:
+        """ShareGroupHeartbeat; answered when what it tells the member is committed. The first member makes the topic for the groups'
+        states."""
+        name = body["group_id"]
+        try:
+            ask = self._share_asks(body, caller)
+            if not name:
+                raise GroupError(errors.INVALID_REQUEST, "GroupId can't be empty.")
+            check_share_heartbeat(ask)  # before it is said that there is no such group
+            self.groups.shard(name)
+            if ask.epoch == JOINS and self.cluster.topic(TOPIC) is None:
+                await self.topics.ensure(TOPIC)
+            shard = self.groups.shard(name)
+            group = known_group(shard, name) if ask.epoch != JOINS else shard.share_group(name)
+        except GroupError as refused:
+            return {"error_code": code_of(refused), "error_message": str(refused), "member_id": body["member_id"]}
+        done: Deferred[MembershipAnswer[TopicIdPartition]] = Deferred()
+        group.heartbeat(ask, self.groups.now(), done.callback)
+        answer = await done
+        shard.tidy(group)
+        told: bodies.ShareGroupHeartbeatAnswer = heartbeat_answer(answer, group)
+        return told
+
+    def _share_asks(self, body: bodies.ShareGroupHeartbeatRequest, caller: Caller) -> ShareHeartbeat:
+        """The request as groups know it. :raises GroupError: it cannot be served."""
+        if not self.cluster.finalized(SHARE_GROUPS):
+            text = "Some node of this cluster does not know share groups yet. Finish the upgrade first."
+            raise GroupError(errors.UNSUPPORTED_VERSION, text)
+        names = body["subscribed_topic_names"]
+        for name in names or ():
+            if not self.rights.may(caller, Operation.DESCRIBE, Resource.TOPIC, name):
+                text = self.rights.denied(caller, Operation.DESCRIBE, Resource.TOPIC, name)
+                raise GroupError(errors.TOPIC_AUTHORIZATION_FAILED, text)
+        topics = frozenset(names) if names is not None else None
+        from_start = bool(body.get("from_start")) and not self.shares.has_start(body["group_id"])
+        return ShareHeartbeat(
+            body["member_id"],
+            body["member_epoch"],
+            body["rack_id"],
+            topics,
+            caller.client_id or "",
+            caller.host,
+            from_start,
+        )
+
+    def share_group_describe(
+        self, body: bodies.ShareGroupDescribeRequest, version: int, caller: Caller
+    ) -> bodies.ShareGroupDescribeAnswer:
+
+        def details(group: ShareGroup) -> dict[str, Any]:
+            return {"assignor_name": SIMPLE, "members": [self._share_member(member) for member in group.roster]}
+
+        answer: bodies.ShareGroupDescribeAnswer = self._describe(body, caller, ShareGroup, "share", details)
+        return answer
+
+    def _share_member(self, member: ShareMember) -> bodies.ShareGroupDescribeAnswerMembers:
+        return {
+            "member_id": member.member_id, "rack_id": member.rack, "member_epoch": member.epoch, "client_id": member.client_id,
+            "client_host": member.client_host, "subscribed_topic_names": sorted(member.topics),
+            "assignment": self._assignment(member.assigned),
+        }  # fmt: skip
+
+    def streams_group_heartbeat(
+        self, body: bodies.StreamsGroupHeartbeatRequest, version: int, caller: Caller
+    ) -> bodies.StreamsGroupHeartbeatAnswer | Deferred[bodies.StreamsGroupHeartbeatAnswer]:
+        """StreamsGroupHeartbeat; answered when what it tells the member is committed."""
+        name = body["group_id"]
+        try:
+            ask = self._streams_asks(body, caller)
+            shard = self.groups.shard(name)
+            group = _streams_group(shard, name, ask)
+        except GroupError as refused:
+            return _streams_refusal(code_of(refused), str(refused))
+        done: Deferred[bodies.StreamsGroupHeartbeatAnswer] = Deferred()
+
+        def reply(answer: MembershipAnswer[StreamsTask]) -> None:
+            if answer.error:
+                done.callback(_streams_refusal(answer.error, answer.text))
+            else:
+                done.callback(self._streams_answer(answer, group, body["endpoint_information_epoch"], caller))
+
+        group.heartbeat(ask, self.groups.now(), reply)
+        shard.tidy(group)
+        return done
+
+    def _streams_asks(self, body: bodies.StreamsGroupHeartbeatRequest, caller: Caller) -> StreamsHeartbeat:
+        """The request as groups know it. :raises GroupError: it cannot be served."""
+        if not self.cluster.finalized(CONSUMER_PROTOCOL):
+            text = NOT_YET.format("streams")
+            raise GroupError(errors.UNSUPPORTED_VERSION, text)
+        topology = self._topology(body, caller)
+        for field, said in (("task_offsets", "TaskOffsets"), ("task_end_offsets", "TaskEndOffsets")):
+            if body.get(field) is not None:  # no release of Kafka takes them yet
+                raise GroupError(errors.INVALID_REQUEST, f"{said} are not supported yet.")
+        if body["warmup_tasks"]:
+            raise GroupError(errors.INVALID_REQUEST, "WarmupTasks are not supported yet.")
+        endpoint, tags = body["user_endpoint"], body["client_tags"]
+        ask = StreamsHeartbeat(
+            body["member_id"], body["member_epoch"], body["instance_id"], body["rack_id"], body["rebalance_timeout_ms"], topology,
+            _owned(body), body["process_id"],
+            StreamsEndpoint(endpoint["host"], endpoint["port"]) if endpoint is not None else None,
+            tuple(sorted((row["key"], row["value"]) for row in tags)) if tags is not None else None,
+            body["shutdown_application"], caller.client_id or "", caller.host,
+        )  # fmt: skip
+        if not body["group_id"]:
+            raise GroupError(errors.INVALID_REQUEST, "GroupId can't be empty.")
+        check_streams_heartbeat(ask)  # before it is said that there is no such group
+        return ask
+
+    def _topology(self, body: bodies.StreamsGroupHeartbeatRequest, caller: Caller) -> StreamsTopology | None:
+        """What the member runs. :raises GroupError: it names topics that it must not, or may not see."""
+        said = body["topology"]
+        if said is None:
+            return None
+        if any(row["source_topic_regex"] for row in said["subtopologies"]):
+            raise GroupError(errors.INVALID_REQUEST, "Regular expressions for source topics are not supported yet.")
+        topology = read_topology(said)
+        names = sorted(topology.named())
+        own = [name for name in names if name in INTERNAL]
+        if own:
+            text = f"Use of Kafka internal topics {','.join(own)} in a Kafka Streams topology is prohibited."
+            raise GroupError(errors.STREAMS_INVALID_TOPOLOGY, text)
+        for name in names:
+            try:
+                validate_name(name)
+            except BadTopicName as bad:
+                raise GroupError(errors.STREAMS_INVALID_TOPOLOGY, str(bad)) from bad
+            if not self.rights.may(caller, Operation.DESCRIBE, Resource.TOPIC, name):
+                text = self.rights.denied(caller, Operation.DESCRIBE, Resource.TOPIC, name)
+                raise GroupError(errors.TOPIC_AUTHORIZATION_FAILED, text)
+        return topology
+
+    def _streams_answer(
+        self, answer: MembershipAnswer[StreamsTask], group: StreamsGroup, endpoint_epoch: int, caller: Caller
+    ) -> bodies.StreamsGroupHeartbeatAnswer:
+        body: bodies.StreamsGroupHeartbeatAnswer = {
+            "throttle_time_ms": 0, "error_code": 0, "error_message": None, "member_id": answer.member_id or "",
+            "member_epoch": answer.epoch, "status": [],
+        }  # fmt: skip
+        member = group.members.get(body["member_id"])
+        if answer.epoch < 0 or member is None:
+            return body
+        heartbeat_s = group.settings.heartbeat_s
+        body["heartbeat_interval_ms"], body["endpoint_information_epoch"] = (
+            round(heartbeat_s * 1000),
+            group.endpoint_epoch,
+        )
+        if answer.assigned is not None:
+            body["active_tasks"] = task_rows(answer.assigned, TaskRole.ACTIVE)
+            body["standby_tasks"] = task_rows(answer.assigned, TaskRole.STANDBY)
+            body["warmup_tasks"] = task_rows(answer.assigned, TaskRole.WARMUP)
+        if group.endpoint_epoch != endpoint_epoch:
+            body["partitions_by_user_endpoint"] = _endpoints(group)
+        hindered, topics = "", group.topics
+        if topics.missing:
+            hindered = self.internal_topics.create(topics.missing, topics.partitions, caller, 2 * heartbeat_s)
+        body["status"] = [
+            {
+                "status_code": int(row.status),
+                "status_detail": row.detail + (hindered if row.status is StreamsStatus.MISSING_INTERNAL_TOPICS else ""),
+            }
+            for row in group.statuses(member)
+        ]
+        return body
+
+    def streams_group_describe(
+        self, body: bodies.StreamsGroupDescribeRequest, version: int, caller: Caller
+    ) -> bodies.StreamsGroupDescribeAnswer:
+        """A group of another kind is not found."""
+
+        def details(group: StreamsGroup) -> dict[str, Any]:
+            self._check_topology(group, caller)
+            return {
+                "topology": _described_topology(group),
+                "members": [_streams_member(group, member) for member in group.roster],
+            }
+
+        answer: bodies.StreamsGroupDescribeAnswer = self._describe(body, caller, StreamsGroup, "streams", details)
+        return answer
+
+    def _check_topology(self, group: StreamsGroup, caller: Caller) -> None:
+        """:raises GroupError: nothing is known of its topics yet, or the caller may not see all of them."""
+        if group.topology is None:
+            raise GroupError(errors.GROUP_ID_NOT_FOUND, f"Group {group.name} is not a streams group.")
+        if not all(
+            self.rights.may(caller, Operation.DESCRIBE, Resource.TOPIC, topic) for topic in group.topology.named()
+        ):
+            text = "The described group uses topics that the client is not authorized to describe."
+            raise GroupError(errors.TOPIC_AUTHORIZATION_FAILED, text)
+
+    def _describe(
+        self, body: Any, caller: Caller, kind: type[GroupOfKind], called: str,
+        details: Callable[[GroupOfKind], Mapping[str, Any]],
+    ) -> Any:  # fmt: skip
+        """The answer of ConsumerGroupDescribe, ShareGroupDescribe or StreamsGroupDescribe. A group of another kind is not found.
+
+        :param details: the fields that only this kind has, and the members. It may raise GroupError.
+        """
+
+        def described(name: str) -> dict[str, Any]:
+            row = {"error_code": 0, "error_message": None, "group_id": name, "authorized_operations": NOT_ASKED}
+            try:
+                group = group_of_kind(self.groups.shard(name), name, kind, called)
+                found = details(group)
+            except GroupError as refused:
+                unknown = {"group_state": "", "group_epoch": 0, "assignment_epoch": 0, "members": []}
+                return {**row, **unknown, "error_code": code_of(refused), "error_message": str(refused)}
+            if body["include_authorized_operations"]:
+                row["authorized_operations"] = self.rights.allowed(caller, Resource.GROUP, name)
+            epochs = {"group_epoch": group.epoch, "assignment_epoch": group.goal_epoch}
+            return {**row, "group_state": group.state, **epochs, **found}
+
+        return {"throttle_time_ms": 0, "groups": [described(name) for name in body["group_ids"]]}
+
+    def _assignment(self, places: Iterable[TopicIdPartition]) -> Any:
+        """An assignment as descriptions have it, without topics that are gone."""
+        found = [(key, self.cluster.topic(None, key), numbers) for key, numbers in by_topic(places).items()]
+        rows = [
+            {"topic_id": key, "topic_name": topic.name, "partitions": numbers}
+            for key, topic, numbers in found
+            if topic is not None
+        ]
+        return {"topic_partitions": rows}
+
+
+def _consumer_group(shard: GroupShard, name: str, ask: ConsumerHeartbeat) -> ConsumerGroup:
+    """The member's group; a new one only for who joins. :raises GroupError: there is none, or it speaks another protocol."""
+    if ask.epoch != JOINS and not isinstance(shard.groups.get(name), ConsumerGroup):
+        raise GroupError(errors.GROUP_ID_NOT_FOUND, f"Consumer group {name} not found.")
+    return shard.consumer_group(name)
+
+
+def known_group(shard: GroupShard, name: str) -> ShareGroup:
+    """A share group that is there. :raises GroupError: there is none of this name."""
+    return group_of_kind(shard, name, ShareGroup, "share")
+
+
+def _streams_refusal(code: int, text: str) -> bodies.StreamsGroupHeartbeatAnswer:
+    return {"error_code": code, "error_message": text or None, "member_id": "", "status": []}
+
+
+def _owned(body: bodies.StreamsGroupHeartbeatRequest) -> frozenset[StreamsTask] | None:
+    """The tasks that the member has. :raises GroupError: it says that of some roles only."""
+    told: dict[TaskRole, Sequence[Any] | None] = {
+        TaskRole.ACTIVE: body["active_tasks"], TaskRole.STANDBY: body["standby_tasks"], TaskRole.WARMUP: body["warmup_tasks"],
+    }  # fmt: skip
+    if all(rows is None for rows in told.values()):
+        return None
+    if any(rows is None for rows in told.values()):
+        raise GroupError(errors.INVALID_REQUEST, "If one task-type is non-null, all must be non-null.")
+    return frozenset(
+        StreamsTask(role, row["subtopology_id"], number)
+        for role, rows in told.items()
+        for row in rows or ()
+        for number in row["partitions"]
+    )
+
+
+def _streams_group(shard: GroupShard, name: str, ask: StreamsHeartbeat) -> StreamsGroup:
+    """The member's group; a new one only for who joins. :raises GroupError: there is none, or it is of another kind."""
+    if ask.epoch != JOINS and name not in shard.groups:
+        raise GroupError(errors.GROUP_ID_NOT_FOUND, f"Streams group {name} not found.")
+    if ask.epoch != JOINS and not isinstance(shard.groups[name], StreamsGroup):
+        raise GroupError(errors.GROUP_ID_NOT_FOUND, f"Group {name} is not a streams group.")
+    return shard.streams_group(name)
+
+
+def task_rows(tasks: Iterable[StreamsTask], role: TaskRole) -> list[Any]:
+    """The tasks with this role, as messages have them."""
+    return [{"subtopology_id": part, "partitions": numbers} for part, numbers in by_subtopology(tasks, role).items()]
+
+
+def _endpoints(group: StreamsGroup) -> list[bodies.StreamsGroupHeartbeatAnswerPartitionsByUserEndpoint]:
+    """Where the state of each partition can be asked for."""
+    return [
+        {
+            "user_endpoint": {"host": member.endpoint.host, "port": member.endpoint.port},
+            "active_partitions": [
+                {"topic": topic, "partitions": numbers}
+                for topic, numbers in group.partitions_of(member, TaskRole.ACTIVE).items()
+            ],
+            "standby_partitions": [
+                {"topic": topic, "partitions": numbers}
+                for topic, numbers in group.partitions_of(member, TaskRole.STANDBY).items()
+            ],
+        }
+        for member in group.roster
+        if member.endpoint is not None
+    ]
+
+
+def _described_topology(group: StreamsGroup) -> bodies.StreamsGroupDescribeAnswerTopology | None:
+    """Internal topics have their numbers of partitions once these were decided."""
+    if group.topology is None:
+        return None
+    decided = group.topics.partitions if group.topics.trouble is None else {}
+    parts: list[Any] = [
+        {
+            "subtopology_id": part.subtopology_id, "source_topics": sorted(part.sources),
+            "repartition_sink_topics": sorted(part.sinks),
+            "state_changelog_topics": internal_rows(sorted(part.changelogs), decided),
+            "repartition_source_topics": internal_rows(sorted(part.repartitions), decided),
+        }
+        for part in group.topology.subtopologies
+    ]  # fmt: skip
+    return {"epoch": group.topology.epoch, "subtopologies": parts}
+
+
+def _streams_member(group: StreamsGroup, member: StreamsMember) -> bodies.StreamsGroupDescribeAnswerMembers:
+    endpoint = member.endpoint
+    return {
+        "member_id": member.member_id, "member_epoch": member.epoch, "instance_id": member.instance_id, "rack_id": member.rack,
+        "client_id": member.client_id, "client_host": member.client_host, "topology_epoch": member.topology_epoch,
+        "process_id": member.process_id,
+        "user_endpoint": {"host": endpoint.host, "port": endpoint.port} if endpoint is not None else None,
+        "client_tags": [{"key": key, "value": value} for key, value in member.tags], "task_offsets": [], "task_end_offsets": [],
+        "assignment": _tasks(member.assigned), "target_assignment": _tasks(group.goals.get(member.member_id, ())),
+        "is_classic": False,
+    }  # fmt: skip
+
+
+def _tasks(tasks: Iterable[StreamsTask]) -> Any:
+    return {f"{role.name.lower()}_tasks": task_rows(tasks, role) for role in TaskRole}
 
 
 def group_of_kind(shard: GroupShard, name: str, kind: type[GroupOfKind], called: str) -> GroupOfKind:
@@ -27,31 +473,6 @@ def group_of_kind(shard: GroupShard, name: str, kind: type[GroupOfKind], called:
         text = f"Group {name} not found." if group is None else f"Group {name} is not a {called} group."
         raise GroupError(errors.GROUP_ID_NOT_FOUND, text)
     return group
-
-
-def describe_groups(
-    broker: KafkaBroker, body: Any, caller: Caller, kind: type[GroupOfKind], called: str,
-    details: Callable[[GroupOfKind], Mapping[str, Any]],
-) -> Any:  # fmt: skip
-    """The answer of ConsumerGroupDescribe, ShareGroupDescribe or StreamsGroupDescribe. A group of another kind is not found.
-
-    :param details: the fields that only this kind has, and the members. It may raise GroupError.
-    """
-
-    def described(name: str) -> dict[str, Any]:
-        row = {"error_code": 0, "error_message": None, "group_id": name, "authorized_operations": operations.NOT_ASKED}
-        try:
-            group = group_of_kind(broker.groups.shard(name), name, kind, called)
-            found = details(group)
-        except GroupError as refused:
-            unknown = {"group_state": "", "group_epoch": 0, "assignment_epoch": 0, "members": []}
-            return {**row, **unknown, "error_code": code_of(refused), "error_message": str(refused)}
-        if body["include_authorized_operations"]:
-            row["authorized_operations"] = operations.allowed(broker, caller, Resource.GROUP, name)
-        epochs = {"group_epoch": group.epoch, "assignment_epoch": group.goal_epoch}
-        return {**row, "group_state": group.state, **epochs, **found}
-
-    return {"throttle_time_ms": 0, "groups": [described(name) for name in body["group_ids"]]}
 
 
 def heartbeat_answer(
@@ -71,12 +492,78 @@ def heartbeat_answer(
     }  # fmt: skip
 
 
-def assigned_partitions(broker: KafkaBroker, places: Iterable[TopicIdPartition]) -> Any:
-    """An assignment as descriptions have it, without topics that are gone."""
-    found = [(key, broker.cluster.topic(None, key), numbers) for key, numbers in by_topic(places).items()]
-    rows = [
-        {"topic_id": key, "topic_name": topic.name, "partitions": numbers}
-        for key, topic, numbers in found
-        if topic is not None
-    ]
-    return {"topic_partitions": rows}
+NAMED = 3
+"""Reasons that a text has at most."""
+MOST = 1_000
+"""Topics whose refusal is remembered."""
+VERSION = 7
+"""Of CreateTopics: a client of this version hears that its quota is used up."""
+
+
+class InternalTopics:
+    """Creates the topics that applications of Kafka Streams keep their state in, with the rights of who runs them.
+
+    Members ask again with each heartbeat, so a topic that was refused is left alone for a while.
+    """
+
+    def __init__(
+        self, cluster: ClusterView, topics: TopicCreation, rights: Authorizer, quotas: ClientQuotas, reactor: Clock
+    ) -> None:
+        self._cluster, self._topics, self._rights, self._quotas, self._reactor = (
+            cluster,
+            topics,
+            rights,
+            quotas,
+            reactor,
+        )
+        self._coming: set[str] = set()
+        self._refused: dict[str, tuple[float, str]] = {}
+        """Topic -> until when it is not tried again, and why it could not be created."""
+
+    def create(
+        self, topics: Sequence[InternalTopic], partitions: Mapping[str, int], caller: Caller, patience_s: float
+    ) -> str:
+        """Begin to create what is missing. Returns what hinders that, as an addition to a sentence; empty if nothing does.
+
+        :param partitions: how many each of them must have. :param patience_s: a refused topic is tried again after this time.
+        """
+        now = self._reactor.seconds()
+        if not self._rights.may(caller, Operation.CREATE, Resource.CLUSTER, CLUSTER_NAME):
+            denied = [
+                row.name for row in topics if not self._rights.may(caller, Operation.CREATE, Resource.TOPIC, row.name)
+            ]
+            if denied:
+                for name in denied:
+                    self._rights.denied(caller, Operation.CREATE, Resource.TOPIC, name)
+                return f"; Unauthorized to CREATE on topics {', '.join(denied)}."
+        self._refused = {name: row for name, row in self._refused.items() if row[0] > now}
+        for topic in topics:
+            if topic.name not in self._coming and topic.name not in self._refused:
+                self._begin(topic, partitions[topic.name], caller, patience_s)
+        reasons = [f"{row.name} ({self._refused[row.name][1]})" for row in topics if row.name in self._refused]
+        if not reasons:
+            return ""
+        more = f" and {len(reasons) - NAMED} more" if len(reasons) > NAMED else ""
+        return f"; Creation failed: {', '.join(reasons[:NAMED])}{more}."
+
+    def _begin(self, topic: InternalTopic, partitions: int, caller: Caller, patience_s: float) -> None:
+        try:
+            command = self._topics.plan(topic.name, partitions, topic.replication or -1, configs=dict(topic.configs))
+            self._quotas.change(caller, "CreateTopics", VERSION, partitions)
+        except NebulaError as refused:
+            self._refuse(topic.name, patience_s, str(refused))
+            return
+        self._coming.add(topic.name)
+        done = self._topics.create(command)
+        done.addBoth(partial(self._over, topic.name, patience_s))
+
+    def _over(self, name: str, patience_s: float, outcome: object) -> None:
+        self._coming.discard(name)
+        if isinstance(outcome, Failure):
+            outcome.trap(NebulaError)
+            if self._cluster.topic(name) is None:  # else somebody was first
+                self._refuse(name, patience_s, outcome.getErrorMessage())
+
+    def _refuse(self, name: str, patience_s: float, why: str) -> None:
+        if len(self._refused) < MOST:
+            self._refused[name] = self._reactor.seconds() + patience_s, why

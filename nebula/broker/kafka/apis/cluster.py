@@ -1,136 +1,391 @@
-"""Calls about the cluster itself: ApiVersions, DescribeCluster, UnregisterBroker, InitProducerId."""
+"""Calls about the cluster itself: its versions, features and nodes, its Raft groups, and who coordinates what.
+
+Of the features (KIP-584) only Nebula's own, `nebula.level`, has several levels. Kafka's stand where Kafka 4.3 has them.
+"""
 
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING, Any
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any
 
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import Deferred, gatherResults, succeed
 
 from nebula import wire
 from nebula.broker.control.change_refusals import ClusterChangeRefused, UnknownNode, judged
-from nebula.broker.kafka.apis import operations
-from nebula.broker.kafka.apis.features import features
-from nebula.broker.kafka.apis.lookup import brokers
-from nebula.broker.kafka.apis.transactions import init_transactions
+from nebula.broker.control.cluster_level import ClusterLevel
+from nebula.broker.control.creation import TopicCreation
+from nebula.broker.control.identity import Identity
+from nebula.broker.control.links import Links
+from nebula.broker.control.view import ClusterView
+from nebula.broker.coordinators.consumer_groups import Coordinators
+from nebula.broker.coordinators.coordinated_topic import CoordinatedTopic
+from nebula.broker.coordinators.transaction_coordinators import TransactionCoordinators
+from nebula.broker.kafka.connection import Caller
+from nebula.broker.kafka.partition_servers import PartitionServers
 from nebula.broker.kafka.refusals import refusal
+from nebula.broker.kafka.rights import NOT_ASKED, Authorizer
+from nebula.broker.replicas.replica import Replica
+from nebula.broker.replicas.replicas import Replicas
 from nebula.cluster.access.acls import Resource
 from nebula.cluster.commands import UnregisterNode
-from nebula.model import NebulaError
-from nebula.wire import errors
-
-if TYPE_CHECKING:
-    from nebula.broker.kafka.broker import Caller, KafkaBroker
-    from nebula.wire.bodies.core import (
-        ApiVersionsAnswer,
-        ApiVersionsRequest,
-        DescribeClusterAnswer,
-        DescribeClusterAnswerBrokers,
-        DescribeClusterRequest,
-        InitProducerIdAnswer,
-        InitProducerIdRequest,
-    )
-    from nebula.wire.bodies.describe import UnregisterBrokerAnswer, UnregisterBrokerRequest
+from nebula.levels import CONSUMER_PROTOCOL, FIRST, NEWEST, SHARE_GROUPS, THIRD
+from nebula.model import GroupID, NebulaError, NodeName, Voter
+from nebula.wire import bodies, errors
 
 SOFTWARE = re.compile(r"[a-zA-Z0-9](?:[a-zA-Z0-9\-.]*[a-zA-Z0-9])?")
 BROKERS, CONTROLLERS = 1, 2
 """Endpoint types of DescribeCluster (KIP-919)."""
+LEVEL = "nebula.level"
+"""Which releases of Nebula work together in this cluster (`nebula.levels`)."""
+KAFKA_FEATURES = {
+    "metadata.version": (30, FIRST),  # clients and tools read a broker's age from it
+    "transaction.version": (2, THIRD),  # Java's producer gets a new epoch with each transaction (KIP-890)
+    "group.version": (1, CONSUMER_PROTOCOL),  # KIP-848
+    "share.version": (1, SHARE_GROUPS),  # KIP-932
+    "streams.version": (1, CONSUMER_PROTOCOL),  # KIP-1071
+    "kraft.version": (
+        1,
+        FIRST,
+    ),  # these two mean nothing here, and `kafka-_features upgrade --release-version` names them
+    "eligible.leader.replicas.version": (1, FIRST),
+}
+"""Name -> its one level, and the level of Nebula at which all nodes know it."""
+SUPPORTED = {LEVEL: (FIRST, NEWEST)} | {name: (level, level) for name, (level, _since) in KAFKA_FEATURES.items()}
+"""Name -> lowest and highest level."""
+CONTROLLER_NAME = "__cluster_metadata"
+"""Kafka's name of what group 0 is here."""
+NOBODY: bodies.DescribeQuorumAnswerPartitions = {
+    "leader_id": 0, "leader_epoch": 0, "high_watermark": 0, "current_voters": [], "observers": [],
+}  # fmt: skip
+"""What stands beside an error, as in Kafka."""
+GROUPS, TRANSACTIONS, SHARE_GROUPS = 0, 1, 2
+"""Kinds of keys."""
+NAMES = {GROUPS: "consumer groups", TRANSACTIONS: "transactions", SHARE_GROUPS: "states of share groups"}
+COORDINATOR_S = 1.0
+"""How long the call waits for the coordinators' topic and its leaders, the first time."""
 
 
-def api_versions(broker: KafkaBroker, body: ApiVersionsRequest, version: int, caller: Caller) -> ApiVersionsAnswer:
-    """The call (gotchas 1-3). Produce advertises 0 for old librdkafka; 0-2 are not served (gotcha 6)."""
-    code = 0
-    if version >= 3:
-        names = (body["client_software_name"], body["client_software_version"])
-        code = 0 if all(SOFTWARE.fullmatch(n) for n in names) else errors.INVALID_REQUEST
-        caller.connection.software = names[0]
-    if code:
-        return {"error_code": code, "api_keys": [], "throttle_time_ms": 0}
-    return {
-        "error_code": 0,
-        "api_keys": [{"api_key": k, "min_version": v[0], "max_version": v[1]} for k, v in sorted(wire.SERVED.items())],
-        "throttle_time_ms": 0,
-        **features(broker, version),
-    }
+@dataclass(eq=False, repr=False)
+class ClusterApi:
+    """Versions, features and nodes."""
 
+    cluster: ClusterView
+    partitions: PartitionServers
+    rights: Authorizer
+    identity: Identity
+    level: ClusterLevel
+    awaited: Callable[[], str]
 
-def describe_cluster(
-    broker: KafkaBroker, body: DescribeClusterRequest, version: int, caller: Caller
-) -> DescribeClusterAnswer:
-    """The call. Nodes that cannot be reached from here are "fenced": listed only from version 2 on, when asked for."""
-    kind = body.get("endpoint_type", 1)
-    if kind != BROKERS:
-        code = errors.MISMATCHED_ENDPOINT_TYPE if kind == CONTROLLERS else errors.UNSUPPORTED_ENDPOINT_TYPE
-        text = "controllers have no endpoints of their own" if kind == CONTROLLERS else f"no endpoint type {kind}"
-        return {"error_code": code, "error_message": text, "cluster_id": "", "brokers": []}
-    if broker.awaited() and not broker.cluster.formed:
-        text = f"{broker.cluster.me.node} belongs to no cluster yet: {broker.awaited()}"
-        return {"error_code": errors.LEADER_NOT_AVAILABLE, "error_message": text, "cluster_id": "", "brokers": []}
-    up = {broker.node_id(name) for name in broker.cluster.up()}
-    rows: list[DescribeClusterAnswerBrokers] = [
-        {
-            "broker_id": row["node_id"], "host": row["host"], "port": row["port"], "rack": row["rack"],
-            "is_fenced": row["node_id"] not in up,
+    def api_versions(self, body: bodies.ApiVersionsRequest, version: int, caller: Caller) -> bodies.ApiVersionsAnswer:
+        """ApiVersions (gotchas 1-3). Produce advertises 0 for old librdkafka; 0-2 are not served (gotcha 6)."""
+        code = 0
+        if version >= 3:
+            names = (body["client_software_name"], body["client_software_version"])
+            code = 0 if all(SOFTWARE.fullmatch(n) for n in names) else errors.INVALID_REQUEST
+            caller.connection.software = names[0]
+        if code:
+            return {"error_code": code, "api_keys": [], "throttle_time_ms": 0}
+        return {
+            "error_code": 0,
+            "api_keys": [
+                {"api_key": k, "min_version": v[0], "max_version": v[1]} for k, v in sorted(wire.SERVED.items())
+            ],
+            "throttle_time_ms": 0,
+            **self._features(version),
         }
-        for row in brokers(broker, caller, absent=True)
-    ]  # fmt: skip
-    if not body.get("include_fenced_brokers"):
-        rows = [row for row in rows if not row["is_fenced"]]
-    return {
-        "throttle_time_ms": 0,
-        "error_code": 0,
-        "endpoint_type": 1,
-        "cluster_id": broker.identity.cluster,
-        "controller_id": broker.controller_id,
-        "brokers": rows,
-        "cluster_authorized_operations": (
-            operations.allowed(broker, caller, Resource.CLUSTER)
-            if body["include_cluster_authorized_operations"]
-            else operations.NOT_ASKED
-        ),
-    }
+
+    def describe_cluster(
+        self, body: bodies.DescribeClusterRequest, version: int, caller: Caller
+    ) -> bodies.DescribeClusterAnswer:
+        """Nodes that cannot be reached from here are "fenced": listed only from version 2 on, when asked for."""
+        kind = body.get("endpoint_type", 1)
+        if kind != BROKERS:
+            code = errors.MISMATCHED_ENDPOINT_TYPE if kind == CONTROLLERS else errors.UNSUPPORTED_ENDPOINT_TYPE
+            text = "controllers have no endpoints of their own" if kind == CONTROLLERS else f"no endpoint type {kind}"
+            return {"error_code": code, "error_message": text, "cluster_id": "", "brokers": []}
+        if self.awaited() and not self.cluster.formed:
+            text = f"{self.cluster.me.node} belongs to no cluster yet: {self.awaited()}"
+            return {"error_code": errors.LEADER_NOT_AVAILABLE, "error_message": text, "cluster_id": "", "brokers": []}
+        up = {self.cluster.node_id(name) for name in self.cluster.up()}
+        rows: list[bodies.DescribeClusterAnswerBrokers] = [
+            {
+                "broker_id": row["node_id"], "host": row["host"], "port": row["port"], "rack": row["rack"],
+                "is_fenced": row["node_id"] not in up,
+            }
+            for row in self.partitions.brokers(caller, absent=True)
+        ]  # fmt: skip
+        if not body.get("include_fenced_brokers"):
+            rows = [row for row in rows if not row["is_fenced"]]
+        return {
+            "throttle_time_ms": 0,
+            "error_code": 0,
+            "endpoint_type": 1,
+            "cluster_id": self.identity.cluster,
+            "controller_id": self.cluster.controller_id,
+            "brokers": rows,
+            "cluster_authorized_operations": (
+                self.rights.allowed(caller, Resource.CLUSTER)
+                if body["include_cluster_authorized_operations"]
+                else NOT_ASKED
+            ),
+        }
+
+    def unregister_broker(
+        self, body: bodies.UnregisterBrokerRequest, version: int, caller: Caller
+    ) -> bodies.UnregisterBrokerAnswer | Deferred[bodies.UnregisterBrokerAnswer]:
+        """UnregisterBroker: the end of a node that will not come back. One that is up is refused, and one that still has replicas: they are
+        to be moved first."""
+        wanted = body["broker_id"]
+        name = next((n for n, info in self.cluster.state.nodes.items() if info.node_id == wanted), None)
+        if name is None:
+            return _refused(UnknownNode(f"Broker ID {wanted} is not currently registered"))
+        if self.cluster.is_there(name):
+            return _refused(ClusterChangeRefused(f"{name} (self {wanted}) is up: stop it first"))
+        done = self.cluster.submit(UnregisterNode(name)).addCallback(judged)
+        gone: bodies.UnregisterBrokerAnswer = {"throttle_time_ms": 0, "error_code": 0, "error_message": ""}
+        return done.addCallbacks(lambda _outcome: gone, lambda failure: _refused(failure.value))
+
+    def _finalized(self) -> dict[str, int]:
+        known = {name: level for name, (level, since) in KAFKA_FEATURES.items() if self.cluster.finalized(since)}
+        return {LEVEL: self.cluster.state.level, **known}
+
+    def _features(self, version: int) -> bodies.ApiVersionsAnswer:
+        """The tagged fields of ApiVersions; none before the cluster has a state to be of."""
+        controller = self.cluster.controller
+        if version < 3 or controller is None:
+            return {}
+        return {
+            "supported_features": [
+                {"name": name, "min_version": low, "max_version": high} for name, (low, high) in SUPPORTED.items()
+            ],
+            "finalized_features": [
+                {"name": name, "min_version_level": level, "max_version_level": level}
+                for name, level in self._finalized().items()
+            ],
+            "finalized_features_epoch": controller.applied,
+        }
+
+    def update_features(
+        self, body: bodies.UpdateFeaturesRequest, version: int, caller: Caller
+    ) -> Deferred[bodies.UpdateFeaturesAnswer]:
+        return Deferred.fromCoroutine(self._update(body))
+
+    async def _update(self, body: bodies.UpdateFeaturesRequest) -> bodies.UpdateFeaturesAnswer:
+        """Only Nebula's own feature has several levels. All updates are carried out, or none."""
+        wanted = {update["feature"]: update["max_version_level"] for update in body["feature_updates"]}
+        refusal = next(filter(None, (self._refusal(name, level) for name, level in wanted.items())), None)
+        if refusal is None and LEVEL in wanted and not body.get("validate_only"):
+            try:
+                await self.level.finalize(wanted[LEVEL])
+            except NebulaError as refused:
+                refusal = str(refused)
+        if refusal is not None:
+            text = f"The update failed for all _features since the following feature had an error: {refusal}"
+            return {"error_code": errors.INVALID_UPDATE_VERSION, "error_message": text, "results": []}
+        return {
+            "throttle_time_ms": 0, "error_code": 0, "error_message": None,
+            "results": [{"feature": update["feature"], "error_code": 0} for update in body["feature_updates"]],
+        }  # fmt: skip
+
+    def _refusal(self, name: str, level: int) -> str | None:
+        text = f"Invalid update version {level} for feature {name}."
+        if name not in SUPPORTED:
+            return f"{text} This cluster does not support this feature."
+        low, high = SUPPORTED[name]
+        if not low <= level <= high:
+            return f"{text} This cluster only supports versions {low}-{high}"
+        return None if name in self._finalized() else f"{text} It comes with the cluster's next level: nebula upgrade"
 
 
-def unregister_broker(
-    broker: KafkaBroker, body: UnregisterBrokerRequest, version: int, caller: Caller
-) -> UnregisterBrokerAnswer | Deferred[UnregisterBrokerAnswer]:
-    """The call: the end of a node that will not come back. One that is up is refused, and one that still has replicas: they are to
-    be moved first."""
-    wanted = body["broker_id"]
-    name = next((n for n, info in broker.cluster.state.nodes.items() if info.node_id == wanted), None)
-    if name is None:
-        return _refused(UnknownNode(f"Broker ID {wanted} is not currently registered"))
-    if broker.cluster.is_there(name):
-        return _refused(ClusterChangeRefused(f"{name} (broker {wanted}) is up: stop it first"))
-    done = broker.cluster.submit(UnregisterNode(name)).addCallback(judged)
-    gone: UnregisterBrokerAnswer = {"throttle_time_ms": 0, "error_code": 0, "error_message": ""}
-    return done.addCallbacks(lambda _outcome: gone, lambda failure: _refused(failure.value))
-
-
-def _refused(error: BaseException) -> UnregisterBrokerAnswer:
+def _refused(error: BaseException) -> bodies.UnregisterBrokerAnswer:
     return {"throttle_time_ms": 0, **refusal(error)}
 
 
-def init_producer_id(
-    broker: KafkaBroker, body: InitProducerIdRequest, version: int, caller: Caller
-) -> InitProducerIdAnswer | Deferred[InitProducerIdAnswer]:
-    """The call. Without a transactional id, each producer gets an id nobody had, whatever id it names (some name 0 when they have none).
+@dataclass(eq=False, repr=False)
+class QuorumApi:
+    """A Raft group as its leader sees it. Kafka tells that of its metadata; here any partition may be asked for."""
 
-    Two producers with one id would take each other's records for retries, which are answered and not stored.
-    """
-    if body["transactional_id"] is not None:
-        return Deferred.fromCoroutine(init_transactions(broker, body, version))
-    if (body.get("producer_id", -1) == -1) != (body.get("producer_epoch", -1) == -1):
-        return {"error_code": errors.INVALID_REQUEST, "producer_id": -1, "producer_epoch": -1}
+    cluster: ClusterView
+    replicas: Replicas
+    peers: Links
 
-    def given(number: int) -> InitProducerIdAnswer:
-        return {"error_code": 0, "producer_id": number, "producer_epoch": 0, "throttle_time_ms": 0}
+    def describe_quorum(
+        self, body: bodies.DescribeQuorumRequest, version: int, caller: Caller
+    ) -> Deferred[bodies.DescribeQuorumAnswer]:
+        """DescribeQuorum; whoever leads is asked."""
+        topics = body["topics"]
+        waits = [
+            gatherResults([self._one(t["topic_name"], p["partition_index"]) for p in t["partitions"]]) for t in topics
+        ]
 
-    def refused(failure: Any) -> InitProducerIdAnswer:
-        """As Kafka says it. For COORDINATOR_NOT_AVAILABLE Java's client looks for a coordinator of its transactional id, and
-        an idempotent producer has none. kafka-python 3.0 never recovers from it: it asks for the coordinator of null again and
-        again, and each time its connection is closed."""
-        failure.trap(NebulaError)
-        return {"error_code": errors.COORDINATOR_LOAD_IN_PROGRESS, "producer_id": -1, "producer_epoch": -1}
+        def answered(rows: list[list[bodies.DescribeQuorumAnswerPartitions]]) -> bodies.DescribeQuorumAnswer:
+            pairs = zip(topics, rows, strict=True)
+            members = {
+                row["replica_id"] for parts in rows for p in parts for row in (*p["current_voters"], *p["observers"])
+            }
+            return {
+                "error_code": 0, "error_message": None, "nodes": self._nodes(members),
+                "topics": [{"topic_name": topic["topic_name"], "partitions": parts} for topic, parts in pairs],
+            }  # fmt: skip
 
-    return broker.producer_ids.take().addCallbacks(given, refused)
+        return gatherResults(waits).addCallback(answered)
+
+    def _one(self, name: str, index: int) -> Deferred[bodies.DescribeQuorumAnswerPartitions]:
+        row: bodies.DescribeQuorumAnswerPartitions = {
+            "partition_index": index,
+            "error_code": 0,
+            "error_message": None,
+            **NOBODY,
+        }
+
+        def told(answer: dict[str, Any]) -> bodies.DescribeQuorumAnswerPartitions:
+            return {**row, **_decoded(answer)}
+
+        def refused(code: int) -> bodies.DescribeQuorumAnswerPartitions:
+            return {**row, "error_code": code}
+
+        group = self._group(name, index)
+        if group is None:
+            return succeed(refused(errors.UNKNOWN_TOPIC_OR_PARTITION))
+        local = self.replicas.groups.get(group)
+        if local is not None and local.leads:
+            return succeed(told(self.described(group)))
+        leader = self.cluster.leader(group)[0]
+        if leader is None or leader == self.cluster.me.node:
+            return succeed(refused(errors.LEADER_NOT_AVAILABLE))
+        asked = self.peers.call(leader, "quorum", group)
+        return asked.addCallbacks(told, lambda _gone: refused(errors.LEADER_NOT_AVAILABLE))
+
+    def _group(self, name: str, index: int) -> GroupID | None:
+        if name == CONTROLLER_NAME:
+            return 0 if index == 0 else None
+        topic = self.cluster.topic(name)
+        return topic.partitions[index].group if topic is not None and 0 <= index < len(topic.partitions) else None
+
+    def described(self, group: GroupID) -> dict[str, Any]:
+        """The group as this broker, its leader, sees it, as JSON values; an error if it is not."""
+        replica = self.replicas.groups.get(group)
+        if replica is None or not replica.leads:
+            return {"error_code": errors.NOT_LEADER_OR_FOLLOWER}
+        members = replica.members
+        return {
+            "leader_id": self.cluster.my_id,
+            "leader_epoch": replica.term,
+            "high_watermark": replica.high_watermark,
+            "current_voters": [self._replica(replica, voter) for voter in members.voters],
+            "observers": [self._replica(replica, voter) for voter in members.learners],
+        }
+
+    def _replica(self, replica: Replica, voter: Voter) -> dict[str, Any]:
+        heard = int((time.time() - (replica.members.silence_s(voter) or 0.0)) * 1000)
+        end = replica.end if voter == self.cluster.me else replica.members.progress(voter)
+        caught_up = voter == self.cluster.me or (self.peers.connected(voter) and end >= replica.commit)
+        return {
+            "replica_id": self.cluster.node_id(voter.node),
+            "replica_directory_id": voter.incarnation,
+            "log_end_offset": end.offset,
+            "last_fetch_timestamp": heard,
+            "last_caught_up_timestamp": heard if caught_up else -1,
+        }
+
+    def _nodes(self, members: set[int]) -> list[bodies.DescribeQuorumAnswerNodes]:
+        """Where the members' Raft listens."""
+        infos = sorted(self.cluster.state.nodes.values(), key=lambda info: info.node_id)
+        return [
+            {"node_id": info.node_id, "listeners": [{"name": "CONTROLLER", "host": host, "port": port}]}
+            for info in infos
+            if info.node_id in members
+            for host, port in [info.raft_address]
+        ]
+
+
+def _decoded(answer: dict[str, Any]) -> Any:
+    """Incarnations are the disks' ids, as text between nodes and as bytes to clients."""
+    rows = [*answer.get("current_voters", ()), *answer.get("observers", ())]
+    for row in rows:
+        row["replica_directory_id"] = bytes.fromhex(row["replica_directory_id"])
+    return answer
+
+
+@dataclass(eq=False, repr=False)
+class CoordinatorApi:
+    """Which node answers for a group or a transactional id."""
+
+    cluster: ClusterView
+    partitions: PartitionServers
+    topics: TopicCreation
+    groups: Coordinators
+    transactions: TransactionCoordinators
+
+    def find_coordinator(
+        self, body: bodies.FindCoordinatorRequest, version: int, caller: Caller
+    ) -> bodies.FindCoordinatorAnswer | Deferred[bodies.FindCoordinatorAnswer]:
+        """The topic of the coordinators is made by the first that asks."""
+        keys = body["coordinator_keys"] if version >= 4 else [body["key"]]
+        kind = body.get("key_type", GROUPS)
+        topic = self._coordinators(kind)
+
+        def answer(_none: None) -> bodies.FindCoordinatorAnswer:
+            rows = [self._row(caller, key, topic) if topic else _none_of(key, kind, version) for key in keys]
+            if version >= 4:
+                return {"throttle_time_ms": 0, "coordinators": rows}
+            row = rows[0]
+            return {
+                "throttle_time_ms": 0, "error_code": row["error_code"], "error_message": row["error_message"],
+                "node_id": row["node_id"], "host": row["host"], "port": row["port"],
+            }  # fmt: skip
+
+        if topic is None:
+            return answer(None)
+
+        def leaders() -> list[NodeName | None]:
+            return [self._leader(topic, key) for key in keys]
+
+        if {*leaders()} <= {self.cluster.me.node}:
+            return answer(None)
+        # Who lost its connection to a dying coordinator asks at once, and would be sent back there: it then waits a second.
+        made = self.cluster.peer_check.wait().addCallback(lambda _none: self.topics.ensure(topic.name))
+        return made.addCallback(
+            lambda _none: self.cluster.wait_until(lambda: all(leaders()), COORDINATOR_S)
+        ).addCallback(answer)
+
+    def _coordinators(self, kind: int) -> CoordinatedTopic[Any] | None:
+        if kind == TRANSACTIONS:  # nodes of earlier releases cannot keep what partitions know of them
+            known = self.cluster.finalized(THIRD) or not self.cluster.caught_up  # one that has just started cannot say
+            return self.transactions if known else None
+        return self.groups if kind == GROUPS else None
+
+    def _leader(self, topic: CoordinatedTopic[Any], key: str) -> NodeName | None:
+        """The node that coordinates a key, if it can be reached."""
+        place = topic.place_of(key)
+        return self.cluster.live_leader(place[1])[0] if place is not None else None
+
+    def _row(self, caller: Caller, key: str, topic: CoordinatedTopic[Any]) -> bodies.FindCoordinatorAnswerCoordinators:
+        wanted = self.cluster.node_id(self._leader(topic, key))
+        found = next((b for b in self.partitions.brokers(caller) if b["node_id"] == wanted), None)
+        if found is None:
+            return _not_found(
+                key, errors.COORDINATOR_NOT_AVAILABLE, f"the coordinator of {key} is being elected; try again"
+            )
+        return {
+            "key": key, "node_id": wanted, "host": found["host"], "port": found["port"], "error_code": 0, "error_message": None,
+        }  # fmt: skip
+
+
+def _none_of(key: str, kind: int, version: int) -> bodies.FindCoordinatorAnswerCoordinators:
+    """Keys of this kind have no coordinators here."""
+    if kind not in NAMES:
+        return _not_found(key, errors.INVALID_REQUEST, f"there is no kind {kind} of key")
+    text = f"{NAMES[kind]} are not served by this cluster"
+    if kind == TRANSACTIONS:
+        text += " before all its nodes are upgraded, and `nebula upgrade` was run"
+    # What ends the search in each client: librdkafka (version 2) knows the first code alone, Java tells the text with others.
+    final = errors.TRANSACTIONAL_ID_AUTHORIZATION_FAILED if version < 3 else errors.UNSUPPORTED_VERSION
+    return _not_found(key, final, text)
+
+
+def _not_found(key: str, code: int, text: str) -> bodies.FindCoordinatorAnswerCoordinators:
+    return {"key": key, "node_id": -1, "host": "", "port": -1, "error_code": code, "error_message": text}

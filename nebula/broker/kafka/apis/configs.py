@@ -1,41 +1,54 @@
-"""DescribeConfigs: every config with its value, where that comes from, and what it does.
+"""Calls about configs of topics, groups, brokers and the cluster: every config with its value, where that comes from, and what it does.
 
-The coordinator of a group also tells what it knows of it, as the value of PORTRAIT. That also works from
-another machine, where the node's HTTP pages cannot be reached.
+A change is checked here, decided by the controller's log, and in force on a node as soon as it has applied it. A node's own settings are
+read-only configs, under Kafka's names where it has them.
+
+What Kafka's protocol has no call for travels as configs too, so it needs a client's login and rights, and works from machines that cannot
+reach the node's HTTP port: reports (PREFIX), orders (ORDER), and what a coordinator knows of a group (PORTRAIT).
 """
 
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Mapping
-from typing import TYPE_CHECKING
+from collections import Counter
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import MISSING, dataclass
+from functools import partial
+from typing import TYPE_CHECKING, Any, NamedTuple
 
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import Deferred, gatherResults, succeed
 
-from nebula.broker.coordinators.consumer_groups import usual_configs
-from nebula.broker.kafka.apis.reports import PREFIX, reports
-from nebula.broker.kafka.apis.static_configs import Static, static_configs
-from nebula.broker.kafka.refusals import code_of
-from nebula.cluster.config_edits import BROKER_NAMES, CLUSTER
-from nebula.cluster.configs import DEFINITIONS, Definition
-from nebula.cluster.group_configs import GROUPS, cluster_name, in_effect
+from nebula.broker.control.change_refusals import ConfigRefused, NotCaughtUp, UnknownTopic, judged
+from nebula.broker.control.links import Addresses
+from nebula.broker.control.view import ClusterView
+from nebula.broker.coordinators.consumer_groups import Coordinators, usual_configs
+from nebula.broker.kafka.connection import Caller
+from nebula.broker.kafka.refusals import code_of, refusal
+from nebula.broker.kafka.rights import Authorizer
+from nebula.broker.kafka.server import MAX_FRAME
+from nebula.broker.settings import SETTABLE, NodeSettings, meanings
+from nebula.cluster.access.acls import CLUSTER_NAME, Operation
+from nebula.cluster.access.acls import Resource as Resource
+from nebula.cluster.access.users import SetCredential
+from nebula.cluster.commands import EditConfigs
+from nebula.cluster.config_edits import BROKER, BROKER_NAMES, CLUSTER, OPERATIONS, Edit, edited, validate_topic
+from nebula.cluster.configs import DEFINITIONS, BadConfig, Definition
+from nebula.cluster.group_configs import GROUPS, cluster_name, in_effect, validate_defaults, validate_group
 from nebula.cluster.groups import GroupError
 from nebula.cluster.topics import BadTopicName, validate_name
-from nebula.wire import errors
+from nebula.model import NebulaError
+from nebula.wire import bodies, errors
+from nebula.wire.scram import HASHES, ITERATIONS, MOST_ITERATIONS
 
 if TYPE_CHECKING:
-    from nebula.broker.kafka.broker import Caller, KafkaBroker
-    from nebula.wire.bodies.admin import (
-        DescribeConfigsAnswer,
-        DescribeConfigsAnswerConfigs,
-        DescribeConfigsAnswerResults,
-        DescribeConfigsAnswerSynonyms,
-        DescribeConfigsRequest,
-        DescribeConfigsRequestResources,
-    )
+    ConfigResource = bodies.AlterConfigsRequestResources | bodies.IncrementalAlterConfigsRequestResources
 
-TOPIC, BROKERS, GROUP = 2, 4, 32
-"""Kafka's numbers of resource types. Others (loggers, client metrics) have no configs here."""
+TOPIC, BROKERS, BROKER_LOGGER, CLIENT_METRICS, GROUP = 2, 4, 8, 16, 32
+"""Kafka's numbers of resource types."""
+AnswerReport = Callable[[str, Caller], Awaitable[Any]]
+"""What the console's API answers to a path."""
+CarryOutOrder = Callable[[str, str, Caller], Awaitable[None]]
+"""Carries out what a person orders this node to do: its name and a value."""
 PORTRAIT = Definition(
     name="nebula.portrait",
     type="string",
@@ -46,10 +59,403 @@ SOURCE_TOPIC, SOURCE_BROKER, SOURCE_CLUSTER, SOURCE_STATIC, SOURCE_DEFAULT = 1, 
 SOURCE_GROUP = 8
 TYPES = {"boolean": 1, "string": 2, "int": 3, "short": 4, "long": 5, "double": 6, "list": 7, "class": 8, "password": 9}
 NOT_BUILT = {
-    8: "Nebula has no loggers to set: a node's log has the level that it was started with.",
-    16: "Nebula takes no metrics from clients (KIP-714).",
+    BROKER_LOGGER: "Nebula has no loggers to set: a node's log has the level that it was started with.",
+    CLIENT_METRICS: "Nebula takes no metrics from clients (KIP-714).",
 }
 """Kafka's other resource types."""
+PREFIX = "nebula.api/"
+"""Then comes a path below /api, with its parameters."""
+MOST = 32_767
+"""Bytes of a string in Kafka's protocol. A longer report is told in parts, which are configs of the same name."""
+
+
+class KafkaName(NamedTuple):
+    """What Kafka calls a setting."""
+
+    kafka: str
+    type: str
+    per: float = 0
+    """How many of Kafka's units one of ours is; 0 for what is no number of seconds."""
+
+
+MS, MINUTES = 1000, 1 / 60
+NAMES = {
+    "auto_create": KafkaName("auto.create.topics.enable", "boolean"),
+    "super_users": KafkaName("super.users", "string"),
+    "rack": KafkaName("broker.rack", "string"),
+    "data_dir": KafkaName("log.dirs", "string"),
+    "partitions": KafkaName("num.partitions", "int"),
+    "offsets_partitions": KafkaName("offsets.topic.num.partitions", "int"),
+    "group_initial_delay": KafkaName("group.initial.rebalance.delay.ms", "int", MS),
+    "group_session_min": KafkaName("group.min.session.timeout.ms", "int", MS),
+    "group_session_max": KafkaName("group.max.session.timeout.ms", "int", MS),
+    "group_max_size": KafkaName("group.max.size", "int"),
+    "group_consumer_session": KafkaName("group.consumer.session.timeout.ms", "int", MS),
+    "group_consumer_heartbeat": KafkaName("group.consumer.heartbeat.interval.ms", "int", MS),
+    "offset_metadata_max": KafkaName("offset.metadata.max.bytes", "int"),
+    "offsets_retention": KafkaName("offsets.retention.minutes", "int", MINUTES),
+    "offsets_retention_check": KafkaName("offsets.retention.check.interval.ms", "long", MS),
+    "client_idle": KafkaName("connections.max.idle.ms", "long", MS),
+    "connections": KafkaName("max.connections", "int"),
+    "connections_each": KafkaName("max.connections.per.ip", "int"),
+    "retention_check": KafkaName("log.retention.check.interval.ms", "long", MS),
+}
+"""The others are listed as ``nebula.`` and their own name."""
+SECRET = ("password", "secret", "token")
+"""A setting with one of these in its name is shown without its value."""
+PLACES = ("host", "port", "listen_clients")
+
+
+class Static(NamedTuple):
+    """One config of a node that only a restart changes; `definition.default` is empty if it has none."""
+
+    definition: Definition
+    value: str
+    given: bool
+    """By a flag, a variable or the file, at whatever value."""
+
+
+ORDER = "nebula.do/"
+"""Then comes the name of an order."""
+EditPlan = Callable[[str, str], EditConfigs]
+"""Makes the command for what is asked for, from the kind of a resource and its name."""
+_FOLLOWS = (
+    "broker.id",
+    "node.id",
+    "process.roles",
+    "log.dir",
+    "default.replication",
+    "offsets.topic.",
+    "delete.topic.",
+    "socket.",
+)
+REASONS = (
+    (_FOLLOWS, "it follows from how nodes are started"),
+    (("listener", "advertised.", "ssl.", "sasl."), "listeners are made at a node's start"),
+    (("log.cleaner.",), "compaction has no buffers and threads to set"),
+    (("num.", "background."), "a node has one thread for everything but its disk"),
+    (("max.connection.",), "quotas for addresses bound how many connections are made a second"),
+    (("remote.", "log.local."), "there is no tiered storage"),
+    (("metric.",), "metrics are read over HTTP"),
+)
+"""How names of Kafka's configs begin, and why they cannot be set; the first that fits counts."""
+CREDENTIALS = "credentials"
+"""The report of what the cluster checks passwords with, for a backup, and the order that sets one. Nobody can log in with it. Who has it
+can try out passwords without being noticed, so it is told only to those who may set all passwords."""
+CredentialRow = tuple[str, str, int, str, str, str]
+"""User, mechanism, iterations; salt, stored key and server key in hex."""
+RESOURCES = (TOPIC, BROKERS, BROKER_LOGGER, CLIENT_METRICS, GROUP)
+
+
+@dataclass(eq=False, repr=False)
+class ConfigApi:
+    """Configs, reports and orders."""
+
+    cluster: ClusterView
+    rights: Authorizer
+    groups: Coordinators
+    listeners: Addresses
+    settings: NodeSettings
+    report: AnswerReport
+    order: CarryOutOrder
+
+    def describe_configs(
+        self, body: bodies.DescribeConfigsRequest, version: int, caller: Caller
+    ) -> bodies.DescribeConfigsAnswer | Deferred[bodies.DescribeConfigsAnswer]:
+        """A resource that is named twice is answered twice, as in Kafka."""
+        results = [self._resource(wanted) for wanted in body["resources"]]
+        for config in (config for result in results for config in result["configs"]):
+            if not body.get("include_synonyms"):
+                config["synonyms"] = []
+            if not body.get("include_documentation"):
+                config["documentation"] = None
+        answer: bodies.DescribeConfigsAnswer = {"throttle_time_ms": 0, "results": results}
+        if any(key.startswith(PREFIX) for wanted in body["resources"] for key in wanted["configuration_keys"] or ()):
+            return Deferred.fromCoroutine(self._with_reports(body, answer, caller))
+        return answer
+
+    async def _with_reports(
+        self, body: bodies.DescribeConfigsRequest, answer: bodies.DescribeConfigsAnswer, caller: Caller
+    ) -> bodies.DescribeConfigsAnswer:
+        for wanted, result in zip(body["resources"], answer["results"], strict=True):
+            if wanted["resource_type"] == BROKERS and not result["error_code"]:
+                keys = [key for key in wanted["configuration_keys"] or () if key.startswith(PREFIX)]
+                result["configs"] = [*result["configs"], *await self.reports(keys, caller)]
+        return answer
+
+    def _resource(self, wanted: bodies.DescribeConfigsRequestResources) -> bodies.DescribeConfigsAnswerResults:
+        kind, name, keys = wanted["resource_type"], wanted["resource_name"], wanted["configuration_keys"] or None
+        row: bodies.DescribeConfigsAnswerResults = {
+            "error_code": 0, "error_message": None, "resource_type": kind, "resource_name": name, "configs": [],
+        }  # fmt: skip
+        if kind == TOPIC:
+            try:
+                validate_name(name)
+            except BadTopicName as bad:
+                return {**row, "error_code": errors.INVALID_TOPIC_EXCEPTION, "error_message": str(bad)}
+            topic = self.cluster.topic(name)
+            if topic is None:
+                return {**row, "error_code": errors.UNKNOWN_TOPIC_OR_PARTITION, "error_message": f"no topic {name}"}
+            configs = topic_configs(topic.own, self.cluster.state.cluster_configs)
+        elif kind == BROKERS:
+            me = str(self.cluster.my_id)
+            if name not in ("", me):
+                text = f"Unexpected self id, expected {me} or empty string, but received {name}"
+                return {**row, "error_code": errors.INVALID_REQUEST, "error_message": text}
+            configs = self._broker_configs(name)
+        elif kind == GROUP:
+            try:
+                configs = self._group_configs(name) + (
+                    self._portrait(name) if keys is None or PORTRAIT.name in keys else []
+                )
+            except GroupError as refused:
+                if keys is not None:
+                    return {**row, "error_code": code_of(refused), "error_message": "ask the group's coordinator"}
+                configs = self._group_configs(name)
+        else:
+            return {**row, "error_code": errors.INVALID_REQUEST, "error_message": unsupported(kind)}
+        return {**row, "configs": [c for c in configs if keys is None or c["name"] in keys]}
+
+    def _group_configs(self, name: str) -> list[bodies.DescribeConfigsAnswerConfigs]:
+        """What is set for a group, and the defaults. The group need not exist."""
+        cluster, mine = self.cluster.state.cluster_configs, self.cluster.state.group_configs.get(name, {})
+        effective, usual, rows = in_effect(mine, cluster), usual_configs(self.settings), []
+        for key, definition in sorted(GROUPS.items()):
+            chain = [_link(key, effective[key], SOURCE_GROUP)] if key in mine else []
+            if key in (inherited := in_effect({}, cluster)):
+                chain.append(_link(cluster_name(key), inherited[key], SOURCE_CLUSTER))
+            rows.append(_row(definition, [*chain, _link(key, usual.get(key, definition.default), SOURCE_DEFAULT)]))
+        return rows
+
+    def _portrait(self, name: str) -> list[bodies.DescribeConfigsAnswerConfigs]:
+        """:raises GroupError: another node coordinates the group."""
+        told = self.groups.portrait(name)
+        link = _link(PORTRAIT.name, json.dumps(told), SOURCE_DEFAULT)
+        return [_row(PORTRAIT, [link], read_only=True)] if told else []
+
+    def _broker_configs(self, name: str) -> Iterable[bodies.DescribeConfigsAnswerConfigs]:
+        """A broker's: what can be set for the cluster or the broker, then what it was started with. No name: only what was
+        set for the whole cluster."""
+        state = self.cluster.state
+        cluster = state.cluster_configs
+        if not name:
+            return [_row(CLUSTER[key], [_link(key, value, SOURCE_CLUSTER)]) for key, value in sorted(cluster.items())]
+        mine = state.broker_configs.get(name, {})
+        rows = []
+        for definition in CLUSTER.values():
+            key = definition.name
+            chain = [_link(key, mine[key], SOURCE_BROKER)] if key in mine else []
+            chain += [_link(key, cluster[key], SOURCE_CLUSTER)] if key in cluster else []
+            rows.append(_row(definition, [*chain, _link(key, definition.default, SOURCE_DEFAULT)]))
+        rows += [_static_row(static) for static in self.static_configs()]
+        return sorted(rows, key=lambda row: row["name"])
+
+    async def reports(self, keys: Iterable[str], caller: Caller) -> list[bodies.DescribeConfigsAnswerConfigs]:
+        """The reports among these configs. A path that there is not, or that was not asked properly, has the reason in its place."""
+        rows: list[bodies.DescribeConfigsAnswerConfigs] = []
+        for key in keys:
+            try:
+                path = key.removeprefix(PREFIX)
+                told = self._credentials(caller) if path == CREDENTIALS else await self.report(path, caller)
+            except NebulaError as wrong:
+                told = {"error": {"code": wrong.code, "text": str(wrong)}}
+            text = json.dumps(told)  # all of it ASCII
+            rows += [
+                {
+                    "name": key, "value": text[at : at + MOST], "read_only": True, "is_sensitive": False, "is_default": False,
+                    "config_source": SOURCE_DEFAULT, "synonyms": [], "config_type": TYPES["string"], "documentation": None,
+                }
+                for at in range(0, len(text), MOST)
+            ]  # fmt: skip
+        return rows
+
+    def static_configs(self) -> Iterator[Static]:
+        """Every setting, and what follows from them."""
+        settings = self.settings
+        for setting in SETTABLE:
+            value = getattr(settings, setting.name)
+            name = NAMES.get(setting.name) or KafkaName(
+                "nebula." + setting.name.replace("_", "."), _kind(setting.name, value)
+            )
+            default = _text(setting.default, name) if setting.default is not MISSING else ""
+            given = (
+                setting.name in settings.given if settings.given else value != setting.default
+            )  # tests make them directly
+            doc = f"{meanings()[setting.name]} Set at the node's start."
+            yield Static(_definition(name.kafka, name.type, default, doc), _text(value, name), given)
+        for known, kind, value, given in self._derived():
+            yield Static(_definition(known, kind, ""), value, given)
+
+    def _derived(self) -> Iterator[tuple[str, str, str, bool]]:
+        """What Kafka has as settings and here follows from others, or cannot be otherwise."""
+        settings, me = self.settings, str(self.cluster.my_id)
+        nodes = len(self.cluster.state.nodes)
+        placed = not settings.given.isdisjoint(PLACES)
+        yield "broker.id", "int", me, True
+        yield "node.id", "int", me, True
+        yield "process.roles", "list", "broker,controller", False
+        yield "log.dir", "string", settings.data_dir, "data_dir" in settings.given
+        yield "listeners", "list", ",".join(self.listeners.listening_at), placed
+        yield (
+            "advertised.listeners",
+            "list",
+            ",".join(self.listeners.advertised_as),
+            placed or "advertise" in settings.given,
+        )
+        yield "default.replication.factor", "int", str(min(3, max(1, nodes))), False
+        yield "offsets.topic.replication.factor", "short", str(min(3, max(1, nodes))), False
+        yield "delete.topic.enable", "boolean", "true", False
+        yield "socket.request.max.bytes", "int", str(MAX_FRAME), False
+
+    def incremental_alter_configs(
+        self, body: bodies.IncrementalAlterConfigsRequest, version: int, caller: Caller
+    ) -> Deferred[bodies.IncrementalAlterConfigsAnswer]:
+        asked = [(resource, partial(_incremental, resource["configs"])) for resource in body["resources"]]
+        return self._alter(asked, body["validate_only"], caller)
+
+    def alter_configs(
+        self, body: bodies.AlterConfigsRequest, version: int, caller: Caller
+    ) -> Deferred[bodies.AlterConfigsAnswer]:
+        """The old call: what is not named goes back to its default."""
+        asked = [(resource, partial(_whole, resource["configs"])) for resource in body["resources"]]
+        return self._alter(asked, body["validate_only"], caller)
+
+    def _alter(
+        self, asked: Sequence[tuple[ConfigResource, EditPlan]], validate_only: bool, caller: Caller
+    ) -> Deferred[bodies.AlterConfigsAnswer]:
+        """Each resource on its own, all of its changes or none."""
+        times = Counter((resource["resource_type"], resource["resource_name"]) for resource, _plan in asked)
+        waits = []
+        for resource, plan in asked:
+            twice = times[resource["resource_type"], resource["resource_name"]] > 1
+            waits.append(self._one(resource, plan, validate_only, twice, caller))
+        return gatherResults(waits).addCallback(lambda rows: {"throttle_time_ms": 0, "responses": rows})
+
+    def _one(
+        self, resource: ConfigResource, plan: EditPlan, validate_only: bool, twice: bool, caller: Caller
+    ) -> Deferred[bodies.AlterConfigsAnswerResponses]:
+        row: bodies.AlterConfigsAnswerResponses = {
+            "error_code": 0, "error_message": None, "resource_type": resource["resource_type"],
+            "resource_name": resource["resource_name"],
+        }  # fmt: skip
+        orders = [config for config in resource["configs"] if config["name"].startswith(ORDER)]
+        if orders and not validate_only:
+            return self._ordered(resource, orders[0], caller, row)
+        try:
+            if twice:
+                raise ConfigRefused("Each resource must appear at most once.")
+            _check_names(resource["configs"])
+            kind, current, known = self._target(resource)
+            edit = plan(kind, resource["resource_name"])
+            after = edited({} if edit.replace else current, edit.edits, known)
+            if kind == "topic":
+                validate_topic(after, self.cluster.state.cluster_configs, self.cluster.state.level)
+            elif kind == "cluster":
+                validate_defaults(after)
+            elif kind == "group":
+                changed = [name for name in {*current, *after} if current.get(name) != after.get(name)]
+                validate_group(after, changed, self.cluster.state.cluster_configs, usual_configs(self.settings))
+            if validate_only:
+                return succeed(row)
+        except NebulaError as error:
+            return succeed(_refused(row, error))
+        done = self.cluster.submit(edit).addCallback(judged)
+        return done.addCallbacks(lambda _outcome: row, lambda failure: _refused(row, failure.value))
+
+    def _ordered(
+        self,
+        resource: ConfigResource,
+        order: bodies.AlterConfigsRequestConfigs,
+        caller: Caller,
+        row: bodies.AlterConfigsAnswerResponses,
+    ) -> Deferred[bodies.AlterConfigsAnswerResponses]:
+        """Not a config, but something that this node is to do, and that Kafka's protocol has no call for."""
+
+        async def done() -> bodies.AlterConfigsAnswerResponses:
+            try:
+                if len(resource["configs"]) != 1 or resource["resource_name"] != str(self.cluster.my_id):
+                    raise ConfigRefused("An order stands alone, and names the node that is asked.")
+                if not self.rights.may(caller, Operation.ALTER, Resource.CLUSTER, CLUSTER_NAME):
+                    raise ConfigRefused(self.rights.denied(caller, Operation.ALTER, Resource.CLUSTER, CLUSTER_NAME))
+                name, value = order["name"].removeprefix(ORDER), order["value"] or ""
+                await (self._put_back(value) if name == CREDENTIALS else self.order(name, value, caller))
+            except NebulaError as error:
+                return _refused(row, error if isinstance(error, ConfigRefused) else ConfigRefused(str(error)))
+            return row
+
+        return Deferred.fromCoroutine(done())
+
+    def _target(self, resource: ConfigResource) -> tuple[str, Mapping[str, str], Mapping[str, Definition]]:
+        """What kind of resource it is, what is set for it now, and what may be."""
+        kind, name, state = resource["resource_type"], resource["resource_name"], self.cluster.state
+        if not self.cluster.formed:
+            raise NotCaughtUp("the cluster is not formed yet")
+        if kind == TOPIC:
+            if not name:
+                raise ConfigRefused("Default topic resources are not allowed.")
+            if name not in state.topics.topics:
+                raise UnknownTopic(f"The topic '{name}' does not exist.")
+            return "topic", state.topics.topics[name].own, DEFINITIONS
+        if kind == BROKERS:
+            _check_settable(resource["configs"], bool(name))
+            if not name:
+                return "cluster", state.cluster_configs, CLUSTER
+            me = str(self.cluster.my_id)
+            if name != me:
+                text = f"Unexpected self id, expected {me} or empty string, but received {name}"
+                raise ConfigRefused(text)
+            return "broker", state.broker_configs.get(name, {}), BROKER
+        if kind == GROUP:
+            if not name:
+                raise ConfigRefused("Default group resources are not allowed.")
+            return "group", state.group_configs.get(name, {}), GROUPS
+        raise ConfigRefused(unsupported(kind))
+
+    def _credentials(self, caller: Caller) -> list[CredentialRow]:
+        """All credentials. :raises ConfigRefused: the caller may not change the cluster."""
+        if not self.rights.may(caller, Operation.ALTER, Resource.CLUSTER, CLUSTER_NAME):
+            raise ConfigRefused(self.rights.denied(caller, Operation.ALTER, Resource.CLUSTER, CLUSTER_NAME))
+        return [
+            (each.user, each.mechanism, each.iterations, each.salt, each.stored_key, each.server_key)
+            for _user, mine in sorted(self.cluster.state.access.users.credentials.items())
+            for _mechanism, each in sorted(mine.items())
+        ]
+
+    async def _put_back(self, value: str) -> None:
+        """Set one credential, a row of `_credentials` as JSON. :raises ConfigRefused: it is not such a row."""
+        try:
+            user, mechanism, iterations, *keys = json.loads(value)
+            salt, stored, server = (bytes.fromhex(key).hex() for key in keys)
+        except (ValueError, TypeError) as wrong:
+            raise ConfigRefused("this is no credential of a backup") from wrong
+        if (
+            not isinstance(user, str)
+            or not user
+            or mechanism not in HASHES
+            or iterations not in range(ITERATIONS, MOST_ITERATIONS + 1)
+        ):
+            raise ConfigRefused(f"the credential of {user!r} for {mechanism!r} is not valid")
+        judged(await self.cluster.submit(SetCredential(user, mechanism, iterations, salt, stored, server)))
+
+    def list_config_resources(
+        self, body: bodies.ListConfigResourcesRequest, version: int, caller: Caller
+    ) -> bodies.ListConfigResourcesAnswer:
+        """ListConfigResources (KIP-1142): what has configs. Version 0 asks for subscriptions to client metrics: there are none."""
+        kinds = body.get("resource_types") or (RESOURCES if version else (CLIENT_METRICS,))
+        if any(kind not in RESOURCES for kind in kinds):
+            return {"error_code": errors.UNSUPPORTED_VERSION, "config_resources": []}
+        state = self.cluster.state
+        names: list[tuple[int, str]] = []
+        if TOPIC in kinds:
+            names += [(TOPIC, name) for name in sorted(state.topics.topics)]
+        if BROKERS in kinds:
+            names += [(BROKERS, str(info.node_id)) for info in state.nodes.values()]
+        if GROUP in kinds:
+            names += [(GROUP, name) for name in sorted(state.group_configs)]
+        rows: list[bodies.ListConfigResourcesAnswerConfigResources] = [
+            {"resource_name": name, "resource_type": kind} for kind, name in names
+        ]
+        return {"throttle_time_ms": 0, "error_code": 0, "config_resources": rows}
 
 
 def unsupported(kind: int) -> str:
@@ -57,69 +463,9 @@ def unsupported(kind: int) -> str:
     return f"Unsupported resource type: {kind}. {NOT_BUILT.get(kind, '')}".strip()
 
 
-def describe_configs(
-    broker: KafkaBroker, body: DescribeConfigsRequest, version: int, caller: Caller
-) -> DescribeConfigsAnswer | Deferred[DescribeConfigsAnswer]:
-    """The call. A resource that is named twice is answered twice, as in Kafka."""
-    results = [_resource(broker, wanted) for wanted in body["resources"]]
-    for config in (config for result in results for config in result["configs"]):
-        if not body.get("include_synonyms"):
-            config["synonyms"] = []
-        if not body.get("include_documentation"):
-            config["documentation"] = None
-    answer: DescribeConfigsAnswer = {"throttle_time_ms": 0, "results": results}
-    if any(key.startswith(PREFIX) for wanted in body["resources"] for key in wanted["configuration_keys"] or ()):
-        return Deferred.fromCoroutine(_with_reports(broker, body, answer, caller))
-    return answer
-
-
-async def _with_reports(
-    broker: KafkaBroker, body: DescribeConfigsRequest, answer: DescribeConfigsAnswer, caller: Caller
-) -> DescribeConfigsAnswer:
-    for wanted, result in zip(body["resources"], answer["results"], strict=True):
-        if wanted["resource_type"] == BROKERS and not result["error_code"]:
-            keys = [key for key in wanted["configuration_keys"] or () if key.startswith(PREFIX)]
-            result["configs"] = [*result["configs"], *await reports(broker, keys, caller)]
-    return answer
-
-
-def _resource(broker: KafkaBroker, wanted: DescribeConfigsRequestResources) -> DescribeConfigsAnswerResults:
-    kind, name, keys = wanted["resource_type"], wanted["resource_name"], wanted["configuration_keys"] or None
-    row: DescribeConfigsAnswerResults = {
-        "error_code": 0, "error_message": None, "resource_type": kind, "resource_name": name, "configs": [],
-    }  # fmt: skip
-    if kind == TOPIC:
-        try:
-            validate_name(name)
-        except BadTopicName as bad:
-            return {**row, "error_code": errors.INVALID_TOPIC_EXCEPTION, "error_message": str(bad)}
-        topic = broker.cluster.topic(name)
-        if topic is None:
-            return {**row, "error_code": errors.UNKNOWN_TOPIC_OR_PARTITION, "error_message": f"no topic {name}"}
-        configs = topic_configs(topic.own, broker.cluster.state.cluster_configs)
-    elif kind == BROKERS:
-        me = str(broker.my_id)
-        if name not in ("", me):
-            text = f"Unexpected broker id, expected {me} or empty string, but received {name}"
-            return {**row, "error_code": errors.INVALID_REQUEST, "error_message": text}
-        configs = _broker_configs(broker, name)
-    elif kind == GROUP:
-        try:
-            configs = _group_configs(broker, name) + (
-                _portrait(broker, name) if keys is None or PORTRAIT.name in keys else []
-            )
-        except GroupError as refused:
-            if keys is not None:
-                return {**row, "error_code": code_of(refused), "error_message": "ask the group's coordinator"}
-            configs = _group_configs(broker, name)
-    else:
-        return {**row, "error_code": errors.INVALID_REQUEST, "error_message": unsupported(kind)}
-    return {**row, "configs": [c for c in configs if keys is None or c["name"] in keys]}
-
-
 def _row(
-    definition: Definition, chain: list[DescribeConfigsAnswerSynonyms], read_only: bool = False
-) -> DescribeConfigsAnswerConfigs:
+    definition: Definition, chain: list[bodies.DescribeConfigsAnswerSynonyms], read_only: bool = False
+) -> bodies.DescribeConfigsAnswerConfigs:
     """A config by its chain of synonyms: the first is the value in force."""
     return {
         "name": definition.name, "value": chain[0]["value"], "read_only": read_only, "is_sensitive": False,
@@ -128,11 +474,11 @@ def _row(
     }  # fmt: skip
 
 
-def _link(name: str, value: str, source: int) -> DescribeConfigsAnswerSynonyms:
+def _link(name: str, value: str, source: int) -> bodies.DescribeConfigsAnswerSynonyms:
     return {"name": name, "value": value, "source": source}
 
 
-def topic_configs(own: Mapping[str, str], cluster: Mapping[str, str]) -> Iterable[DescribeConfigsAnswerConfigs]:
+def topic_configs(own: Mapping[str, str], cluster: Mapping[str, str]) -> Iterable[bodies.DescribeConfigsAnswerConfigs]:
     """All configs of a topic: its own, the cluster's default, the built-in one."""
     for name, definition in sorted(DEFINITIONS.items()):
         broker_name = BROKER_NAMES.get(name, name)
@@ -143,44 +489,7 @@ def topic_configs(own: Mapping[str, str], cluster: Mapping[str, str]) -> Iterabl
         yield _row(definition, chain)
 
 
-def _group_configs(broker: KafkaBroker, name: str) -> list[DescribeConfigsAnswerConfigs]:
-    """What is set for a group, and the defaults. The group need not exist."""
-    cluster, mine = broker.cluster.state.cluster_configs, broker.cluster.state.group_configs.get(name, {})
-    effective, usual, rows = in_effect(mine, cluster), usual_configs(broker.settings), []
-    for key, definition in sorted(GROUPS.items()):
-        chain = [_link(key, effective[key], SOURCE_GROUP)] if key in mine else []
-        if key in (inherited := in_effect({}, cluster)):
-            chain.append(_link(cluster_name(key), inherited[key], SOURCE_CLUSTER))
-        rows.append(_row(definition, [*chain, _link(key, usual.get(key, definition.default), SOURCE_DEFAULT)]))
-    return rows
-
-
-def _portrait(broker: KafkaBroker, name: str) -> list[DescribeConfigsAnswerConfigs]:
-    """:raises GroupError: another node coordinates the group."""
-    told = broker.groups.portrait(name)
-    link = _link(PORTRAIT.name, json.dumps(told), SOURCE_DEFAULT)
-    return [_row(PORTRAIT, [link], read_only=True)] if told else []
-
-
-def _broker_configs(broker: KafkaBroker, name: str) -> Iterable[DescribeConfigsAnswerConfigs]:
-    """A broker's: what can be set for the cluster or the broker, then what it was started with. No name: only what was
-    set for the whole cluster."""
-    state = broker.cluster.state
-    cluster = state.cluster_configs
-    if not name:
-        return [_row(CLUSTER[key], [_link(key, value, SOURCE_CLUSTER)]) for key, value in sorted(cluster.items())]
-    mine = state.broker_configs.get(name, {})
-    rows = []
-    for definition in CLUSTER.values():
-        key = definition.name
-        chain = [_link(key, mine[key], SOURCE_BROKER)] if key in mine else []
-        chain += [_link(key, cluster[key], SOURCE_CLUSTER)] if key in cluster else []
-        rows.append(_row(definition, [*chain, _link(key, definition.default, SOURCE_DEFAULT)]))
-    rows += [_static_row(static) for static in static_configs(broker)]
-    return sorted(rows, key=lambda row: row["name"])
-
-
-def _static_row(static: Static) -> DescribeConfigsAnswerConfigs:
+def _static_row(static: Static) -> bodies.DescribeConfigsAnswerConfigs:
     """What the node was told at its start, and the default if there is one."""
     definition, value, given = static
     chain = [_link(definition.name, value, SOURCE_STATIC if given else SOURCE_DEFAULT)]
@@ -190,3 +499,80 @@ def _static_row(static: Static) -> DescribeConfigsAnswerConfigs:
     if definition.type == "password":
         return {**row, "value": None, "is_sensitive": True, "synonyms": [{**link, "value": None} for link in chain]}
     return row
+
+
+def _definition(name: str, kind: str, default: str, doc: str = "Follows from the node's other settings.") -> Definition:
+    return Definition(name=name, type=kind, default=default, doc=doc)
+
+
+def _kind(name: str, value: Any) -> str:
+    if any(word in name for word in SECRET):
+        return "password"
+    kinds: dict[type, str] = {bool: "boolean", int: "int", float: "double"}
+    return kinds.get(type(value), "string")
+
+
+def _text(value: Any, name: KafkaName) -> str:
+    if name.per:
+        return str(round(value * name.per))
+    if isinstance(value, bool):
+        return str(value).lower()
+    if isinstance(value, Mapping):
+        return ",".join(f"{node}:{':'.join(map(str, place))}" for node, place in value.items())
+    return " ".join(value) if isinstance(value, tuple) else str(value)
+
+
+def _refused(row: bodies.AlterConfigsAnswerResponses, error: BaseException) -> bodies.AlterConfigsAnswerResponses:
+    if isinstance(error, BadConfig) and row["resource_type"] == BROKERS:
+        error = ConfigRefused(str(error))  # what is wrong with a broker's is the request, as Kafka sees it
+    return {**row, **refusal(error)}
+
+
+def _check_names(configs: Sequence[bodies.AlterConfigsRequestConfigs]) -> None:
+    names = Counter(config["name"] for config in configs)
+    twice = sorted(name for name, times in names.items() if times > 1)
+    if twice:
+        raise ConfigRefused(f"Error due to duplicate config keys: {', '.join(twice)}")
+
+
+def _check_settable(configs: Sequence[bodies.AlterConfigsRequestConfigs], one_broker: bool) -> None:
+    """Check that the named configs can be set there. A config may always be deleted, as in Kafka.
+
+    :raises ConfigRefused: one of them cannot be set.
+    """
+    for name in [config["name"] for config in configs if OPERATIONS.index("delete") != config.get("config_operation")]:
+        reason = why_not(name)
+        if one_broker and name in CLUSTER and name not in BROKER:
+            reason = f"{name} holds for the whole cluster: its replicas must agree (--entity-default)."
+        if reason is not None:
+            raise ConfigRefused(reason)
+
+
+def _incremental(configs: list[bodies.IncrementalAlterConfigsRequestConfigs], kind: str, name: str) -> EditConfigs:
+    edits: list[Edit] = []
+    for config in configs:
+        number, value = config["config_operation"], config["value"]
+        if not 0 <= number < len(OPERATIONS):
+            raise ConfigRefused(f"Unknown operation type {number}")
+        if value is None and OPERATIONS[number] != "delete":
+            raise ConfigRefused(f"Null value not supported for : {config['name']}")
+        edits.append((config["name"], OPERATIONS[number], None if OPERATIONS[number] == "delete" else value))
+    return EditConfigs(kind, name, tuple(edits))
+
+
+def _whole(configs: list[bodies.AlterConfigsRequestConfigs], kind: str, name: str) -> EditConfigs:
+    for config in configs:
+        if config["value"] is None:
+            raise ConfigRefused(f"Null value not supported for : {config['name']}")
+    return EditConfigs(kind, name, tuple((c["name"], "set", c["value"]) for c in configs), replace=True)
+
+
+def why_not(name: str) -> str | None:
+    """Why a config cannot be changed while a broker runs; None for one that can be, and for names that nobody knows."""
+    if name in CLUSTER:
+        return None
+    for setting, known in NAMES.items():
+        if known.kafka == name:
+            return f"{name} cannot be changed while a broker runs: it is read at a node's start, from the setting {setting}."
+    reason = next((reason for beginnings, reason in REASONS if name.startswith(beginnings)), None)
+    return f"{name} cannot be set: {reason}." if reason is not None else None

@@ -2,32 +2,36 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+import random
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple
 
 from twisted.internet.defer import Deferred, DeferredList
 
-from nebula.broker.kafka.apis.lookup import brokers, confirm_leadership, current_leader, epoch_end
+from nebula.broker.control.view import ClusterView
+from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.long_poll import LongPoll
-from nebula.broker.kafka.partition_servers import NOBODY
+from nebula.broker.kafka.partition_servers import NOBODY, FollowerReads, PartitionServers, confirm_leadership, epoch_end
+from nebula.broker.kafka.quotas import ClientQuotas
 from nebula.broker.kafka.refusals import CallRefused, code_of, known_code
-from nebula.broker.kafka.sessions import FetchedPartition, Session, TopicKey
+from nebula.broker.kafka.rights import Authorizer
+from nebula.broker.process.clock import Clock
 from nebula.broker.replicas.replica import Replica
+from nebula.broker.replicas.replicas import Replicas
 from nebula.cluster.access.acls import Operation, Resource
 from nebula.cluster.topics import Topic
-from nebula.model import Buffer
+from nebula.model import Buffer, Offset, Term
 from nebula.records.batch import read_header
 from nebula.storage import DamagedLog
-from nebula.wire import errors
+from nebula.wire import bodies, errors
 
 if TYPE_CHECKING:
-    from nebula.broker.kafka.broker import Caller, KafkaBroker
     from nebula.wire.bodies.core import (
-        FetchAnswer,
-        FetchAnswerPartitions,
-        FetchAnswerResponses,
         FetchRequest,
+        FetchRequestForgottenTopicsData,
         FetchRequestPartitions,
+        FetchRequestTopics,
     )
 
 MAX_ANSWER = 52_428_800
@@ -38,7 +42,7 @@ READ_COMMITTED = 1
 ENDPOINTS = 16
 """First version whose answers name the nodes that lead instead."""
 MOVED = (errors.NOT_LEADER_OR_FOLLOWER, errors.FENCED_LEADER_EPOCH)
-NONE: FetchAnswerPartitions = {
+NONE: bodies.FetchAnswerPartitions = {
     "partition_index": 0, "error_code": 0, "high_watermark": -1, "last_stable_offset": -1, "log_start_offset": -1,
     "aborted_transactions": None, "preferred_read_replica": -1, "records": b"",
 }  # fmt: skip
@@ -49,7 +53,7 @@ class RememberedRow(NamedTuple):
 
     key: TopicKey
     part: FetchedPartition
-    row: FetchAnswerPartitions
+    row: bodies.FetchAnswerPartitions
     replica: Replica | None
 
 
@@ -57,10 +61,10 @@ class FetchAttempts:
     """One Fetch request: what it is answered as of now, until that is enough or its time is over."""
 
     def __init__(
-        self, broker: KafkaBroker, body: FetchRequest, version: int, caller: Caller, session: Session | None,
+        self, api: FetchApi, body: bodies.FetchRequest, version: int, caller: Caller, session: Session | None,
         incremental: bool,
     ) -> None:  # fmt: skip
-        self._broker = broker
+        self._api = api
         self._body = body
         self._version = version
         self._caller = caller
@@ -75,22 +79,22 @@ class FetchAttempts:
         self._more = False
         """More lies there than the answer takes. Then it is given at once, for whole batches seldom fill the limits exactly."""
         self._told: list[RememberedRow] = []
-        self._bad_news: list[tuple[Replica, FetchAnswerPartitions]] = []
+        self._bad_news: list[tuple[Replica, bodies.FetchAnswerPartitions]] = []
         """Rows that would make a consumer leave its place."""
-        self._most = int(min(MAX_ANSWER, broker.quotas.fetch_bytes(caller)))
+        self._most = int(min(MAX_ANSWER, api.quotas.fetch_bytes(caller)))
 
-    def start(self) -> FetchAnswer | Deferred[FetchAnswer]:
+    def start(self) -> bodies.FetchAnswer | Deferred[bodies.FetchAnswer]:
         answer, enough = self._attempt()
         if enough or self._body["max_wait_ms"] <= 0 or not self._watched:
             return self._checked(answer)
-        poll = LongPoll(self._broker.reactor, self._caller.connection, self._again, self._checked)
+        poll = LongPoll(self._api.reactor, self._caller.connection, self._again, self._checked)
         return poll.wait(self._watched, self._body["max_wait_ms"])
 
-    def _again(self, last: bool) -> tuple[FetchAnswer, bool]:
+    def _again(self, last: bool) -> tuple[bodies.FetchAnswer, bool]:
         self._expired = last
         return self._attempt()
 
-    def _checked(self, answer: FetchAnswer) -> FetchAnswer | Deferred[FetchAnswer]:
+    def _checked(self, answer: bodies.FetchAnswer) -> bodies.FetchAnswer | Deferred[bodies.FetchAnswer]:
         """The answer, once no leader that was replaced tells bad news."""
         if not self._bad_news:
             return self._remember(answer)
@@ -100,7 +104,7 @@ class FetchAttempts:
         ]
         return DeferredList(waits).addCallback(lambda _done: self._remember(answer))
 
-    def _remember(self, answer: FetchAnswer) -> FetchAnswer:
+    def _remember(self, answer: bodies.FetchAnswer) -> bodies.FetchAnswer:
         """The answer is given: what it tells need not be told again in this session."""
         session = self._session
         if session is not None:
@@ -131,16 +135,16 @@ class FetchAttempts:
             for key, topic in self._session.topics.items():
                 yield key, topic.name, topic.topic_id, topic.partitions.values()
 
-    def _attempt(self) -> tuple[FetchAnswer, bool]:
+    def _attempt(self) -> tuple[bodies.FetchAnswer, bool]:
         """The answer as of now, and whether it may be given at once."""
         self._bad_news = []
         left, self._more = min(self._body["max_bytes"], self._most, self._caller.connection.answer_limit()), False
         total, urgent, moved, watched = 0, False, False, []
-        responses: list[FetchAnswerResponses] = []
-        told, session, incremental, guarded = [], self._session, self._incremental, self._broker.guarded
+        responses: list[bodies.FetchAnswerResponses] = []
+        told, session, incremental, guarded = [], self._session, self._incremental, self._api.rights.guarded
         for key, name, topic_id, parts in self._topics():
-            topic = self._broker.cluster.topic(name, topic_id)
-            rows: list[FetchAnswerPartitions] = []
+            topic = self._api.cluster.topic(name, topic_id)
+            rows: list[bodies.FetchAnswerPartitions] = []
             refused = guarded and not self._readable(topic.name if topic is not None else name)
             for part in parts:
                 if incremental and not refused:
@@ -168,9 +172,9 @@ class FetchAttempts:
         if not self._watched:
             self._watched = watched
         self._told = told
-        answer: FetchAnswer = {"throttle_time_ms": 0, "error_code": 0, "session_id": 0, "responses": responses}
+        answer: bodies.FetchAnswer = {"throttle_time_ms": 0, "error_code": 0, "session_id": 0, "responses": responses}
         if moved and self._version >= ENDPOINTS:
-            answer["node_endpoints"] = brokers(self._broker, self._caller)
+            answer["node_endpoints"] = self._api.partitions.brokers(self._caller)
         return answer, urgent or self._more or total >= self._wants
 
     def _readable(self, name: str) -> bool:
@@ -178,9 +182,9 @@ class FetchAttempts:
 
         An id that no topic has is no secret.
         """
-        if not name or self._broker.may(self._caller, Operation.READ, Resource.TOPIC, name):
+        if not name or self._api.rights.may(self._caller, Operation.READ, Resource.TOPIC, name):
             return True
-        self._broker.denied(self._caller, Operation.READ, Resource.TOPIC, name)
+        self._api.rights.denied(self._caller, Operation.READ, Resource.TOPIC, name)
         return False
 
     def _quiet(self, part: FetchedPartition) -> Replica | None:
@@ -194,11 +198,11 @@ class FetchAttempts:
         same = (replica.commit.offset, replica.log_start) == part.sent and replica.term == term
         if not same or part.asked["fetch_offset"] != part.sent[0] or not replica.serving:
             return None
-        return replica if self._broker.replicas.groups.get(replica.group) is replica else None
+        return replica if self._api.replicas.groups.get(replica.group) is replica else None
 
     def _partition(
-        self, topic: Topic | None, part: FetchRequestPartitions, left: int, first: bool
-    ) -> tuple[FetchAnswerPartitions, int, Replica | None]:
+        self, topic: Topic | None, part: bodies.FetchRequestPartitions, left: int, first: bool
+    ) -> tuple[bodies.FetchAnswerPartitions, int, Replica | None]:
         index, offset = part["partition"], part["fetch_offset"]
         row = NONE.copy()
         row["partition_index"] = index
@@ -208,13 +212,13 @@ class FetchAttempts:
         try:
             epoch = part.get("current_leader_epoch", -1)
             if self._rack:
-                replica = self._broker.partitions.reader(topic, index, epoch, self._rack)
+                replica = self._api.partitions.reader(topic, index, epoch, self._rack)
             else:
-                replica = self._broker.led(topic, index, epoch)
+                replica = self._api.partitions.leader(topic, index, epoch)
         except CallRefused as refused:
             row["error_code"] = refused.kafka_code
             if refused.kafka_code in MOVED:
-                row["current_leader"] = current_leader(self._broker, topic, index)
+                row["current_leader"] = self._api.partitions.current_leader(topic, index)
             return row, 0, None
         follows = False
         if not replica.serving:
@@ -238,7 +242,7 @@ class FetchAttempts:
             self._bad_news.append((replica, row))
             return row, 0, replica
         if self._rack:
-            row["preferred_read_replica"] = self._broker.partitions.nearby(replica, offset, self._rack)
+            row["preferred_read_replica"] = self._api.partitions.nearby(replica, offset, self._rack)
             if row["preferred_read_replica"] != NOBODY:
                 self._more = True
                 return row, 0, replica
@@ -251,19 +255,21 @@ class FetchAttempts:
         a little later than the leader's clients."""
         return 0 if self._body["max_wait_ms"] > 0 and not self._expired else code
 
-    def _follower_lacks(self, replica: Replica, part: FetchRequestPartitions) -> int | None:
+    def _follower_lacks(self, replica: Replica, part: bodies.FetchRequestPartitions) -> int | None:
         """Why a replica that follows cannot serve a consumer: an error, or 0 if it can soon. None: it can.
 
         Only the leader may say that a place is not there, or was given up. Whoever is refused here asks it.
         """
-        self._broker.follower_reads.read(replica)
+        self._api.follower_reads.read(replica)
         if part["fetch_offset"] > replica.high_watermark:
             return self._soon(errors.OFFSET_NOT_AVAILABLE)
         if part["fetch_offset"] < replica.log_start or self._diverges(replica, part, NONE.copy()):
             return errors.NOT_LEADER_OR_FOLLOWER
         return None
 
-    def _diverges(self, replica: Replica, part: FetchRequestPartitions, row: FetchAnswerPartitions) -> bool:
+    def _diverges(
+        self, replica: Replica, part: bodies.FetchRequestPartitions, row: bodies.FetchAnswerPartitions
+    ) -> bool:
         """KIP-595/320: the fetcher's last epoch ends earlier here than it believes."""
         last = part.get("last_fetched_epoch", -1)
         if last < 0:
@@ -275,8 +281,13 @@ class FetchAttempts:
         return False
 
     def _read(
-        self, replica: Replica, part: FetchRequestPartitions, row: FetchAnswerPartitions, left: int, first: bool
-    ) -> tuple[FetchAnswerPartitions, int, Replica]:
+        self,
+        replica: Replica,
+        part: bodies.FetchRequestPartitions,
+        row: bodies.FetchAnswerPartitions,
+        left: int,
+        first: bool,
+    ) -> tuple[bodies.FetchAnswerPartitions, int, Replica]:
         limit, committed = min(part["partition_max_bytes"], left), self._body["isolation_level"] == READ_COMMITTED
         below = row["last_stable_offset" if committed else "high_watermark"]
         if limit <= 0 and not first:
@@ -304,13 +315,48 @@ class FetchAttempts:
         return row, size, replica
 
 
-def _refusal(part: FetchedPartition) -> FetchAnswerPartitions:
+@dataclass(eq=False, repr=False)
+class FetchApi:
+    """Consumers' requests for records."""
+
+    cluster: ClusterView
+    replicas: Replicas
+    partitions: PartitionServers
+    rights: Authorizer
+    quotas: ClientQuotas
+    follower_reads: FollowerReads
+    sessions: Sessions
+    reactor: Clock
+
+    def fetch(
+        self, body: bodies.FetchRequest, version: int, caller: Caller
+    ) -> bodies.FetchAnswer | Deferred[bodies.FetchAnswer]:
+        """Fetch; `Sessions` says what a session is."""
+        replica = body["replica_state"]["replica_id"] if "replica_state" in body else body.get("replica_id", -1)
+        if replica >= 0:  # CVE-2018-1288: replicas do not speak on the client port
+            return {"error_code": errors.INVALID_REQUEST, "responses": [], "session_id": 0}
+        session, incremental = None, False
+        try:
+            if body.get("session_epoch", -1) != -1 or body.get("session_id"):
+                session, incremental = self.sessions.of(body, version, caller.principal)
+        except CallRefused as refused:
+            return {"error_code": code_of(refused), "responses": [], "session_id": 0}
+        if self.quotas.on and not self.quotas.fetch_bytes(caller):  # `ClientQuotas.charge` says for how long
+            return {
+                "error_code": 0,
+                "session_id": session.id if session is not None and incremental else 0,
+                "responses": [],
+            }
+        return FetchAttempts(self, body, version, caller, session, incremental).start()
+
+
+def _refusal(part: FetchedPartition) -> bodies.FetchAnswerPartitions:
     """The row of a topic that the caller may not read, whether it exists or not."""
     index = part.asked["partition"]
     return {**NONE, "partition_index": index, "error_code": errors.TOPIC_AUTHORIZATION_FAILED}
 
 
-def _is_news(part: FetchedPartition, row: FetchAnswerPartitions) -> bool:
+def _is_news(part: FetchedPartition, row: bodies.FetchAnswerPartitions) -> bool:
     """Is there anything in this row that the session's client was not told?"""
     return bool(
         row["records"]
@@ -321,21 +367,204 @@ def _is_news(part: FetchedPartition, row: FetchAnswerPartitions) -> bool:
     )
 
 
-def fetch(broker: KafkaBroker, body: FetchRequest, version: int, caller: Caller) -> FetchAnswer | Deferred[FetchAnswer]:
-    """The call; `sessions.py` says what a session is."""
-    replica = body["replica_state"]["replica_id"] if "replica_state" in body else body.get("replica_id", -1)
-    if replica >= 0:  # CVE-2018-1288: replicas do not speak on the client port
-        return {"error_code": errors.INVALID_REQUEST, "responses": [], "session_id": 0}
-    session, incremental = None, False
-    try:
-        if body.get("session_epoch", -1) != -1 or body.get("session_id"):
-            session, incremental = broker.sessions.of(body, version, caller.principal)
-    except CallRefused as refused:
-        return {"error_code": code_of(refused), "responses": [], "session_id": 0}
-    if broker.quotas.on and not broker.quotas.fetch_bytes(caller):  # `ClientQuotas.charge` says for how long
-        return {
-            "error_code": 0,
-            "session_id": session.id if session is not None and incremental else 0,
-            "responses": [],
-        }
-    return FetchAttempts(broker, body, version, caller, session, incremental).start()
+# Fetch sessions (KIP-227): what a consumer wants is kept here, so that it names only changes, and is told only changes.
+#
+# Rules:
+#
+# 1. A session is begun by a request of epoch 0 and goes on with epochs 1, 2, 3 …; any other epoch is refused, so a lost or
+#    repeated request never goes unnoticed. Epoch -1 ends it.
+# 2. A partition is answered when there is something new: records, an error, another high watermark or log start. One that
+#    had an error is answered again once it has none.
+# 3. A session belongs to the principal that began it. Its number alone gives nobody else its records.
+# 4. The cache is bounded twice, in sessions and in partitions. A new session takes the place of one that was not used for
+#    two minutes, or that is older than that and smaller. Where there is no place, it gets id 0: a full request each time.
+
+SLOTS = 1000
+"""max.incremental.fetch.session.cache.slots of Kafka: a consumer has one session at each node."""
+MAX_PARTITIONS = 100_000
+"""Of all sessions together: each costs about 600 bytes."""
+EVICTION_S = 120.0
+"""min.incremental.fetch.session.eviction.ms of Kafka."""
+MAX_EPOCH = 2**31 - 1
+BY_ID = 13
+"""First version of Fetch that names topics by id."""
+TopicKey = str | bytes
+
+
+class SessionError(CallRefused):
+    """A request that does not fit its session."""
+
+
+class FetchedPartition:
+    """One partition that a client fetches, and what it was told of it last."""
+
+    __slots__ = ("asked", "quiet", "sent")
+
+    def __init__(self, asked: FetchRequestPartitions, sent: tuple[Offset, Offset] | None = None) -> None:
+        self.asked = asked
+        """As the request has it."""
+        self.sent = sent
+        """High watermark and log start; None while the client knows neither, or was told of an error."""
+        self.quiet: tuple[Replica, Term] | None = None
+        """Who answered last and in which term, if there was nothing to read."""
+
+
+class FetchedTopic:
+    """A topic of a session."""
+
+    __slots__ = ("name", "partitions", "topic_id")
+
+    def __init__(self, name: str, topic_id: bytes) -> None:
+        self.name = name
+        self.topic_id = topic_id
+        self.partitions: dict[int, FetchedPartition] = {}
+        """By number, in the order in which they are read."""
+
+
+class Session:
+    """One session."""
+
+    def __init__(self, session_id: int, by_id: bool, now: float, owner: str) -> None:
+        self.id = session_id
+        self.owner = owner
+        self.by_id = by_id
+        self.epoch = 1
+        """Of the next request."""
+        self.topics: dict[TopicKey, FetchedTopic] = {}
+        """By name or id, in the order in which they are read."""
+        self.size = 0
+        """Partitions in it."""
+        self.begun = self.used = now
+
+    def update(
+        self, topics: Iterable[FetchRequestTopics], forgotten: Iterable[FetchRequestForgottenTopicsData]
+    ) -> None:
+        """Add and change, then forget. What is not known is forgotten already (franz-go sends zero ids, gotcha 19)."""
+        for asked in topics:
+            key: TopicKey = asked["topic_id"] if self.by_id else asked["topic"]
+            known = self.topics.get(key)
+            if known is None:
+                known = self.topics[key] = FetchedTopic(asked.get("topic", ""), asked.get("topic_id", b""))
+            for part in asked["partitions"]:
+                old = known.partitions.get(part["partition"])
+                known.partitions[part["partition"]] = FetchedPartition(part, old.sent if old is not None else None)
+                self.size += old is None
+        for gone in forgotten:
+            self._forget(gone["topic_id"] if self.by_id else gone["topic"], gone["partitions"])
+
+    def _forget(self, key: TopicKey, numbers: Iterable[int]) -> None:
+        known = self.topics.get(key)
+        if known is None:
+            return
+        for number in numbers:
+            self.size -= known.partitions.pop(number, None) is not None
+        if not known.partitions:
+            del self.topics[key]
+
+    def rotate(self, key: TopicKey, number: int) -> None:
+        """The partition has just got records: the others come first next time (gotcha 11)."""
+        known = self.topics.pop(key, None)
+        if known is not None:
+            self.topics[key] = known
+            part = known.partitions.pop(number, None)
+            if part is not None:
+                known.partitions[number] = part
+
+
+class Sessions:
+    """The cache of one node."""
+
+    def __init__(
+        self,
+        rng: random.Random,
+        clock: Callable[[], float],
+        slots: int = SLOTS,
+        partitions: int = MAX_PARTITIONS,
+    ) -> None:
+        self._rng = rng
+        self._clock = clock
+        self._slots = slots
+        self._partitions = partitions
+        self._sessions: dict[int, Session] = {}
+        """In order of use, the longest unused first."""
+        self.size = 0
+        """Partitions in all of them."""
+        self.evicted = 0
+
+    def __len__(self) -> int:
+        return len(self._sessions)
+
+    def of(self, body: FetchRequest, version: int, owner: str = "") -> tuple[Session | None, bool]:
+        """The session of a request, and whether the answer tells only what changed. `owner`: the principal that asks.
+
+        :raises SessionError: no such session, another epoch, or ids where the session has names.
+        """
+        session_id, epoch = body.get("session_id", 0), body.get("session_epoch", -1)
+        session = self._sessions.get(session_id)
+        if session is not None and session.owner != owner:
+            session = None
+        if epoch in (0, -1):
+            if session is not None:
+                self.end(session_id)
+            return (self._begin(body, version, owner) if epoch == 0 else None), False
+        if session is None:
+            raise SessionError(errors.FETCH_SESSION_ID_NOT_FOUND, f"no fetch session {session_id}")
+        if session.epoch != epoch:
+            raise SessionError(
+                errors.INVALID_FETCH_SESSION_EPOCH,
+                f"epoch {epoch} of fetch session {session_id} is not {session.epoch}",
+            )
+        if session.by_id != (version >= BY_ID):
+            raise SessionError(
+                errors.FETCH_SESSION_TOPIC_ID_ERROR, f"fetch session {session_id} names its topics the other way"
+            )
+        return self._go_on(session, body), True
+
+    def _begin(self, body: FetchRequest, version: int, owner: str) -> Session | None:
+        now = self._clock()
+        wanted = sum(len(topic["partitions"]) for topic in body["topics"])
+        if not self._room(wanted, now):
+            return None
+        session_id = self._rng.randrange(1, MAX_EPOCH)
+        while session_id in self._sessions:
+            session_id = self._rng.randrange(1, MAX_EPOCH)
+        session = self._sessions[session_id] = Session(session_id, version >= BY_ID, now, owner)
+        session.update(body["topics"], ())
+        self.size += session.size
+        return session
+
+    def _room(self, wanted: int, now: float) -> bool:
+        """Is there a place for a session of `wanted` partitions? One other may go for it (Kafka's rules)."""
+        if wanted > self._partitions:
+            return False
+        if len(self._sessions) < self._slots and self.size + wanted <= self._partitions:
+            return True
+        oldest = next(iter(self._sessions.values()))
+        if now - oldest.used <= EVICTION_S:
+            grown = [s for s in self._sessions.values() if now - s.begun > EVICTION_S]
+            oldest = min(grown, key=lambda s: (s.size, s.id), default=oldest)
+            if not grown or wanted <= oldest.size:
+                return False
+        self.end(oldest.id)
+        self.evicted += 1
+        return len(self._sessions) < self._slots and self.size + wanted <= self._partitions
+
+    def _go_on(self, session: Session, body: FetchRequest) -> Session | None:
+        before = session.size
+        session.update(body["topics"], body.get("forgotten_topics_data") or ())
+        self.size += session.size - before
+        if not session.size or self.size > self._partitions:
+            self.end(session.id)  # an empty one is of no use; one that grew too far starts over, and may find no place
+            if session.size:
+                raise SessionError(errors.FETCH_SESSION_ID_NOT_FOUND, "the fetch sessions have too many partitions")
+            return None
+        session.epoch = session.epoch + 1 if session.epoch < MAX_EPOCH else 1
+        session.used = self._clock()
+        self._sessions[session.id] = self._sessions.pop(session.id)
+        return session
+
+    def end(self, session_id: int) -> None:
+        """Forget a session, if it is there."""
+        session = self._sessions.pop(session_id, None)
+        if session is not None:
+            self.size -= session.size

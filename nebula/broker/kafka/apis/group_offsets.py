@@ -1,4 +1,4 @@
-"""Groups' offsets: OffsetCommit, OffsetFetch, OffsetDelete.
+"""Groups' offsets: OffsetCommit, OffsetFetch, OffsetDelete, TxnOffsetCommit.
 
 From version 10 on the first two name topics by id. That is translated before and after, so that groups know names only. An id that no
 topic has is answered with UNKNOWN_TOPIC_ID for its partitions; the rest of the request is served.
@@ -6,122 +6,327 @@ topic has is answered with UNKNOWN_TOPIC_ID for its partitions; the rest of the 
 
 from __future__ import annotations
 
+from collections.abc import Callable, Container, Sequence
+from dataclasses import dataclass
 from itertools import groupby
 from operator import itemgetter
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from twisted.internet.defer import Deferred, gatherResults, maybeDeferred, succeed
 
+from nebula.broker.control.view import ClusterView
+from nebula.broker.coordinators.consumer_groups import Coordinators
 from nebula.broker.coordinators.group_shard import AnyGroup, GroupShard
-from nebula.broker.kafka.apis.lookup import NO_ID
-from nebula.broker.kafka.refusals import code_of
+from nebula.broker.coordinators.transaction_coordinators import TransactionCoordinators
+from nebula.broker.kafka.connection import Caller
+from nebula.broker.kafka.partition_servers import NO_ID, PartitionServers
+from nebula.broker.kafka.refusals import code_of, known_code
+from nebula.broker.kafka.rights import Authorizer
 from nebula.cluster.access.acls import Operation, Resource
 from nebula.cluster.groups import Committed, Group, GroupError
 from nebula.cluster.groups.assigned import AssignedGroup
 from nebula.cluster.groups.assigned.commits import check_reader, committing_member, may_commit
 from nebula.cluster.groups.assigned.member import AssignedMember
 from nebula.cluster.groups.classic.consumer import CONSUMER
+from nebula.cluster.groups.records import TOPIC as GROUPS_TOPIC
 from nebula.cluster.topics import Topic
 from nebula.cluster.transactions import ProducerEpoch
-from nebula.model import NotLeading
-from nebula.wire import errors
+from nebula.model import NebulaError, NotLeading, TopicPartition
+from nebula.wire import bodies, errors
 
 if TYPE_CHECKING:
-    from collections.abc import Container, Sequence
-
-    from nebula.broker.kafka.broker import Caller, KafkaBroker
-    from nebula.wire.bodies.groups import (
-        OffsetCommitAnswer,
-        OffsetCommitAnswerTopics,
-        OffsetCommitRequest,
-        OffsetCommitRequestPartitions,
-        OffsetCommitRequestTopics,
-        OffsetDeleteAnswer,
-        OffsetDeleteAnswerPartitions,
-        OffsetDeleteAnswerTopics,
-        OffsetDeleteRequest,
-        OffsetFetchAnswer,
-        OffsetFetchAnswerGroups,
-        OffsetFetchAnswerGroupsTopics,
-        OffsetFetchAnswerGroupsTopicsPartitions,
-        OffsetFetchRequest,
-        OffsetFetchRequestGroups,
-        OffsetFetchRequestGroupsTopics,
-        OffsetFetchRequestTopics,
+    OffsetsOfTopics = TypeVar(
+        "OffsetsOfTopics", bodies.OffsetCommitRequestTopics, bodies.OffsetFetchRequestGroupsTopics
     )
-
-    OffsetsOfTopics = TypeVar("OffsetsOfTopics", OffsetCommitRequestTopics, OffsetFetchRequestGroupsTopics)
-    Answered = TypeVar("Answered", OffsetCommitAnswerTopics, OffsetFetchAnswerGroupsTopics)
+    Answered = TypeVar("Answered", bodies.OffsetCommitAnswerTopics, bodies.OffsetFetchAnswerGroupsTopics)
 
 BY_ID = 10
 """First version of OffsetCommit and OffsetFetch with ids."""
+ADDS_SINCE = 5
+"""First version whose clients leave it to the coordinator to add the offsets to the transaction (KIP-890)."""
+BEFORE_IDS = 8
+"""The version of OffsetCommit whose answer has the same codes."""
 
 
-def offset_commit(
-    broker: KafkaBroker, body: OffsetCommitRequest, version: int, caller: Caller
-) -> OffsetCommitAnswer | Deferred[OffsetCommitAnswer]:
-    """The call; answered when the offsets are committed by a majority."""
-    if version < BY_ID:
-        return commit(broker, body, version)
-    known, strange = _named(broker, body["topics"])
-    rows: list[OffsetCommitAnswerTopics] = [
-        {"topic_id": topic["topic_id"],
-         "partitions": [{"partition_index": part["partition_index"], "error_code": errors.UNKNOWN_TOPIC_ID}
-                        for part in topic["partitions"]]}
-        for topic in strange
-    ]  # fmt: skip
-    named: OffsetCommitRequest = {**body, "topics": known}
-    done: Deferred[Any] = maybeDeferred(commit, broker, named, version)
+@dataclass(eq=False, repr=False)
+class OffsetApi:
+    """What groups have read."""
 
-    def answer(found: OffsetCommitAnswer) -> OffsetCommitAnswer:
-        return {**found, "topics": _identified(broker, found["topics"]) + rows}
+    cluster: ClusterView
+    partitions: PartitionServers
+    rights: Authorizer
+    groups: Coordinators
+    transactions: TransactionCoordinators
+    wall_ms: Callable[[], int]
 
-    return done.addCallback(answer)
+    def offset_commit(
+        self, body: bodies.OffsetCommitRequest, version: int, caller: Caller
+    ) -> bodies.OffsetCommitAnswer | Deferred[bodies.OffsetCommitAnswer]:
+        """OffsetCommit; answered when the offsets are committed by a majority."""
+        if version < BY_ID:
+            return self._commit(body, version)
+        known, strange = self._named(body["topics"])
+        rows: list[bodies.OffsetCommitAnswerTopics] = [
+            {"topic_id": topic["topic_id"],
+             "partitions": [{"partition_index": part["partition_index"], "error_code": errors.UNKNOWN_TOPIC_ID}
+                            for part in topic["partitions"]]}
+            for topic in strange
+        ]  # fmt: skip
+        named: bodies.OffsetCommitRequest = {**body, "topics": known}
+        done: Deferred[Any] = maybeDeferred(self._commit, named, version)
 
+        def answer(found: bodies.OffsetCommitAnswer) -> bodies.OffsetCommitAnswer:
+            return {**found, "topics": self._identified(found["topics"]) + rows}
 
-def commit(
-    broker: KafkaBroker, body: OffsetCommitRequest, version: int, producer: ProducerEpoch | None = None
-) -> OffsetCommitAnswer | Deferred[OffsetCommitAnswer]:
-    """Commit offsets of topics that are given by name. `producer`: they belong to its transaction."""
-    try:
-        shard = broker.groups.shard(body["group_id"], nameless=True)
-        group, member = _committing(shard, body, version, broker.groups.now(), in_transaction=producer is not None)
-    except GroupError as refused:
-        return _answer(refused_rows(body, code_of(refused)))
-    if member is not None and isinstance(group, AssignedGroup):
+        return done.addCallback(answer)
+
+    def _commit(
+        self, body: bodies.OffsetCommitRequest, version: int, producer: ProducerEpoch | None = None
+    ) -> bodies.OffsetCommitAnswer | Deferred[bodies.OffsetCommitAnswer]:
+        """Commit offsets of topics that are given by name. `producer`: they belong to its transaction."""
+        try:
+            shard = self.groups.shard(body["group_id"], nameless=True)
+            group, member = _committing(shard, body, version, self.groups.now(), in_transaction=producer is not None)
+        except GroupError as refused:
+            return _answer(refused_rows(body, code_of(refused)))
+        if member is not None and isinstance(group, AssignedGroup):
+            places = (
+                group.place_of(row["name"], part["partition_index"])
+                for row in body["topics"]
+                for part in row["partitions"]
+            )
+            if not all(may_commit(member, place, body["generation_id_or_member_epoch"]) for place in places):
+                return _answer(refused_rows(body, _stale(in_transaction=producer is not None)))
+        topics = refused_rows(body, 0)
+        offsets: dict[tuple[str, int], Committed] = {}
+        for wanted, answered in zip(body["topics"], topics, strict=True):
+            topic = self.cluster.topic(wanted["name"])
+            for part, row in zip(wanted["partitions"], answered["partitions"], strict=True):
+                row["error_code"] = self._refusal(topic, part, shard.settings.metadata_max)
+                if topic is not None and not row["error_code"]:
+                    offsets[wanted["name"], part["partition_index"]] = Committed(
+                        part["committed_offset"], part.get("committed_leader_epoch", -1),
+                        part["committed_metadata"] or "", self.wall_ms(),
+                        bytes.fromhex(topic.topic_id),
+                    )  # fmt: skip
+        if not offsets:
+            shard.tidy(group)
+            return _answer(topics)
+        done: Deferred[bodies.OffsetCommitAnswer] = Deferred()
+
+        def stored(code: int) -> None:
+            for row in [row for topic in topics for row in topic["partitions"] if not row["error_code"]]:
+                row["error_code"] = code
+            done.callback(_answer(topics))
+
+        shard.commit(group, offsets, stored, producer)
+        return done
+
+    def _refusal(self, topic: Topic | None, part: bodies.OffsetCommitRequestPartitions, metadata_max: int) -> int:
+        too_large = len(part["committed_metadata"] or "") > metadata_max
+        return self._unknown(topic, part["partition_index"]) or (errors.OFFSET_METADATA_TOO_LARGE if too_large else 0)
+
+    def _unknown(self, topic: Topic | None, index: int) -> int:
+        known = topic is not None and 0 <= index < len(topic.partitions)
+        return 0 if known else self.partitions.unknown(meanwhile=errors.COORDINATOR_LOAD_IN_PROGRESS)
+
+    def offset_fetch(
+        self, body: bodies.OffsetFetchRequest, version: int, caller: Caller
+    ) -> Deferred[bodies.OffsetFetchAnswer]:
+        """Answered once a heartbeat round has shown that no other node coordinates meanwhile.
+
+        A group asked for all its offsets is not told of topics that are gone: they have no id any more.
+        """
+        if version < BY_ID:
+            return self._fetch(body, version, caller)
+        groups: list[bodies.OffsetFetchRequestGroups] = []
+        unknown = []
+        for group in body["groups"]:
+            known, strange = self._named(group["topics"]) if group["topics"] is not None else (None, [])
+            groups.append({**group, "topics": known})
+            unknown.append([_unknown_offsets(topic) for topic in strange])
+        done = self._fetch({**body, "groups": groups}, version, caller)
+
+        def answer(found: bodies.OffsetFetchAnswer) -> bodies.OffsetFetchAnswer:
+            for row, strange in zip(found["groups"], unknown, strict=True):
+                row["topics"] = self._identified(row["topics"]) + (strange if not row["error_code"] else [])
+            return found
+
+        return done.addCallback(answer)
+
+    def _fetch(
+        self, body: bodies.OffsetFetchRequest, version: int, caller: Caller
+    ) -> Deferred[bodies.OffsetFetchAnswer]:
+        """Before version 8, a request is about one group."""
+
+        def alone(row: bodies.OffsetFetchAnswerGroups) -> bodies.OffsetFetchAnswer:
+            return {"throttle_time_ms": 0, "error_code": row["error_code"], "topics": [*row["topics"]]}
+
+        def together(rows: list[bodies.OffsetFetchAnswerGroups]) -> bodies.OffsetFetchAnswer:
+            return {"throttle_time_ms": 0, "groups": rows}
+
+        stable = bool(body.get("require_stable"))
+        if version < 8:
+            return self._fetch_group(body["group_id"], body["topics"], version, caller, stable).addCallback(alone)
+        waits = [
+            self._fetch_group(group["group_id"], group["topics"], version, caller, stable,
+                (group.get("member_id"), group.get("member_epoch", -1)),
+            )
+            for group in body["groups"]
+        ]  # fmt: skip
+        return gatherResults(waits).addCallback(together)
+
+    def _fetch_group(
+        self,
+        name: str,
+        asked: Sequence[bodies.OffsetFetchRequestTopics] | None,
+        version: int,
+        caller: Caller,
+        stable: bool,
+        member: tuple[str | None, int] = (None, -1),
+    ) -> Deferred[bodies.OffsetFetchAnswerGroups]:
+        """`member`: the id and epoch of who asks, if it speaks the consumer protocol."""
+
+        def failed(code: int) -> bodies.OffsetFetchAnswerGroups:
+            # From version 2 on Kafka says it of the group alone. aiokafka (version 3) looks only at partitions: it would read all again.
+            # Of the two codes for a coordinator that is elsewhere, it tries again after one.
+            told = asked if asked is not None and version < 8 else ()
+            why = errors.NOT_COORDINATOR if code == errors.COORDINATOR_NOT_AVAILABLE else code
+            topics = [_fetched(topic["name"], topic["partition_indexes"], {}, why) for topic in told]
+            return {"group_id": name, "error_code": code, "topics": topics}
+
+        def found(_none: None) -> bodies.OffsetFetchAnswerGroups:
+            topics = self._offsets(shard.groups.get(name), asked, caller, stable)
+            return {"group_id": name, "error_code": 0, "topics": topics}
+
+        def lost(failure: Any) -> bodies.OffsetFetchAnswerGroups:
+            failure.trap(NotLeading)
+            return failed(errors.NOT_COORDINATOR)
+
+        try:
+            shard = self.groups.shard(name, nameless=True)
+            group = shard.groups.get(name)
+            if group is not None:
+                _check_commits(group)
+            if isinstance(group, AssignedGroup):
+                check_reader(group, *member)
+            confirmed = shard.replica.confirmed()
+        except GroupError as refused:
+            return succeed(failed(code_of(refused)))
+        except NotLeading:
+            return succeed(failed(errors.NOT_COORDINATOR))
+        return confirmed.addCallbacks(found, lost)
+
+    def _offsets(
+        self, group: AnyGroup | None, asked: Sequence[bodies.OffsetFetchRequestTopics] | None, caller: Caller,
+        stable: bool,
+    ) -> list[bodies.OffsetFetchAnswerGroupsTopics]:  # fmt: skip
+        """The group's offsets of topics that the caller may see. `stable`: not those that an open transaction may replace."""
+        offsets = group.offsets if group is not None else {}
+        unstable = group.offsets.waiting if group is not None and stable else ()
         places = (
-            group.place_of(row["name"], part["partition_index"]) for row in body["topics"] for part in row["partitions"]
+            offsets if asked is None else [(row["name"], index) for row in asked for index in row["partition_indexes"]]
         )
-        if not all(may_commit(member, place, body["generation_id_or_member_epoch"]) for place in places):
-            return _answer(refused_rows(body, _stale(in_transaction=producer is not None)))
-    topics = refused_rows(body, 0)
-    offsets: dict[tuple[str, int], Committed] = {}
-    for wanted, answered in zip(body["topics"], topics, strict=True):
-        topic = broker.cluster.topic(wanted["name"])
-        for part, row in zip(wanted["partitions"], answered["partitions"], strict=True):
-            row["error_code"] = _refusal(broker, topic, part, shard.settings.metadata_max)
-            if topic is not None and not row["error_code"]:
-                offsets[wanted["name"], part["partition_index"]] = Committed(
-                    part["committed_offset"], part.get("committed_leader_epoch", -1),
-                    part["committed_metadata"] or "", broker.wall_ms(),
-                    bytes.fromhex(topic.topic_id),
-                )  # fmt: skip
-    if not offsets:
-        shard.tidy(group)
-        return _answer(topics)
-    done: Deferred[OffsetCommitAnswer] = Deferred()
+        meant = {
+            place: offsets[place]
+            for place in places
+            if place in offsets and self.cluster.still_meant(place[0], offsets[place])
+        }
+        if asked is None:
+            topics = groupby(sorted(meant), itemgetter(0))
+            return [
+                _fetched(name, [p for _t, p in same], meant, 0, unstable)
+                for name, same in topics
+                if self._seen(caller, name)
+            ]
+        rows = []
+        for topic in asked:
+            seen = self._seen(caller, topic["name"])
+            code = 0 if seen else errors.TOPIC_AUTHORIZATION_FAILED
+            rows.append(_fetched(topic["name"], topic["partition_indexes"], meant if seen else {}, code, unstable))
+        return rows
 
-    def stored(code: int) -> None:
-        for row in [row for topic in topics for row in topic["partitions"] if not row["error_code"]]:
-            row["error_code"] = code
-        done.callback(_answer(topics))
+    def _seen(self, caller: Caller, topic: str) -> bool:
+        return self.rights.may(caller, Operation.DESCRIBE, Resource.TOPIC, topic)
 
-    shard.commit(group, offsets, stored, producer)
-    return done
+    def offset_delete(
+        self, body: bodies.OffsetDeleteRequest, version: int, caller: Caller
+    ) -> bodies.OffsetDeleteAnswer | Deferred[bodies.OffsetDeleteAnswer]:
+        """OffsetDelete (KIP-496): offsets of topics that no member is subscribed to."""
+
+        def refused(code: int) -> bodies.OffsetDeleteAnswer:
+            return {"error_code": code, "throttle_time_ms": 0, "topics": []}
+
+        try:
+            shard = self.groups.shard(body["group_id"])
+        except GroupError as error:
+            return refused(code_of(error))
+        group = shard.groups.get(body["group_id"])
+        if group is None or group.state == "Dead" or not group.commits:
+            return refused(errors.GROUP_ID_NOT_FOUND)
+        if group.state != "Empty" and isinstance(group, Group) and group.protocol_type != CONSUMER:
+            return refused(errors.NON_EMPTY_GROUP)
+        read = group.subscribed()
+        topics: list[bodies.OffsetDeleteAnswerTopics] = []
+        for wanted in body["topics"]:
+            topic = self.cluster.topic(wanted["name"])
+            subscribed = errors.GROUP_SUBSCRIBED_TO_TOPIC if read is None or wanted["name"] in read else 0
+            indexes = [part["partition_index"] for part in wanted["partitions"]]
+            rows: list[bodies.OffsetDeleteAnswerPartitions] = [
+                {"partition_index": index, "error_code": self._unknown(topic, index) or subscribed} for index in indexes
+            ]
+            topics.append({"name": wanted["name"], "partitions": rows})
+        return _delete(shard, group, topics)
+
+    def _named(self, topics: list[OffsetsOfTopics]) -> tuple[list[OffsetsOfTopics], list[OffsetsOfTopics]]:
+        """The topics that exist, with their names; those that do not, as they are."""
+        known: list[OffsetsOfTopics] = []
+        strange: list[OffsetsOfTopics] = []
+        for wanted in topics:
+            topic = self.cluster.topic(None, wanted["topic_id"])
+            if topic is None:
+                strange.append(wanted)
+            else:
+                known.append({**wanted, "name": topic.name})
+        return known, strange
+
+    def _identified(self, topics: list[Answered]) -> list[Answered]:
+        """Rows with the ids of their topics; a topic deleted meanwhile has none and is left out."""
+        rows: list[Answered] = []
+        for row in topics:
+            topic = self.cluster.topic(row["name"])
+            topic_id = bytes.fromhex(topic.topic_id) if topic is not None else NO_ID
+            if topic_id != NO_ID:
+                rows.append({**row, "topic_id": topic_id})
+        return rows
+
+    async def txn_offset_commit(
+        self, body: bodies.TxnOffsetCommitRequest, version: int, caller: Caller
+    ) -> bodies.TxnOffsetCommitAnswer:
+        """TxnOffsetCommit; answered when the offsets are stored. They can be read once the transaction is committed."""
+        name, producer = body["group_id"], ProducerEpoch(body["producer_id"], body["producer_epoch"])
+        named: bodies.OffsetCommitRequest = {
+            "group_id": name, "generation_id_or_member_epoch": body.get("generation_id", -1),
+            "member_id": body.get("member_id", ""), "group_instance_id": body.get("group_instance_id"),
+            "topics": cast("list[bodies.OffsetCommitRequestTopics]", body["topics"]),
+        }  # fmt: skip
+        try:
+            shard = self.groups.shard(name)
+            place = TopicPartition(GROUPS_TOPIC, shard.index)
+            await self.transactions.admit(
+                shard.replica, place, body["transactional_id"], producer, add=version >= ADDS_SINCE
+            )
+        except NebulaError as refused:
+            code = code_of(refused)
+            if code == errors.PRODUCER_FENCED:  # clients do not know it here
+                code = errors.INVALID_PRODUCER_EPOCH
+            return _txn_answer(refused_rows(named, known_code("TxnOffsetCommit", version, code)))
+        done: Deferred[bodies.OffsetCommitAnswer] = maybeDeferred(self._commit, named, BEFORE_IDS, producer)  # type: ignore[call-overload]
+        return _txn_answer((await done)["topics"])
 
 
 def _committing(
-    shard: GroupShard, body: OffsetCommitRequest, version: int, now: float, *, in_transaction: bool
+    shard: GroupShard, body: bodies.OffsetCommitRequest, version: int, now: float, *, in_transaction: bool
 ) -> tuple[AnyGroup, AssignedMember[Any] | None]:
     """The group that offsets are committed for, a new one only for who is no member; and the member, if the coordinator assigns to it.
 
@@ -145,7 +350,7 @@ def _committing(
 
 
 def _check_commits(group: AnyGroup) -> None:
-    """:raises GroupError: it has no offsets that members commit."""
+    """:raises GroupError: it has no offsets that members _commit."""
     if not group.commits:
         raise GroupError(errors.GROUP_ID_NOT_FOUND, f"Group {group.name} is not a consumer group.")
 
@@ -155,17 +360,7 @@ def _stale(*, in_transaction: bool) -> int:
     return errors.ILLEGAL_GENERATION if in_transaction else errors.STALE_MEMBER_EPOCH
 
 
-def _refusal(broker: KafkaBroker, topic: Topic | None, part: OffsetCommitRequestPartitions, metadata_max: int) -> int:
-    too_large = len(part["committed_metadata"] or "") > metadata_max
-    return _unknown(broker, topic, part["partition_index"]) or (errors.OFFSET_METADATA_TOO_LARGE if too_large else 0)
-
-
-def _unknown(broker: KafkaBroker, topic: Topic | None, index: int) -> int:
-    known = topic is not None and 0 <= index < len(topic.partitions)
-    return 0 if known else broker.unknown(meanwhile=errors.COORDINATOR_LOAD_IN_PROGRESS)
-
-
-def refused_rows(body: OffsetCommitRequest, code: int) -> list[OffsetCommitAnswerTopics]:
+def refused_rows(body: bodies.OffsetCommitRequest, code: int) -> list[bodies.OffsetCommitAnswerTopics]:
     return [
         {"name": topic["name"],
          "partitions": [{"partition_index": p["partition_index"], "error_code": code} for p in topic["partitions"]]}
@@ -173,129 +368,8 @@ def refused_rows(body: OffsetCommitRequest, code: int) -> list[OffsetCommitAnswe
     ]  # fmt: skip
 
 
-def _answer(topics: list[OffsetCommitAnswerTopics]) -> OffsetCommitAnswer:
+def _answer(topics: list[bodies.OffsetCommitAnswerTopics]) -> bodies.OffsetCommitAnswer:
     return {"throttle_time_ms": 0, "topics": topics}
-
-
-def offset_fetch(
-    broker: KafkaBroker, body: OffsetFetchRequest, version: int, caller: Caller
-) -> Deferred[OffsetFetchAnswer]:
-    """The call. Answered once a heartbeat round has shown that no other node coordinates meanwhile.
-
-    A group asked for all its offsets is not told of topics that are gone: they have no id any more.
-    """
-    if version < BY_ID:
-        return _fetch(broker, body, version, caller)
-    groups: list[OffsetFetchRequestGroups] = []
-    unknown = []
-    for group in body["groups"]:
-        known, strange = _named(broker, group["topics"]) if group["topics"] is not None else (None, [])
-        groups.append({**group, "topics": known})
-        unknown.append([_unknown_offsets(topic) for topic in strange])
-    done = _fetch(broker, {**body, "groups": groups}, version, caller)
-
-    def answer(found: OffsetFetchAnswer) -> OffsetFetchAnswer:
-        for row, strange in zip(found["groups"], unknown, strict=True):
-            row["topics"] = _identified(broker, row["topics"]) + (strange if not row["error_code"] else [])
-        return found
-
-    return done.addCallback(answer)
-
-
-def _fetch(broker: KafkaBroker, body: OffsetFetchRequest, version: int, caller: Caller) -> Deferred[OffsetFetchAnswer]:
-    """Before version 8, a request is about one group."""
-
-    def alone(row: OffsetFetchAnswerGroups) -> OffsetFetchAnswer:
-        return {"throttle_time_ms": 0, "error_code": row["error_code"], "topics": [*row["topics"]]}
-
-    def together(rows: list[OffsetFetchAnswerGroups]) -> OffsetFetchAnswer:
-        return {"throttle_time_ms": 0, "groups": rows}
-
-    stable = bool(body.get("require_stable"))
-    if version < 8:
-        return _fetch_group(broker, body["group_id"], body["topics"], version, caller, stable).addCallback(alone)
-    waits = [
-        _fetch_group(
-            broker, group["group_id"], group["topics"], version, caller, stable,
-            (group.get("member_id"), group.get("member_epoch", -1)),
-        )
-        for group in body["groups"]
-    ]  # fmt: skip
-    return gatherResults(waits).addCallback(together)
-
-
-def _fetch_group(
-    broker: KafkaBroker,
-    name: str,
-    asked: Sequence[OffsetFetchRequestTopics] | None,
-    version: int,
-    caller: Caller,
-    stable: bool,
-    member: tuple[str | None, int] = (None, -1),
-) -> Deferred[OffsetFetchAnswerGroups]:
-    """`member`: the id and epoch of who asks, if it speaks the consumer protocol."""
-
-    def failed(code: int) -> OffsetFetchAnswerGroups:
-        # From version 2 on Kafka says it of the group alone. aiokafka (version 3) looks only at the partitions: it would read all again.
-        # Of the two codes for a coordinator that is elsewhere, it tries again after one.
-        told = asked if asked is not None and version < 8 else ()
-        why = errors.NOT_COORDINATOR if code == errors.COORDINATOR_NOT_AVAILABLE else code
-        topics = [_fetched(topic["name"], topic["partition_indexes"], {}, why) for topic in told]
-        return {"group_id": name, "error_code": code, "topics": topics}
-
-    def found(_none: None) -> OffsetFetchAnswerGroups:
-        topics = _offsets(broker, shard.groups.get(name), asked, caller, stable)
-        return {"group_id": name, "error_code": 0, "topics": topics}
-
-    def lost(failure: Any) -> OffsetFetchAnswerGroups:
-        failure.trap(NotLeading)
-        return failed(errors.NOT_COORDINATOR)
-
-    try:
-        shard = broker.groups.shard(name, nameless=True)
-        group = shard.groups.get(name)
-        if group is not None:
-            _check_commits(group)
-        if isinstance(group, AssignedGroup):
-            check_reader(group, *member)
-        confirmed = shard.replica.confirmed()
-    except GroupError as refused:
-        return succeed(failed(code_of(refused)))
-    except NotLeading:
-        return succeed(failed(errors.NOT_COORDINATOR))
-    return confirmed.addCallbacks(found, lost)
-
-
-def _offsets(
-    broker: KafkaBroker, group: AnyGroup | None, asked: Sequence[OffsetFetchRequestTopics] | None, caller: Caller,
-    stable: bool,
-) -> list[OffsetFetchAnswerGroupsTopics]:  # fmt: skip
-    """The group's offsets of topics that the caller may see. `stable`: not those that an open transaction may replace."""
-    offsets = group.offsets if group is not None else {}
-    unstable = group.offsets.waiting if group is not None and stable else ()
-    places = offsets if asked is None else [(row["name"], index) for row in asked for index in row["partition_indexes"]]
-    meant = {
-        place: offsets[place]
-        for place in places
-        if place in offsets and broker.cluster.still_meant(place[0], offsets[place])
-    }
-    if asked is None:
-        topics = groupby(sorted(meant), itemgetter(0))
-        return [
-            _fetched(name, [p for _t, p in same], meant, 0, unstable)
-            for name, same in topics
-            if _seen(broker, caller, name)
-        ]
-    rows = []
-    for topic in asked:
-        seen = _seen(broker, caller, topic["name"])
-        code = 0 if seen else errors.TOPIC_AUTHORIZATION_FAILED
-        rows.append(_fetched(topic["name"], topic["partition_indexes"], meant if seen else {}, code, unstable))
-    return rows
-
-
-def _seen(broker: KafkaBroker, caller: Caller, topic: str) -> bool:
-    return broker.may(caller, Operation.DESCRIBE, Resource.TOPIC, topic)
 
 
 def _fetched(
@@ -304,9 +378,9 @@ def _fetched(
     offsets: dict[tuple[str, int], Committed],
     code: int,
     unstable: Container[tuple[str, int]] = (),
-) -> OffsetFetchAnswerGroupsTopics:
+) -> bodies.OffsetFetchAnswerGroupsTopics:
     nothing = Committed(-1, -1, "", 0)
-    rows: list[OffsetFetchAnswerGroupsTopicsPartitions] = []
+    rows: list[bodies.OffsetFetchAnswerGroupsTopicsPartitions] = []
     for index in indexes:
         waits = not code and (name, index) in unstable
         committed = nothing if waits else offsets.get((name, index), nothing)
@@ -318,38 +392,10 @@ def _fetched(
     return {"name": name, "partitions": rows}
 
 
-def offset_delete(
-    broker: KafkaBroker, body: OffsetDeleteRequest, version: int, caller: Caller
-) -> OffsetDeleteAnswer | Deferred[OffsetDeleteAnswer]:
-    """The call (KIP-496): offsets of topics that no member is subscribed to."""
-
-    def refused(code: int) -> OffsetDeleteAnswer:
-        return {"error_code": code, "throttle_time_ms": 0, "topics": []}
-
-    try:
-        shard = broker.groups.shard(body["group_id"])
-    except GroupError as error:
-        return refused(code_of(error))
-    group = shard.groups.get(body["group_id"])
-    if group is None or group.state == "Dead" or not group.commits:
-        return refused(errors.GROUP_ID_NOT_FOUND)
-    if group.state != "Empty" and isinstance(group, Group) and group.protocol_type != CONSUMER:
-        return refused(errors.NON_EMPTY_GROUP)
-    read = group.subscribed()
-    topics: list[OffsetDeleteAnswerTopics] = []
-    for wanted in body["topics"]:
-        topic = broker.cluster.topic(wanted["name"])
-        subscribed = errors.GROUP_SUBSCRIBED_TO_TOPIC if read is None or wanted["name"] in read else 0
-        indexes = [part["partition_index"] for part in wanted["partitions"]]
-        rows: list[OffsetDeleteAnswerPartitions] = [
-            {"partition_index": index, "error_code": _unknown(broker, topic, index) or subscribed} for index in indexes
-        ]
-        topics.append({"name": wanted["name"], "partitions": rows})
-    return _delete(shard, group, topics)
-
-
-def _delete(shard: GroupShard, group: AnyGroup, topics: list[OffsetDeleteAnswerTopics]) -> Deferred[OffsetDeleteAnswer]:
-    done: Deferred[OffsetDeleteAnswer] = Deferred()
+def _delete(
+    shard: GroupShard, group: AnyGroup, topics: list[bodies.OffsetDeleteAnswerTopics]
+) -> Deferred[bodies.OffsetDeleteAnswer]:
+    done: Deferred[bodies.OffsetDeleteAnswer] = Deferred()
 
     def stored(code: int) -> None:
         done.callback({"error_code": code, "throttle_time_ms": 0, "topics": topics if not code else []})
@@ -362,36 +408,13 @@ def _delete(shard: GroupShard, group: AnyGroup, topics: list[OffsetDeleteAnswerT
     return done
 
 
-# ── topics by id ────────────────────────────────────────────────────────────────────────────────────────────────────
-
-
-def _named(broker: KafkaBroker, topics: list[OffsetsOfTopics]) -> tuple[list[OffsetsOfTopics], list[OffsetsOfTopics]]:
-    """The topics that exist, with their names; those that do not, as they are."""
-    known: list[OffsetsOfTopics] = []
-    strange: list[OffsetsOfTopics] = []
-    for wanted in topics:
-        topic = broker.cluster.topic(None, wanted["topic_id"])
-        if topic is None:
-            strange.append(wanted)
-        else:
-            known.append({**wanted, "name": topic.name})
-    return known, strange
-
-
-def _identified(broker: KafkaBroker, topics: list[Answered]) -> list[Answered]:
-    """Rows with the ids of their topics; a topic deleted meanwhile has none and is left out."""
-    rows: list[Answered] = []
-    for row in topics:
-        topic = broker.cluster.topic(row["name"])
-        topic_id = bytes.fromhex(topic.topic_id) if topic is not None else NO_ID
-        if topic_id != NO_ID:
-            rows.append({**row, "topic_id": topic_id})
-    return rows
-
-
-def _unknown_offsets(topic: OffsetFetchRequestGroupsTopics) -> OffsetFetchAnswerGroupsTopics:
-    parts: list[OffsetFetchAnswerGroupsTopicsPartitions] = [
+def _unknown_offsets(topic: bodies.OffsetFetchRequestGroupsTopics) -> bodies.OffsetFetchAnswerGroupsTopics:
+    parts: list[bodies.OffsetFetchAnswerGroupsTopicsPartitions] = [
         {"partition_index": index, "committed_offset": -1, "metadata": "", "error_code": errors.UNKNOWN_TOPIC_ID}
         for index in topic["partition_indexes"]
     ]
     return {"topic_id": topic["topic_id"], "partitions": parts}
+
+
+def _txn_answer(topics: list[bodies.OffsetCommitAnswerTopics]) -> bodies.TxnOffsetCommitAnswer:
+    return {"throttle_time_ms": 0, "topics": cast("list[bodies.TxnOffsetCommitAnswerTopics]", topics)}

@@ -1,36 +1,36 @@
-"""Metadata: nodes, topics, leaders; topics that do not exist yet are created on demand (gotchas 32, 33).
+"""Metadata and DescribeTopicPartitions: nodes, topics, leaders; topics that do not exist yet are created on demand (gotchas 32, 33).
 
 An answer may be long: ten thousand names, a topic of ten thousand partitions. It is made in slices, with turns of the
-reactor in between (`process/turns.py`), of rows that are kept as bytes (`topic_metadata_cache.py`).
+reactor in between (`process/turns.py`), of rows that are kept as bytes (`TopicMetadataCache`).
 """
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from twisted.internet.defer import Deferred
 
 from nebula import wire
-from nebula.broker.kafka.apis import operations
-from nebula.broker.kafka.apis.lookup import NO_ID, brokers, no_topic
+from nebula.broker.control.cluster_listener import ClusterListener
+from nebula.broker.control.creation import TopicCreation
+from nebula.broker.control.identity import Identity
+from nebula.broker.control.view import ClusterView
+from nebula.broker.kafka.connection import Caller
+from nebula.broker.kafka.partition_servers import NO_ID, PartitionServers
 from nebula.broker.kafka.refusals import CloseConnection
+from nebula.broker.kafka.rights import NOT_ASKED, Authorizer
 from nebula.broker.kafka.slices import MAX_BYTES
-from nebula.broker.kafka.topic_metadata_cache import FOUND, METADATA, PARTITION, MetadataForm
-from nebula.broker.process.turns import Pace
+from nebula.broker.process.turns import Pace, Turns
+from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.settings import NodeSettings
 from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
-from nebula.cluster.topics import BadTopicName, Topic, validate_name
-from nebula.model import Buffer
-from nebula.wire import errors
+from nebula.cluster.topics import INTERNAL, BadTopicName, Topic, validate_name
+from nebula.model import Buffer, TopicPartition
+from nebula.wire import bodies, errors
 
 if TYPE_CHECKING:
-    from nebula.broker.kafka.broker import Caller, KafkaBroker
-    from nebula.wire.bodies.core import (
-        MetadataAnswer,
-        MetadataAnswerBrokers,
-        MetadataAnswerTopics,
-        MetadataRequest,
-        MetadataRequestTopics,
-    )
+    from nebula.wire.bodies.core import MetadataAnswerPartitions, MetadataAnswerTopics
 
 IDS = 12
 """First version that takes topics by id."""
@@ -40,7 +40,7 @@ CREATE_S = 1.0
 """How long an answer waits for a topic that is created because of it: the client can do nothing else meanwhile."""
 START_S = 1.0
 """How long an answer waits for a node that has just started to know its cluster."""
-NOTHING: MetadataAnswer = {"throttle_time_ms": 0, "brokers": [], "controller_id": -1, "topics": []}
+NOTHING: bodies.MetadataAnswer = {"throttle_time_ms": 0, "brokers": [], "controller_id": -1, "topics": []}
 """An answer that names no broker. librdkafka would never ask again after it, so a node that starts gives it to `ASKS_WHY` alone."""
 ASKS_WHY = ("nebula",)
 """Names of clients that take nothing from such an answer, ask the node what it waits for (DescribeCluster), and go to another one."""
@@ -48,53 +48,28 @@ WantedTopic = tuple[str | None, bytes | None]
 """A topic's name, or the id that says which it is."""
 
 
-def metadata(
-    broker: KafkaBroker, body: MetadataRequest, version: int, caller: Caller
-) -> MetadataAnswer | Deferred[MetadataAnswer | None]:
-    """The call: null topics (v0: an empty list) means all.
-
-    Named topics whose leader has just died, or that are just being created, are waited for, a short time.
-    """
-    wanted = body["topics"]
-    if wanted is None or (version == 0 and not wanted):
-        return Deferred.fromCoroutine(_Answer(broker, body, version, caller).all_topics())
-    if version < IDS and any(w.get("name") is None or w.get("topic_id", NO_ID) != NO_ID for w in wanted):
-        return _refused(wanted)
-    return Deferred.fromCoroutine(_Answer(broker, body, version, caller).named(wanted))
-
-
-def _refused(wanted: list[MetadataRequestTopics]) -> MetadataAnswer:
-    """Ids, and names that are null, are for version 12 on (KAFKA-12394)."""
-    rows: list[MetadataAnswerTopics] = [
-        {"error_code": errors.INVALID_REQUEST, "name": want.get("name"), "topic_id": want.get("topic_id", NO_ID),
-         "partitions": []}
-        for want in wanted
-    ]  # fmt: skip
-    return {**NOTHING, "topics": rows}
-
-
 class _Answer:
     """One request on its way to its answer."""
 
-    def __init__(self, broker: KafkaBroker, body: MetadataRequest, version: int, caller: Caller) -> None:
-        self._broker = broker
+    def __init__(self, api: MetadataApi, body: bodies.MetadataRequest, version: int, caller: Caller) -> None:
+        self._api = api
         self._body = body
         self._caller = caller
-        self._topic_metadata = broker.topic_metadata
-        self._pace = Pace(broker.turns)
+        self._topic_metadata = api.topic_metadata
+        self._pace = Pace(api.turns)
         asked = body.get("include_topic_authorized_operations"), body.get("include_cluster_authorized_operations")
         self._version, self._tell_operations = version, bool(asked[0])
-        self._cluster = operations.allowed(broker, caller, Resource.CLUSTER) if asked[1] else operations.NOT_ASKED
+        self._cluster = api.rights.allowed(caller, Resource.CLUSTER) if asked[1] else NOT_ASKED
         self._number = self._size = 0
         self._data: list[Buffer] = []
         self._topic_metadata.fresh()
 
-    async def all_topics(self) -> MetadataAnswer | None:
+    async def all_topics(self) -> bodies.MetadataAnswer | None:
         """Nothing is created; what is deleted while the answer is made is not missed.
 
         A list that may be too short is not given: a topic that is missing would count as deleted.
         """
-        cluster = self._broker.cluster
+        cluster = self._api.cluster
         await self._known()
         if not cluster.caught_up:
             return self._nothing()
@@ -102,11 +77,11 @@ class _Answer:
             topic = cluster.topic(name)
             if topic is not None and self._may(Operation.DESCRIBE, name):
                 await self._add(topic)
-            elif self._broker.guarded:
+            elif self._api.rights.guarded:
                 await self._spend(FOUND)
         return self._whole()
 
-    async def named(self, topics: list[MetadataRequestTopics]) -> MetadataAnswer | None:
+    async def named(self, topics: list[bodies.MetadataRequestTopics]) -> bodies.MetadataAnswer | None:
         """Named topics: have them created, wait if that makes the answer better, and tell."""
         wants = [_want(row) for row in topics]
         await self._known()
@@ -115,11 +90,11 @@ class _Answer:
         creating = await self._create(seen)
         await self._settled(seen, creating)
         for name, topic_id in wants:
-            topic = self._broker.cluster.topic(name, topic_id)
+            topic = self._api.cluster.topic(name, topic_id)
             if topic is not None and (name, topic_id) not in refused:
                 await self._add(topic)
                 continue
-            row = _missing(self._broker, name, topic_id)
+            row = self._api.missing_row(name, topic_id)
             if (name, topic_id) in refused:
                 row["error_code"] = errors.TOPIC_AUTHORIZATION_FAILED
             else:
@@ -131,24 +106,26 @@ class _Answer:
     # ── rights ──────────────────────────────────────────────────────────────────────────────────────────────────────
 
     def _may(self, operation: Operation, name: str) -> bool:
-        return self._broker.may(self._caller, operation, Resource.TOPIC, name)
+        return self._api.rights.may(self._caller, operation, Resource.TOPIC, name)
 
     def _operations(self, name: str) -> int:
         if not self._tell_operations:
-            return operations.NOT_ASKED
-        return operations.allowed(self._broker, self._caller, Resource.TOPIC, name)
+            return NOT_ASKED
+        return self._api.rights.allowed(self._caller, Resource.TOPIC, name)
 
     async def _refused(self, wants: list[WantedTopic]) -> set[WantedTopic]:
         """The topics that the caller may not see, and those that are not there and that it may not create.
 
         An id that no topic has is not refused: it says nothing about any topic.
         """
-        broker, refused = self._broker, set[WantedTopic]()
-        if not broker.guarded:
+        refused = set[WantedTopic]()
+        if not self._api.rights.guarded:
             return refused
-        creates = self._creates and not broker.may(self._caller, Operation.CREATE, Resource.CLUSTER, CLUSTER_NAME)
+        creates = self._creates and not self._api.rights.may(
+            self._caller, Operation.CREATE, Resource.CLUSTER, CLUSTER_NAME
+        )
         for want in wants:
-            topic = broker.cluster.topic(*want)
+            topic = self._api.cluster.topic(*want)
             name = topic.name if topic is not None else want[0]
             lacks = None
             if name is not None and not self._may(Operation.DESCRIBE, name):
@@ -157,7 +134,7 @@ class _Answer:
                 lacks = Operation.CREATE
             if name is not None and lacks is not None:
                 refused.add(want)
-                broker.denied(self._caller, lacks, Resource.TOPIC, name)
+                self._api.rights.denied(self._caller, lacks, Resource.TOPIC, name)
             await self._spend(PARTITION)
         return refused
 
@@ -183,7 +160,7 @@ class _Answer:
             raise CloseConnection
         self._data += data
 
-    def _nothing(self) -> MetadataAnswer | None:
+    def _nothing(self) -> bodies.MetadataAnswer | None:
         """The answer of a node that does not know its cluster yet. Kafka's brokers do not listen then. So most clients get no answer, but
         the end of their connection, after which they try again, here or elsewhere."""
         if self._asks_why:
@@ -195,17 +172,16 @@ class _Answer:
     def _asks_why(self) -> bool:
         return self._caller.connection.software in ASKS_WHY
 
-    def _whole(self) -> MetadataAnswer | None:
-        broker = self._broker
-        nodes = brokers(broker, self._caller)
+    def _whole(self) -> bodies.MetadataAnswer | None:
+        nodes = self._api.partitions.brokers(self._caller)
         if not nodes and not self._asks_why:
             return self._nothing()
         topics: Any = wire.Encoded(self._number, self._data)  # stands for the list of them
         return {
             "throttle_time_ms": 0,
             "brokers": nodes,
-            "cluster_id": broker.identity.cluster or None,
-            "controller_id": broker.controller_id if self._asks_why else _controller(broker, nodes),
+            "cluster_id": self._api.identity.cluster or None,
+            "controller_id": self._api.cluster.controller_id if self._asks_why else self._api.controller_among(nodes),
             "topics": topics,
             "cluster_authorized_operations": self._cluster,
         }
@@ -214,7 +190,7 @@ class _Answer:
 
     async def _known(self) -> None:
         """Wait until this node knows what its client may have heard of already; for a short time."""
-        cluster = self._broker.cluster
+        cluster = self._api.cluster
         await cluster.wait_for_seen_topics()
         if not cluster.caught_up and (cluster.formed or not self._asks_why):
             await cluster.wait_until(lambda: cluster.caught_up, START_S)
@@ -223,14 +199,14 @@ class _Answer:
     @property
     def _creates(self) -> bool:
         """Are topics created that are asked for and not there?"""
-        return bool(self._body.get("allow_auto_topic_creation", True)) and self._broker.auto_create
+        return bool(self._body.get("allow_auto_topic_creation", True)) and self._api.auto_create
 
     async def _create(self, wants: list[WantedTopic]) -> bool:
         """Have those created that are not there; is one being created?"""
-        broker, creating = self._broker, False
+        creating = False
         if self._creates:
             for want in wants:
-                creating = _create(broker, *want) or creating
+                creating = self._api.create_used(*want) or creating
                 await self._spend(PARTITION)
         return creating
 
@@ -251,52 +227,332 @@ class _Answer:
             return not unsettled
 
         if unsettled:
-            await self._broker.cluster.wait_until(settled, CREATE_S if creating else ELECT_S)
+            await self._api.cluster.wait_until(settled, CREATE_S if creating else ELECT_S)
             self._topic_metadata.fresh()
 
     def _unsettled(self, name: str | None, topic_id: bytes | None) -> tuple[bool, int]:
         """Will an answer about this topic be better in a moment? And the work it took to find out."""
-        broker = self._broker
-        topic = broker.cluster.topic(name, topic_id)
+        topic = self._api.cluster.topic(name, topic_id)
         if topic is None:
-            return name in broker.topics.creating, FOUND
+            return name in self._api.topics.creating, FOUND
         looked, units = self._topic_metadata.look(topic)
         if looked.led:
             return False, units
-        unled = any(broker.cluster.unled_lately(info.group) for info in topic.partitions)
+        unled = any(self._api.cluster.unled_lately(info.group) for info in topic.partitions)
         return unled, units + FOUND * len(topic.partitions)
 
 
-def _controller(broker: KafkaBroker, nodes: list[MetadataAnswerBrokers]) -> int:
-    """The node that is to change the cluster. While nobody leads the controller's log it is this one, which waits for a leader: librdkafka
-    would wait for minutes until it asks again. Kafka's brokers name any of themselves, too."""
-    listed = {row["node_id"] for row in nodes}
-    return next((each for each in (broker.controller_id, broker.my_id) if each in listed), nodes[0]["node_id"])
+MAX_PARTITIONS = 2000
+"""max.request.partition.size.limit of Kafka: a longer answer goes on at its cursor."""
 
 
-def _want(row: MetadataRequestTopics) -> WantedTopic:
+@dataclass(eq=False, repr=False)
+class MetadataApi:
+    """Where clients find what."""
+
+    cluster: ClusterView
+    replicas: Replicas
+    partitions: PartitionServers
+    rights: Authorizer
+    topics: TopicCreation
+    identity: Identity
+    settings: NodeSettings
+    topic_metadata: TopicMetadataCache
+    turns: Turns
+
+    @property
+    def auto_create(self) -> bool:
+        """Does using a topic create it? Not in a guarded cluster, unless a setting says so: there topics are made on purpose."""
+        return self.settings.auto_create and (not self.rights.guarded or "auto_create" in self.settings.given)
+
+    def metadata(
+        self, body: bodies.MetadataRequest, version: int, caller: Caller
+    ) -> bodies.MetadataAnswer | Deferred[bodies.MetadataAnswer | None]:
+        """Metadata: null topics (v0: an empty list) means all.
+
+        Named topics whose leader has just died, or that are just being created, are waited for, a short time.
+        """
+        wanted = body["topics"]
+        if wanted is None or (version == 0 and not wanted):
+            return Deferred.fromCoroutine(_Answer(self, body, version, caller).all_topics())
+        if version < IDS and any(w.get("name") is None or w.get("topic_id", NO_ID) != NO_ID for w in wanted):
+            return _refused(wanted)
+        return Deferred.fromCoroutine(_Answer(self, body, version, caller).named(wanted))
+
+    def controller_among(self, nodes: list[bodies.MetadataAnswerBrokers]) -> int:
+        """The node that is to change the cluster. While nobody leads the controller's log it is this one, which waits for a leader:
+        librdkafka would wait for minutes until it asks again. Kafka's brokers name any of themselves, too."""
+        listed = {row["node_id"] for row in nodes}
+        return next(
+            (each for each in (self.cluster.controller_id, self.cluster.my_id) if each in listed), nodes[0]["node_id"]
+        )
+
+    def create_used(self, name: str | None, topic_id: bytes | None) -> bool:
+        """Have a topic created if it has a possible name and is not there; is one being created?"""
+        if name is None or self.cluster.topic(name, topic_id) is not None:
+            return False
+        try:
+            validate_name(name)
+        except BadTopicName:
+            return False
+        self.topics.first_use(name)
+        return name in self.topics.creating
+
+    def missing_row(self, name: str | None, topic_id: bytes | None) -> bodies.MetadataAnswerTopics:
+        """The row of a topic that is not there."""
+        row: bodies.MetadataAnswerTopics = {
+            "name": name,
+            "topic_id": topic_id or NO_ID,
+            "is_internal": False,
+            "partitions": [],
+        }
+        if name is None:
+            return {**row, "error_code": self.partitions.unknown(errors.UNKNOWN_TOPIC_ID)}
+        return {
+            **row,
+            "error_code": errors.LEADER_NOT_AVAILABLE
+            if name in self.topics.creating
+            else self.partitions.no_topic(name),
+        }
+
+    def describe_topic_partitions(
+        self, body: bodies.DescribeTopicPartitionsRequest, version: int, caller: Caller
+    ) -> Deferred[bodies.DescribeTopicPartitionsAnswer]:
+        """DescribeTopicPartitions (KIP-966), made once this node knows of what others have answered before."""
+        return self.cluster.wait_for_seen_topics().addCallback(lambda _none: self._some(body, caller))
+
+    def _some(
+        self, body: bodies.DescribeTopicPartitionsRequest, caller: Caller
+    ) -> bodies.DescribeTopicPartitionsAnswer:
+        """Topics in order of their names, as many partitions as asked for, and where to go on."""
+        cursor = body["cursor"]
+        asked = sorted({row["name"] for row in body["topics"]})
+        first = cursor["topic_name"] if cursor is not None else ""
+        if cursor is not None and (cursor["partition_index"] < 0 or (asked and first not in asked)):
+            return {"topics": [_topic(row["name"], errors.INVALID_REQUEST) for row in body["topics"]]}
+        names = [name for name in asked or sorted(self.cluster.state.topics.topics) if name >= first]
+        left = max(1, min(body["response_partition_limit"], MAX_PARTITIONS))
+        rows = TopicRows(self.cluster, self.replicas)
+        topics: list[bodies.DescribeTopicPartitionsAnswerTopics] = []
+        for name in names:
+            if left <= 0:
+                return {"topics": topics, "next_cursor": {"topic_name": name, "partition_index": 0}}
+            if not self.rights.may(caller, Operation.DESCRIBE, Resource.TOPIC, name):
+                if asked:
+                    self.rights.denied(caller, Operation.DESCRIBE, Resource.TOPIC, name)
+                    topics.append(_topic(name, errors.TOPIC_AUTHORIZATION_FAILED))
+                continue
+            topic, may = self.cluster.topic(name), self.rights.allowed(caller, Resource.TOPIC, name)
+            if topic is None:
+                if asked:
+                    topics.append({**_topic(name, self.partitions.no_topic(name)), "topic_authorized_operations": may})
+                continue
+            begin = cursor["partition_index"] if cursor is not None and name == first else 0
+            end = min(len(topic.partitions), begin + left)
+            partitions = [_elected(rows.partition(topic, index)) for index in range(begin, end)]
+            head = rows.head(topic)
+            topics.append({**head, "partitions": partitions, "topic_authorized_operations": may})
+            if end < len(topic.partitions) and begin < end:
+                return {"topics": topics, "next_cursor": {"topic_name": name, "partition_index": end}}
+            left -= max(0, end - begin)
+        return {"topics": topics, "next_cursor": None}
+
+
+def _refused(wanted: list[bodies.MetadataRequestTopics]) -> bodies.MetadataAnswer:
+    """Ids, and names that are null, are for version 12 on (KAFKA-12394)."""
+    rows: list[bodies.MetadataAnswerTopics] = [
+        {"error_code": errors.INVALID_REQUEST, "name": want.get("name"), "topic_id": want.get("topic_id", NO_ID),
+         "partitions": []}
+        for want in wanted
+    ]  # fmt: skip
+    return {**NOTHING, "topics": rows}
+
+
+def _want(row: bodies.MetadataRequestTopics) -> WantedTopic:
     topic_id = row.get("topic_id", NO_ID)
     return (row.get("name") if topic_id == NO_ID else None), topic_id
 
 
-def _create(broker: KafkaBroker, name: str | None, topic_id: bytes | None) -> bool:
-    """Have a topic created if it has a possible name and is not there; is one being created?"""
-    if name is None or broker.cluster.topic(name, topic_id) is not None:
-        return False
-    try:
-        validate_name(name)
-    except BadTopicName:
-        return False
-    broker.topics.first_use(name)
-    return name in broker.topics.creating
-
-
-def _missing(broker: KafkaBroker, name: str | None, topic_id: bytes | None) -> MetadataAnswerTopics:
-    """The row of a topic that is not there."""
-    row: MetadataAnswerTopics = {"name": name, "topic_id": topic_id or NO_ID, "is_internal": False, "partitions": []}
-    if name is None:
-        return {**row, "error_code": broker.unknown(errors.UNKNOWN_TOPIC_ID)}
+def _topic(name: str, code: int) -> bodies.DescribeTopicPartitionsAnswerTopics:
     return {
-        **row,
-        "error_code": errors.LEADER_NOT_AVAILABLE if name in broker.topics.creating else no_topic(broker, name),
-    }
+        "name": name, "error_code": code, "topic_id": NO_ID, "is_internal": False, "partitions": [],
+        "topic_authorized_operations": NOT_ASKED,
+    }  # fmt: skip
+
+
+def _elected(row: bodies.MetadataAnswerPartitions) -> bodies.DescribeTopicPartitionsAnswerPartitions:
+    """Raft elects among voters with all that is committed: nobody else is ever eligible (KIP-966's lists are empty)."""
+    return {**row, "eligible_leader_replicas": [], "last_known_elr": []}
+
+
+# What Metadata tells of each topic, kept as bytes as long as nothing of it has changed.
+#
+# Rules:
+#
+# 1. The cluster's view reports each change of what a row says: a leader or a term changed here or was heard of, the voters
+#    changed, a replica was opened or closed. A topic that was itself replaced is told by its identity.
+# 2. Who is up, who has room and which ids nodes have stand in every row: `fresh`, called once a slice, throws all away if that changed.
+# 3. Making a topic's bytes may take several slices. They go on where the last one ended, whoever makes it: many clients
+#    that ask at once, after a leader's death say, pay for one encoding. What is forgotten meanwhile is finished for those
+#    who wait for it, and given to nobody else.
+
+METADATA = wire.NUMBERS["Metadata"]
+MAX_KEPT = 32 << 20
+"""Of rows kept: ten thousand topics at a few versions. When it is full all of it goes; what is asked for comes again."""
+PARTITION, FOUND = 10, 1
+"""Units of work (see `process/turns.py`): a partition's row made and encoded; a topic that was there, or a leader looked up."""
+
+
+class MetadataForm(NamedTuple):
+    """How a client wants it."""
+
+    version: int
+    operations: int
+    """Which operations it may be told that it may do."""
+
+
+class CachedTopicRow:
+    """One topic in one form, in the making or done."""
+
+    __slots__ = ("_at", "_parts", "data")
+
+    def __init__(self) -> None:
+        self.data = b""
+        """Empty until it is done."""
+        self._at = 0
+        self._parts: list[Buffer] = []
+
+    def go_on(self, topic: Topic, form: MetadataForm, rows: TopicRows, most: int) -> int:
+        """Encode at most so many more partitions; returns how many."""
+        first, end = self._at, min(len(topic.partitions), self._at + most)
+        some = [rows.partition(topic, index) for index in range(first, end)]
+        self._parts += wire.encode_rows(METADATA, form.version, "topics.partitions", some).data
+        self._at = end
+        if end == len(topic.partitions):
+            partitions: Any = wire.Encoded(end, self._parts)  # stands for the list of them
+            head = rows.head(topic) | {"partitions": partitions, "topic_authorized_operations": form.operations}
+            self.data = b"".join(wire.encode_rows(METADATA, form.version, "topics", [head]).data)
+            self._parts = []
+        return end - first
+
+
+class CachedTopic:
+    """One topic: who leads it, and its rows."""
+
+    __slots__ = ("led", "rows", "topic")
+
+    def __init__(self, topic: Topic, view: ClusterView) -> None:
+        self.topic = topic
+        self.rows: dict[MetadataForm, CachedTopicRow] = {}
+        self.led = all(view.live_leader(info.group)[0] is not None for info in topic.partitions)
+        """Every partition has a leader that can be reached."""
+
+
+class TopicMetadataCache(ClusterListener):
+    """One node's topics as they are told of."""
+
+    def __init__(self, cluster: ClusterView, replicas: Replicas) -> None:
+        self._cluster, self._replicas = cluster, replicas
+        self._topics: dict[str, CachedTopic] = {}
+        self._rows: TopicRows | None = None
+        self._bytes = 0
+        self.encoded = 0
+        """Topics encoded so far, in all forms: for tests."""
+        cluster.listen(self)
+
+    def topic_changed(self, name: str) -> None:
+        gone = self._topics.pop(name, None)
+        if gone is not None:
+            self._bytes -= sum(len(row.data) for row in gone.rows.values())
+
+    def restored(self) -> None:
+        self._topics.clear()
+        self._bytes = 0
+
+    def fresh(self) -> None:
+        """Look whether nodes came, went, got other ids, or have a full disk."""
+        rows, before = TopicRows(self._cluster, self._replicas), self._rows
+        if before is None or (rows.up, rows.ids, rows.full) != (before.up, before.ids, before.full):
+            self._rows = rows
+            self.restored()
+
+    def look(self, topic: Topic) -> tuple[CachedTopic, int]:
+        """Who leads the topic, and the units of work that it took."""
+        found = self._topics.get(topic.name)
+        if found is not None and found.topic is topic:
+            return found, FOUND
+        self.topic_changed(topic.name)
+        made = self._topics[topic.name] = CachedTopic(topic, self._cluster)
+        return made, FOUND * (1 + len(topic.partitions))
+
+    def row(self, topic: Topic, form: MetadataForm) -> CachedTopicRow:
+        """The topic's row, done or to be gone on with."""
+        looked, _ = self.look(topic)
+        row = looked.rows.get(form)
+        if row is None:
+            row = looked.rows[form] = CachedTopicRow()
+        return row
+
+    def go_on(self, row: CachedTopicRow, topic: Topic, form: MetadataForm, units: int) -> int:
+        """Make some more of a row: at least one partition, and about so many units of work; returns how many it took."""
+        assert self._rows is not None
+        made = row.go_on(topic, form, self._rows, max(1, units // PARTITION))
+        if row.data:
+            self.encoded += 1
+            self._keep(topic, row)
+        return PARTITION * (1 + made)
+
+    def _keep(self, topic: Topic, row: CachedTopicRow) -> None:
+        looked = self._topics.get(topic.name)
+        if looked is None or row not in looked.rows.values():
+            return  # forgotten meanwhile
+        self._bytes += len(row.data)
+        if self._bytes > MAX_KEPT:
+            self.restored()
+
+
+class TopicRows:
+    """The rows of topics and partitions in Metadata and DescribeTopicPartitions.
+
+    Makes rows from what was known when it was made: node ids, and who is up.
+    """
+
+    def __init__(self, cluster: ClusterView, replicas: Replicas) -> None:
+        self._view = cluster
+        self.ids = {name: info.node_id for name, info in cluster.state.nodes.items()}
+        self.up = cluster.up()
+        """Nodes that can be reached, and their disks of now."""
+        self.full = cluster.full_disks()
+        self._here = replicas.by_name
+
+    def head(self, topic: Topic) -> MetadataAnswerTopics:
+        """The topic's own fields."""
+        return {
+            "error_code": 0,
+            "name": topic.name,
+            "topic_id": bytes.fromhex(topic.topic_id),
+            "is_internal": topic.name in INTERNAL,
+            "partitions": [],
+        }
+
+    def partition(self, topic: Topic, index: int) -> MetadataAnswerPartitions:
+        """One partition. A follower in sync is, as far as is known here, one that is up with the disk that votes, and has room there."""
+        info, ids, up = topic.partitions[index], self.ids, self.up
+        leader, term = self._view.live_leader(info.group)
+        replicas = [ids.get(name, -1) for name in info.listed]
+        here = self._here.get(TopicPartition(topic.name, index))
+        late = self.full - {leader}
+        if here is None:
+            isr = [ids.get(name, -1) for name in info.replicas if name in up and name not in late]
+        else:
+            voting = {voter.node for voter in here.members.voters if up.get(voter.node) == voter.incarnation}
+            isr = [ids.get(name, -1) for name in info.listed if name in voting - late]
+        return {
+            "error_code": 0 if leader else errors.LEADER_NOT_AVAILABLE,
+            "partition_index": index,
+            "leader_id": ids.get(leader, -1) if leader else -1,
+            "leader_epoch": term if leader else -1,
+            "replica_nodes": replicas,
+            "isr_nodes": isr,
+            "offline_replicas": [ids.get(name, -1) for name in info.listed if name not in up],
+        }

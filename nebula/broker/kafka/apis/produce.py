@@ -1,38 +1,63 @@
-"""Produce: checked batches into their logs; one Deferred per request, answered when all its batches are committed."""
+"""Produce: checked batches into their logs; one Deferred per request, answered when all its batches are committed.
+
+A large publish of one batch, for a topic without special wishes, has a short way on which its bytes are not copied: that saves a quarter of
+the CPU at 200 kB. It only ever succeeds. Whatever is unusual it leaves untouched to the call, so there is one place that refuses.
+
+Batches of a backup go into a topic that is being restored at the offsets that they had.
+A producer leaves a batch's base offset to the broker and sends 0. A batch of a backup has the complement of its offset there (5 is
+written as -6), so neither is taken for the other. Offsets that the backup does not have, since retention or compaction took their
+records, are covered by fillers (`nebula.records.compaction`).
+"""
 
 from __future__ import annotations
 
 import math
+from collections import OrderedDict
+from collections.abc import Callable
+from dataclasses import dataclass
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from twisted.internet.defer import Deferred
+from twisted.python.failure import Failure
 
-from nebula.broker.kafka.apis.lookup import brokers, current_leader
-from nebula.broker.kafka.apis.restored_batches import restore
-from nebula.broker.kafka.publish_queues import QueuedPublish
-from nebula.broker.kafka.refusals import CallRefused, CloseConnection, code_of, known_code
-from nebula.broker.kafka.refused_batches import NamedPartition, header_of
+from nebula import wire
+from nebula.broker.control.view import ClusterView
+from nebula.broker.coordinators.transaction_coordinators import AGAIN, TransactionCoordinators
+from nebula.broker.kafka.answer_slots import AnswerSlot
+from nebula.broker.kafka.connection import Caller, NamedPartition, header_of
+from nebula.broker.kafka.partition_servers import PartitionServers
+from nebula.broker.kafka.produce_runs import ProduceRuns
+from nebula.broker.kafka.quotas import ClientQuotas
+from nebula.broker.kafka.refusals import CallRefused, CloseConnection, PublishOverdue, code_of, known_code
+from nebula.broker.process.clock import Clock, Timer
+from nebula.broker.process.reactor import at_turn_end
+from nebula.broker.replicas.replica import Replica
+from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.waiters import CommitCallback
+from nebula.cluster.admission import Admission
 from nebula.cluster.producers import ProducerError
 from nebula.cluster.topics import INTERNAL, Topic
+from nebula.cluster.transactions import ProducerEpoch, TransactionRefused
 from nebula.cluster.validation import RecordsRefused, looks_at_records
-from nebula.model import InvalidBatch, NebulaError, TopicPartition
+from nebula.model import GroupID, InvalidBatch, NebulaError, Offset, TopicPartition
 from nebula.raft import Overloaded
-from nebula.records.batch import LOG_APPEND_TIME, MAX_RECORDS, Header, RefusedBatch
-from nebula.wire import errors
+from nebula.records.batch import (
+    LOG_APPEND_TIME,
+    MAX_RECORDS,
+    Header,
+    RefusedBatch,
+    crc_ok,
+    plain_batch,
+    read_header,
+    walk,
+)
+from nebula.records.compaction import WIDEST, filler
+from nebula.wire import bodies, errors
+from nebula.wire.fast_produce import Layout, SingleBatch
 
 if TYPE_CHECKING:
-    from nebula.broker.kafka.broker import Caller, KafkaBroker
-    from nebula.broker.replicas.replica import Replica
-    from nebula.broker.replicas.waiters import CommitCallback
-    from nebula.cluster.admission import Admission
-    from nebula.wire.bodies.core import (
-        ProduceAnswer,
-        ProduceAnswerPartitionResponses,
-        ProduceAnswerResponses,
-        ProduceRequest,
-        ProduceRequestPartitionData,
-    )
+    from nebula.broker.kafka.connection import KafkaConnection
 
 WITH_START = ("invalid_record", "invalid_timestamp", "unsupported_codec")
 """Refusals that say where the log starts, as Kafka's do: they come from its log, the others from before it."""
@@ -47,12 +72,12 @@ LEAST_WAIT_S = 1.0
 """A batch may wait for room for as long as the request's timeout says, and at least so long."""
 
 
-class _Call:
+class _Produce:
     """One request: its answer, filled batch by batch, and how many batches are still to be committed."""
 
     __slots__ = ("answer", "body", "caller", "done", "left", "looked_at", "place", "version")
 
-    def __init__(self, answer: ProduceAnswer, body: ProduceRequest, caller: Caller, version: int) -> None:
+    def __init__(self, answer: bodies.ProduceAnswer, body: bodies.ProduceRequest, caller: Caller, version: int) -> None:
         self.answer = answer
         self.body = body
         self.caller = caller
@@ -62,7 +87,7 @@ class _Call:
         self.looked_at = 0
         """Records of this request's batches whose topics demand something of each."""
         self.left = 0
-        self.done: Deferred[ProduceAnswer] | None = None
+        self.done: Deferred[bodies.ProduceAnswer] | None = None
         """Made only if something is left to wait for: the one Deferred of a request."""
 
     def look_at(self, count: int) -> None:
@@ -71,7 +96,7 @@ class _Call:
             raise Overloaded("the request has more records than are looked at in one turn")
         self.looked_at += count
 
-    def waiter(self, replica: Replica, row: ProduceAnswerPartitionResponses, header: Header) -> CommitCallback:
+    def waiter(self, replica: Replica, row: bodies.ProduceAnswerPartitionResponses, header: Header) -> CommitCallback:
         """Return the call that fills in `row` when its batch is done."""
         self.left += 1
         place = self.place
@@ -92,7 +117,7 @@ class _Call:
         return done
 
     def held(
-        self, broker: KafkaBroker, batch: bytearray | memoryview, header: Header, done: CommitCallback
+        self, api: ProduceApi, batch: bytearray | memoryview, header: Header, done: CommitCallback
     ) -> QueuedPublish:
         """A batch that waits for room. One that is refused then is closed on where no answer is expected (acks=0)."""
         body, connection = self.body, self.caller.connection
@@ -104,120 +129,185 @@ class _Call:
                 connection.abort()
 
         seconds = max(LEAST_WAIT_S, body["timeout_ms"] / 1000) if body["acks"] else math.inf
-        return QueuedPublish(batch, header, done, refused, connection, broker.reactor.seconds() + seconds)
+        return QueuedPublish(batch, header, done, refused, connection, api.reactor.seconds() + seconds)
 
 
-def produce(
-    broker: KafkaBroker, body: ProduceRequest, version: int, caller: Caller
-) -> ProduceAnswer | Deferred[ProduceAnswer] | None:
-    """The call. acks=1 waits like acks=all (acknowledgement rule 2); acks=0 is not answered, and closed on when refused."""
-    responses: list[ProduceAnswerResponses] = []
-    call = _Call({"responses": responses, "throttle_time_ms": 0}, body, caller, version)
-    refused = caller.connection.refused
-    refused.next_request()
-    for data in body["topic_data"]:
-        name, topic_id = data.get("name", ""), data.get("topic_id", b"")
-        topic = broker.cluster.topic(name, topic_id)
-        rows: list[ProduceAnswerPartitionResponses] = []
-        responses.append({"name": name, "topic_id": topic_id, "partition_responses": rows})
-        for part in data["partition_data"]:
-            row = _row(part["index"])
-            rows.append(row)
-            call.place = name or topic_id, part["index"]
-            waiting = call.left
-            try:
-                if topic is None and version >= IDS:
-                    raise CallRefused(errors.UNKNOWN_TOPIC_ID)
-                if body["acks"] not in ACKS:
-                    raise CallRefused(errors.INVALID_REQUIRED_ACKS)
-                _append(broker, topic, name, part, row, version, call)
-            except NebulaError as error:
-                call.left = waiting
-                _refuse(row, error, version)
-                refused.note(call.place, header_of(part["records"]), row["error_code"])
-            part["records"] = None  # the request is kept until it is answered; what is written need not be in memory
-    if body["acks"] == 0:
-        _close_if_refused(responses)
-        return None
-    if version >= ENDPOINTS and _moved(responses):
-        call.answer["node_endpoints"] = brokers(broker, caller)
-    if not call.left:
-        return call.answer
-    call.done = Deferred()
-    return call.done
+class Publish:
+    """One batch on its way to its commit. It keeps nothing of the request: what is written need not be in memory."""
+
+    __slots__ = ("answer", "correlation_id", "index", "layout", "replica")
+
+    def __init__(self, layout: Layout, correlation_id: int, index: int, replica: Replica, answer: AnswerSlot) -> None:
+        self.layout, self.correlation_id, self.index = layout, correlation_id, index
+        self.replica = replica
+        self.answer = answer
+
+    def committed(self, offset: Offset, error: Exception | None) -> None:
+        """The batch is at `offset` on a majority's disks; with `error`, nobody knows whether it will be."""
+        layout, correlation_id, index = self.layout, self.correlation_id, self.index
+        if error is None:
+            self.answer.fill([layout.encode(correlation_id, index, offset, self.replica.log_start)])
+        else:
+            topic_id = bytes.fromhex(layout.topic_id)
+            row = refused_row(index, offset, error, layout.version)
+            body: bodies.ProduceAnswer = {
+                "responses": [{"name": layout.topic, "topic_id": topic_id, "partition_responses": [row]}]
+            }
+            self.answer.fill(wire.encode_response(0, layout.version, correlation_id, body))
 
 
-def _moved(responses: list[ProduceAnswerResponses]) -> bool:
+MOST_FILLERS = 4096
+"""In front of one batch. They cover four billion times a thousand offsets."""
+
+
+@dataclass(eq=False, repr=False)
+class ProduceApi:
+    """Publishes that are no everyday ones (`produce_runs.py`)."""
+
+    cluster: ClusterView
+    replicas: Replicas
+    partitions: PartitionServers
+    quotas: ClientQuotas
+    runs: ProduceRuns
+    transactional: TransactionalBatches
+    backlog: PublishQueues
+    reactor: Clock
+    wall_ms: Callable[[], int]
+
+    def produce(
+        self, body: bodies.ProduceRequest, version: int, caller: Caller
+    ) -> bodies.ProduceAnswer | Deferred[bodies.ProduceAnswer] | None:
+        """acks=1 waits like acks=all (acknowledgement rule 2); acks=0 is not answered, and closed on when refused."""
+        responses: list[bodies.ProduceAnswerResponses] = []
+        call = _Produce({"responses": responses, "throttle_time_ms": 0}, body, caller, version)
+        refused = caller.connection.refused
+        refused.next_request()
+        for data in body["topic_data"]:
+            name, topic_id = data.get("name", ""), data.get("topic_id", b"")
+            topic = self.cluster.topic(name, topic_id)
+            rows: list[bodies.ProduceAnswerPartitionResponses] = []
+            responses.append({"name": name, "topic_id": topic_id, "partition_responses": rows})
+            for part in data["partition_data"]:
+                row = _row(part["index"])
+                rows.append(row)
+                call.place = name or topic_id, part["index"]
+                waiting = call.left
+                try:
+                    if topic is None and version >= IDS:
+                        raise CallRefused(errors.UNKNOWN_TOPIC_ID)
+                    if body["acks"] not in ACKS:
+                        raise CallRefused(errors.INVALID_REQUIRED_ACKS)
+                    self._append(topic, name, part, row, version, call)
+                except NebulaError as error:
+                    call.left = waiting
+                    _refuse(row, error, version)
+                    refused.note(call.place, header_of(part["records"]), row["error_code"])
+                part["records"] = (
+                    None  # the request is kept until it is answered; what is written need not be in memory
+                )
+        if body["acks"] == 0:
+            _close_if_refused(responses)
+            return None
+        if version >= ENDPOINTS and _moved(responses):
+            call.answer["node_endpoints"] = self.partitions.brokers(caller)
+        if not call.left:
+            return call.answer
+        call.done = Deferred()
+        return call.done
+
+    def _append(
+        self, topic: Topic | None, name: str, part: bodies.ProduceRequestPartitionData,
+        row: bodies.ProduceAnswerPartitionResponses, version: int, call: _Produce,
+    ) -> None:  # fmt: skip
+        """Append one partition's batch for `call`.
+
+        :raises NebulaError: it is refused, and was not appended.
+        """
+        if (
+            topic.name if topic is not None else name
+        ) in INTERNAL:  # whoever writes there commits other people's offsets
+            raise CallRefused(errors.INVALID_TOPIC_EXCEPTION, "the topic is the cluster's own")
+        try:
+            replica = self.partitions.leader(topic, part["index"])
+        except CallRefused as refused:
+            if refused.kafka_code == errors.NOT_LEADER_OR_FOLLOWER:
+                row["current_leader"] = self.partitions.current_leader(topic, part["index"])
+            raise
+        assert topic is not None
+        admission = replica.admission if replica.admission.configs is topic.configs else replica.admit(topic.configs)
+        try:
+            records = part["records"]
+            if records is None:
+                raise InvalidBatch("a produce request without records")
+            if admission.restoring:
+                restore(replica, records, lambda header: call.waiter(replica, row, header))
+                return
+            header = checked(admission, records, version, call.body["transactional_id"])
+            behind = call.caller.connection.refused.behind(call.place, header)
+            if behind:
+                raise CallRefused(behind, "a batch before this one was refused")
+            now = self.wall_ms()
+            if looks_at_records(admission, header, now):
+                call.look_at(header.count)
+            batch, header = admission.take(replica.name, records, header, now)
+            if header.attributes & LOG_APPEND_TIME:
+                row["log_append_time_ms"] = header.max_timestamp
+            done = call.waiter(replica, row, header)
+            if header.is_transactional:
+                place, transaction = TopicPartition(topic.name, part["index"]), call.body["transactional_id"] or ""
+                append = partial(self._put, call, replica, batch, header, done)
+                self.transactional.take(replica, place, transaction, header, version, append, partial(done, -1))
+            else:
+                self._put(call, replica, batch, header, done)
+        except NebulaError as error:
+            if isinstance(error, ProducerError) or (isinstance(error, RefusedBatch) and error.reason in WITH_START):
+                row["log_start_offset"] = replica.log_start
+            raise
+
+    def _put(
+        self,
+        call: _Produce,
+        replica: Replica,
+        batch: bytearray | memoryview,
+        header: Header,
+        done: CommitCallback,
+    ) -> None:
+        """Put a batch into the log, now or when there is room. :raises NebulaError: it is refused."""
+        try:
+            replica.append_then(batch, header, done)
+        except Overloaded:
+            self.backlog.wait(replica, call.held(self, batch, header, done))
+
+    def produce_single(self, single: SingleBatch, answer: AnswerSlot) -> bool:
+        """Append the batch, and fill `answer` at its commit, which may be now; or do nothing at all and return False."""
+        if self.quotas.on:
+            return False
+        self.replicas.step_down_after_pause()
+        layout, correlation_id, index, records = single
+        topics = self.cluster.state.topics
+        topic = topics.by_id.get(layout.topic_id) if layout.topic_id else topics.topics.get(layout.topic)
+        replica = self.runs.everyday_replica(answer.connection, topic, index)
+        if replica is None:
+            return False
+        admission, now = replica.admission, self.wall_ms()
+        header = plain_batch(records, admission.max_bytes, now - admission.before_ms, now + admission.after_ms)
+        if header is None:
+            return False
+        try:
+            replica.append_then(records, header, Publish(layout, correlation_id, index, replica, answer).committed)
+        except NebulaError:
+            return False
+        return True
+
+
+def _moved(responses: list[bodies.ProduceAnswerResponses]) -> bool:
     """Is somebody else told to lead? Then the answer says where that is (KIP-951)."""
     return any("current_leader" in row for response in responses for row in response["partition_responses"])
 
 
-def _close_if_refused(responses: list[ProduceAnswerResponses]) -> None:
+def _close_if_refused(responses: list[bodies.ProduceAnswerResponses]) -> None:
     if any(row["error_code"] for response in responses for row in response["partition_responses"]):
         raise CloseConnection  # gotcha 8: the only way to tell an acks=0 producer
-
-
-def _append(
-    broker: KafkaBroker, topic: Topic | None, name: str, part: ProduceRequestPartitionData,
-    row: ProduceAnswerPartitionResponses, version: int, call: _Call,
-) -> None:  # fmt: skip
-    """Append one partition's batch for `call`.
-
-    :raises NebulaError: it is refused, and was not appended.
-    """
-    if (topic.name if topic is not None else name) in INTERNAL:  # whoever writes there commits other people's offsets
-        raise CallRefused(errors.INVALID_TOPIC_EXCEPTION, "the topic is the cluster's own")
-    try:
-        replica = broker.led(topic, part["index"])
-    except CallRefused as refused:
-        if refused.kafka_code == errors.NOT_LEADER_OR_FOLLOWER:
-            row["current_leader"] = current_leader(broker, topic, part["index"])
-        raise
-    assert topic is not None
-    admission = replica.admission if replica.admission.configs is topic.configs else replica.admit(topic.configs)
-    try:
-        records = part["records"]
-        if records is None:
-            raise InvalidBatch("a produce request without records")
-        if admission.restoring:
-            restore(replica, records, lambda header: call.waiter(replica, row, header))
-            return
-        header = checked(admission, records, version, call.body["transactional_id"])
-        behind = call.caller.connection.refused.behind(call.place, header)
-        if behind:
-            raise CallRefused(behind, "a batch before this one was refused")
-        now = broker.wall_ms()
-        if looks_at_records(admission, header, now):
-            call.look_at(header.count)
-        batch, header = admission.take(replica.name, records, header, now)
-        if header.attributes & LOG_APPEND_TIME:
-            row["log_append_time_ms"] = header.max_timestamp
-        done = call.waiter(replica, row, header)
-        if header.is_transactional:
-            place, transaction = TopicPartition(topic.name, part["index"]), call.body["transactional_id"] or ""
-            append = partial(_put, broker, call, replica, batch, header, done)
-            broker.transactional.take(replica, place, transaction, header, version, append, partial(done, -1))
-        else:
-            _put(broker, call, replica, batch, header, done)
-    except NebulaError as error:
-        if isinstance(error, ProducerError) or (isinstance(error, RefusedBatch) and error.reason in WITH_START):
-            row["log_start_offset"] = replica.log_start
-        raise
-
-
-def _put(
-    broker: KafkaBroker,
-    call: _Call,
-    replica: Replica,
-    batch: bytearray | memoryview,
-    header: Header,
-    done: CommitCallback,
-) -> None:
-    """Put a batch into the log, now or when there is room. :raises NebulaError: it is refused."""
-    try:
-        replica.append_then(batch, header, done)
-    except Overloaded:
-        broker.backlog.wait(replica, call.held(broker, batch, header, done))
 
 
 def checked(
@@ -234,11 +324,11 @@ def checked(
     return header
 
 
-def _row(index: int) -> ProduceAnswerPartitionResponses:
+def _row(index: int) -> bodies.ProduceAnswerPartitionResponses:
     return {"index": index, "error_code": 0, "base_offset": -1, "log_start_offset": -1}
 
 
-def refused_row(index: int, offset: int, error: Exception, version: int) -> ProduceAnswerPartitionResponses:
+def refused_row(index: int, offset: int, error: Exception, version: int) -> bodies.ProduceAnswerPartitionResponses:
     """The row of a batch that was accepted and then lost its leader. It has an offset, as Kafka's: the batch may be stored."""
     row = _row(index)
     row["base_offset"] = offset
@@ -246,7 +336,288 @@ def refused_row(index: int, offset: int, error: Exception, version: int) -> Prod
     return row
 
 
-def _refuse(row: ProduceAnswerPartitionResponses, error: Exception, version: int) -> None:
+def _refuse(row: bodies.ProduceAnswerPartitionResponses, error: Exception, version: int) -> None:
     if isinstance(error, RecordsRefused):
         row["record_errors"] = error.record_errors
     row["error_code"], row["error_message"] = known_code("Produce", version, code_of(error)), str(error) or None
+
+
+def restore(replica: Replica, records: memoryview, waiter: Callable[[Header], CommitCallback]) -> None:
+    """Append the batches. `waiter` gives what is called when the last one is committed.
+
+    :raises CallRefused: a producer sent them, or the log has their offsets already. :raises RefusedBatch: they are not valid.
+    """
+    batches = [(at, header._replace(base_offset=~header.base_offset)) for at, header in walk(records)]
+    if not batches or any(header.base_offset < 0 for _at, header in batches):
+        raise CallRefused(
+            errors.NOT_ENOUGH_REPLICAS, f"{replica.name} is being restored from a backup; try again when that is over"
+        )
+    end = replica.end.offset
+    for at, header in batches:
+        _check_restored(header, records[at : at + header.size], end)
+        end = header.end_offset
+    end, done = replica.end.offset, waiter(batches[-1][1])
+    for at, header in batches:
+        for base in range(end, header.base_offset, WIDEST):
+            gap = bytearray(filler(base, min(base + WIDEST, header.base_offset), 0))
+            replica.append_then(gap, read_header(gap), _unheard)
+        last = header is batches[-1][1]
+        replica.append_then(records[at : at + header.size], header, done if last else _unheard)
+        end = header.end_offset
+
+
+def _check_restored(header: Header, batch: memoryview, end: Offset) -> None:
+    if header.base_offset < end:
+        raise CallRefused(
+            errors.OUT_OF_ORDER_SEQUENCE_NUMBER, f"the log ends at {end}, and the batch begins at {header.base_offset}"
+        )
+    if header.base_offset - end > MOST_FILLERS * WIDEST:
+        raise RefusedBatch(
+            "invalid_record", f"the batch begins at {header.base_offset}, too far behind the log's end {end}"
+        )
+    if not crc_ok(batch):
+        raise RefusedBatch("corrupt", "the batch is damaged: its CRC-32C does not fit its bytes")
+    if header.producer_id >= 0 or header.is_control or header.is_transactional:
+        raise RefusedBatch("invalid_record", "a restored batch belongs to no producer and no transaction")
+    if not 0 <= header.count <= header.width or header.codec > 4:
+        raise RefusedBatch(
+            "invalid_record", "the batch's record count, last offset and compression contradict each other"
+        )
+
+
+def _unheard(_offset: Offset, _error: Exception | None) -> None:
+    """The last batch of the request is answered for all."""
+
+
+ADDS_SINCE = 12
+"""First version of Produce whose clients leave it to the partition to join the transaction (KIP-890)."""
+ABORTABLE_SINCE = 11
+"""First version whose clients know TRANSACTION_ABORTABLE."""
+AppendBatch = Callable[[], None]
+"""Puts a batch into the log. It may raise a NebulaError."""
+RefuseBatch = Callable[[Any], None]
+"""Gets the exception that says why."""
+
+
+class TransactionalBatches:
+    """The first batch of a transaction in a partition waits until the transaction's coordinator knows of the partition.
+
+    Only then will the partition get a marker. A batch that came after its transaction's end would open one that nobody ends, and readers
+    of committed records would wait behind it for ever.
+
+    Batches that wait for an answer about their producer, in the order in which they came.
+    """
+
+    def __init__(self, coordinators: TransactionCoordinators) -> None:
+        self._coordinators = coordinators
+        self._waiting: dict[tuple[GroupID, int], list[tuple[AppendBatch, RefuseBatch]]] = {}
+        """By partition and producer id. Their clients' connections bound them."""
+
+    def take(
+        self,
+        replica: Replica,
+        place: TopicPartition,
+        name: str,
+        header: Header,
+        version: int,
+        append: AppendBatch,
+        refuse: RefuseBatch,
+    ) -> None:
+        """Append a batch of the producer with the transactional id `name`, now or when its coordinator has agreed."""
+        key = replica.group, header.producer_id
+        if key in self._waiting:
+            self._waiting[key].append((append, refuse))
+        elif replica.producers.state.in_transaction(header.producer_id, header.producer_epoch):
+            _try(append, refuse)
+        else:
+            self._waiting[key] = [(append, refuse)]
+            asker = ProducerEpoch(header.producer_id, header.producer_epoch)
+            asked = self._coordinators.admit(replica, place, name, asker, add=version >= ADDS_SINCE)
+            Deferred.fromCoroutine(asked).addCallbacks(
+                lambda _none: self._admitted(key), lambda failure: self._refused(key, version, failure)
+            )
+
+    def _admitted(self, key: tuple[GroupID, int]) -> None:
+        for append, refuse in self._waiting.pop(key):
+            _try(append, refuse)
+
+    def _refused(self, key: tuple[GroupID, int], version: int, failure: Failure) -> None:
+        waiting, error = self._waiting.pop(key), failure.value
+        if isinstance(error, TransactionRefused):
+            error = TransactionRefused(_told(error.kafka_code, version), str(error))
+        for _append, refuse in waiting:
+            refuse(error)
+
+
+def _try(append: AppendBatch, refuse: RefuseBatch) -> None:
+    try:
+        append()
+    except NebulaError as error:
+        refuse(error)
+
+
+def _told(code: int, version: int) -> int:
+    """The coordinator's code, as producers understand it from a partition's leader."""
+    if code in AGAIN:
+        return errors.NOT_ENOUGH_REPLICAS
+    if code == errors.TRANSACTION_ABORTABLE and version < ABORTABLE_SINCE:
+        return errors.INVALID_TXN_STATE
+    return errors.INVALID_PRODUCER_EPOCH if code == errors.PRODUCER_FENCED else code
+
+
+# Back-pressure: publishes that wait for room in a partition's pipeline.
+#
+# A leader takes so many bytes beyond its commit (`raft.leader.MAX_UNCOMMITTED`). A publish that comes on top of them is not
+# refused: it stands in line here, and is appended when commits have made room. Meanwhile no further request of its connection
+# is looked at, so the order holds, and TCP slows the client down. Other connections go on.
+#
+# A publish in line is refused only if this node leads the partition no more, if nothing was committed for STILL_S (no majority writes), or
+# if the client's own timeout for the request is over. A connection has one request in line; `connection_limits.py` bounds the memory of
+# all of them.
+
+STILL_S = 5.0
+"""How long nothing is committed before those in line are refused. A leader that hears no majority steps down after a second;
+this is for followers that live and write nothing."""
+LOOK_S = 1.0
+"""Between two looks for timeouts, while anybody waits."""
+
+
+class QueuedPublish:
+    """One batch that waits, and with it its connection."""
+
+    __slots__ = ("batch", "connection", "done", "header", "line", "refused", "until")
+
+    def __init__(
+        self, batch: bytearray | memoryview, header: Header, done: CommitCallback, refused: Callable[[NebulaError], None],
+        connection: KafkaConnection, until: float,
+    ) -> None:  # fmt: skip
+        self.batch, self.header, self.done, self.refused = batch, header, done, refused
+        self.connection, self.until = connection, until
+        self.line: PublishQueue | None = None
+
+    def leave(self) -> None:
+        """The connection has ended: the batch is given up."""
+        if self.line is not None:
+            self.line.leave(self)
+
+
+class PublishQueue:
+    """Those who wait for one partition, in the order they came."""
+
+    def __init__(self, replica: Replica, backlog: PublishQueues) -> None:
+        self._replica = replica
+        self._backlog = backlog
+        self._row: OrderedDict[QueuedPublish, None] = OrderedDict()
+        self._commit = replica.commit
+        self._moved = backlog.reactor.seconds()
+        """When the commit was last seen to have moved."""
+        self._due = False
+        self._over = False
+        replica.watch(self._wake)
+
+    @property
+    def length(self) -> int:
+        """Batches that wait."""
+        return len(self._row)
+
+    def join(self, held: QueuedPublish) -> None:
+        """Put a batch at the end; its connection waits with it."""
+        held.line, self._row[held] = self, None
+        held.connection.pause_requests(held.leave)
+        self._reserve()
+
+    def leave(self, held: QueuedPublish) -> None:
+        """Take a batch out, and let its connection go on."""
+        del self._row[held]
+        held.line = None
+        held.connection.resume_requests(held.leave)
+        self._end()
+
+    def _end(self) -> None:
+        """Without anybody the line ends; but where no majority writes, the next to come need not find that out again."""
+        if not self._over and not self._row and not self._still():
+            self._over = True
+            self._reserve()
+            self._replica.unwatch(self._wake)
+            self._backlog.over(self._replica)
+
+    def _still(self) -> bool:
+        """Nothing was committed for so long that waiting helps nobody."""
+        replica, now = self._replica, self._backlog.reactor.seconds()
+        if replica.commit != self._commit:
+            self._commit, self._moved = replica.commit, now
+        return replica.leads and now - self._moved >= STILL_S
+
+    def _reserve(self) -> None:
+        """The room that a commit makes is for those in line, not for what comes in the meantime."""
+        self._replica.appends.reserve(bool(self._row))
+
+    def _wake(self) -> None:
+        """Something was committed, or the leader changed. Looked at once a turn, outside of the drain."""
+        if not self._due:
+            self._due = True
+            at_turn_end(self._backlog.reactor, self._go_on)
+
+    def _go_on(self) -> None:
+        """Append as many as there is room for; refuse all where this node leads no more."""
+        self._due = False
+        replica = self._replica
+        while self._row and not (replica.leads and replica.appends.full):
+            held = next(iter(self._row))
+            self.leave(held)
+            replica.appends.reserve(False)
+            try:
+                replica.append_then(held.batch, held.header, held.done)
+            except NebulaError as error:
+                held.refused(error)
+        if not self._over:  # else there may be another line for the partition
+            self._reserve()
+            self._end()
+
+    def look(self, now: float) -> None:
+        """Refuse those who have waited for too long."""
+        name, still = self._replica.name, self._still()
+        for held in [held for held in self._row if still or held.until <= now]:
+            if held.line is None:
+                continue  # its connection was closed for the one before
+            self.leave(held)
+            if still:
+                held.refused(Overloaded(f"no majority of {name} has written anything for {STILL_S:.0f} s"))
+            else:
+                held.refused(PublishOverdue(f"{name} had no room within the request's timeout"))
+        self._end()
+
+
+class PublishQueues:
+    """The lines of all partitions of a node."""
+
+    def __init__(self, reactor: Clock) -> None:
+        self.reactor = reactor
+        self._lines: dict[Replica, PublishQueue] = {}
+        self._timer: Timer | None = None
+
+    @property
+    def waiting(self) -> int:
+        """Batches in all lines."""
+        return sum(line.length for line in self._lines.values())
+
+    def wait(self, replica: Replica, held: QueuedPublish) -> None:
+        """Let a batch wait until `replica` has room."""
+        line = self._lines.get(replica)
+        if line is None:
+            line = self._lines[replica] = PublishQueue(replica, self)
+        line.join(held)
+        if self._timer is None:
+            self._timer = self.reactor.callLater(LOOK_S, self._look)
+
+    def over(self, replica: Replica) -> None:
+        """Nobody waits for `replica` any more."""
+        self._lines.pop(replica, None)
+        if not self._lines and self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+
+    def _look(self) -> None:
+        self._timer = self.reactor.callLater(LOOK_S, self._look)
+        for line in list(self._lines.values()):
+            line.look(self.reactor.seconds())

@@ -1,43 +1,163 @@
-"""ShareFetch: records for a member of a share group, which nobody else gets while it works on them."""
+"""ShareFetch and ShareAcknowledge: records for a member of a share group, which nobody else gets meanwhile, and what it says of them."""
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass
+from functools import partial
+from typing import TYPE_CHECKING, Any, NamedTuple
 
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import Deferred, succeed
 
+from nebula.broker.control.view import ClusterView
+from nebula.broker.coordinators.led_share_partition import LedSharePartition
+from nebula.broker.coordinators.led_share_partitions import LedSharePartitions
 from nebula.broker.coordinators.share_giving import Given, Wanted, give, waiting_bytes
-from nebula.broker.kafka.apis.lookup import brokers
-from nebula.broker.kafka.apis.share_acknowledge import (
-    MOVED,
-    AnswerOutcome,
-    acknowledge,
-    by_topic,
-    leader_hint,
-    led_partition,
-    member_of,
-)
+from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.long_poll import MOST_WAIT_MS, LongPoll
+from nebula.broker.kafka.partition_servers import PartitionServers
+from nebula.broker.kafka.quotas import ClientQuotas
 from nebula.broker.kafka.refusals import CallRefused, code_of
-from nebula.broker.kafka.share_sessions import BEGINS, ENDS, MemberKey, ShareSession, TopicIdIndex
-from nebula.broker.process.clock import pause
-from nebula.cluster.shares.partition import MOST_DELAY_MS
-from nebula.levels import FOURTH
+from nebula.broker.kafka.rights import Authorizer
+from nebula.broker.process.clock import Clock, pause
+from nebula.cluster.access.acls import Operation, Resource
+from nebula.cluster.shares import Answer, ShareRefused
+from nebula.cluster.shares.partition import MOST_DELAY_MS, MemberAnswers
+from nebula.cluster.shares.records import ShareKey
+from nebula.levels import FOURTH, SHARE_GROUPS
 from nebula.storage import DamagedLog
-from nebula.wire import errors
+from nebula.wire import bodies, errors
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from nebula.broker.kafka.connection import KafkaConnection
 
-    from nebula.broker.coordinators.led_share_partition import LedSharePartition
-    from nebula.broker.kafka.broker import Caller, KafkaBroker
-    from nebula.wire.bodies.share_groups import (
-        ShareFetchAnswer,
-        ShareFetchAnswerPartitions,
-        ShareFetchRequest,
-    )
+# Share sessions (KIP-932): which partitions a member of a share group reads at this node.
+#
+# Rules:
+#
+# 1. A session belongs to a group and a member. Epoch 0 begins it, and it goes on with 1, 2, 3 …; a repeated request is refused, for what it
+#    says of records would count twice. Epoch -1 ends it.
+# 2. When it ends, or its connection does, others get what was out to the member.
+# 3. A member that begins anew keeps what it has: it may still answer for that.
 
-    ShareRows = dict[TopicIdIndex, ShareFetchAnswerPartitions]
+SESSIONS = 2_000
+"""group.share.max.share.sessions: as many as Kafka lets a broker have."""
+PARTITIONS = 100_000
+"""Of all sessions together: each costs some hundred bytes."""
+BEGINS, ENDS = 0, -1
+"""Epochs."""
+LAST_EPOCH = 2**31 - 1
+
+
+class TopicIdIndex(NamedTuple):
+    """A partition, as these calls name it."""
+
+    topic_id: bytes
+    number: int
+
+
+class MemberKey(NamedTuple):
+    """Whose session it is."""
+
+    group: str
+    member: str
+
+
+class ShareSession:
+    """One session."""
+
+    def __init__(self, key: MemberKey, connection: KafkaConnection, ended: Callable[[], None]) -> None:
+        self.key = key
+        self.epoch = 1
+        """Of the next request."""
+        self.places: dict[TopicIdIndex, None] = {}
+        """In the order in which they are read."""
+        self.connection = connection
+        self.ended = ended
+        """Called when its connection ends."""
+
+    def rotate(self, places: Iterable[TopicIdIndex]) -> None:
+        """These have just given something: the others come first next time."""
+        for place in places:
+            if place in self.places:
+                del self.places[place]
+                self.places[place] = None
+
+
+class ShareSessions:
+    """Those of one node."""
+
+    def __init__(
+        self, over: Callable[[MemberKey], None], most: int = SESSIONS, partitions: int = PARTITIONS
+    ) -> None:  # fmt: skip
+        """`over` is told whose session has ended."""
+        self._over = over
+        self._most = most
+        self._partitions = partitions
+        self._sessions: dict[MemberKey, ShareSession] = {}
+        self._size = 0
+        """Partitions in all of them."""
+
+    def __len__(self) -> int:
+        return len(self._sessions)
+
+    def reads(self, group: str) -> bool:
+        """Has some member of the group a session?"""
+        return any(key.group == group for key in self._sessions)
+
+    def begin(self, key: MemberKey, connection: KafkaConnection) -> ShareSession:
+        """A member begins, perhaps anew. :raises CallRefused: there are too many sessions."""
+        before = self._sessions.pop(key, None)
+        if before is not None:
+            self._forget(before)
+        elif len(self._sessions) >= self._most:
+            text = f"This node has {self._most} share sessions, and takes no more."
+            raise CallRefused(errors.SHARE_SESSION_LIMIT_REACHED, text)
+        session = self._sessions[key] = ShareSession(key, connection, partial(self.end, key))
+        connection.at_close.add(session.ended)
+        return session
+
+    def of(self, key: MemberKey, epoch: int) -> ShareSession:
+        """The session of a request, which counts. :raises CallRefused: there is none, or it is at another epoch."""
+        session = self._sessions.get(key)
+        if session is None:
+            raise CallRefused(errors.SHARE_SESSION_NOT_FOUND, f"Member {key.member} has no share session here.")
+        if epoch not in (ENDS, session.epoch):
+            text = f"The share session is at epoch {session.epoch}, not {epoch}."
+            raise CallRefused(errors.INVALID_SHARE_SESSION_EPOCH, text)
+        if epoch != ENDS:
+            session.epoch = session.epoch + 1 if session.epoch < LAST_EPOCH else 1
+        return session
+
+    def update(self, session: ShareSession, topics: Iterable[Any], forgotten: Iterable[Any]) -> None:
+        """Take note of what the member reads now. :raises CallRefused: all sessions together have too many partitions."""
+        before = len(session.places)
+        for topic in topics:
+            for row in topic["partitions"]:
+                session.places.setdefault(TopicIdIndex(bytes(topic["topic_id"]), row["partition_index"]))
+        for topic in forgotten:
+            for index in topic["partitions"]:
+                session.places.pop(TopicIdIndex(bytes(topic["topic_id"]), index), None)
+        self._size += len(session.places) - before
+        if self._size > self._partitions:
+            self.end(session.key)
+            text = f"The share sessions of this node read {self._partitions} partitions, and may not read more."
+            raise CallRefused(errors.SHARE_SESSION_LIMIT_REACHED, text)
+
+    def end(self, key: MemberKey) -> None:
+        """The session is over, or its connection is."""
+        session = self._sessions.pop(key, None)
+        if session is not None:
+            self._forget(session)
+            self._over(key)
+
+    def _forget(self, session: ShareSession) -> None:
+        self._size -= len(session.places)
+        session.connection.at_close.discard(session.ended)
+
+
+if TYPE_CHECKING:
+    ShareRows = dict[TopicIdIndex, bodies.ShareFetchAnswerPartitions]
 
 MOST_BYTES = 52_428_800
 """One answer never holds more than this, and one first batch."""
@@ -51,12 +171,12 @@ WITH_OTHERS = 1
 class ShareFetchAttempts:
     """One request for records: what there is for the member now, until that is something or its time is over."""
 
-    def __init__(self, broker: KafkaBroker, body: ShareFetchRequest, caller: Caller, session: ShareSession) -> None:
-        self._broker = broker
+    def __init__(self, api: ShareApi, body: bodies.ShareFetchRequest, caller: Caller, session: ShareSession) -> None:
+        self._api = api
         self._caller = caller
         self._session = session
         self._wait_ms = body["max_wait_ms"]
-        nbytes = int(min(body["max_bytes"], MOST_BYTES, broker.quotas.fetch_bytes(caller)))
+        nbytes = int(min(body["max_bytes"], MOST_BYTES, api.quotas.fetch_bytes(caller)))
         self._wanted = Wanted(nbytes, body["max_records"], body.get("share_acquire_mode") == STRICT, body["batch_size"])
         self._alone = body.get("last_tries") != WITH_OTHERS
         self.last_try = False
@@ -71,7 +191,7 @@ class ShareFetchAttempts:
         rows, enough = self._attempt(self._wait_ms <= 0)
         if enough or self._wait_ms <= 0 or not self._watched:
             return rows
-        poll = LongPoll(self._broker.reactor, self._caller.connection, self._attempt, lambda rows: rows)
+        poll = LongPoll(self._api.reactor, self._caller.connection, self._attempt, lambda rows: rows)
         return poll.wait(list(self._watched), self._wait_ms)
 
     def _attempt(self, last: bool) -> tuple[ShareRows, bool]:
@@ -105,7 +225,7 @@ class ShareFetchAttempts:
         wanted = left._replace(nbytes=min(self._least, left.nbytes))
         for place in self._session.places:
             try:
-                led = led_partition(self._broker, self._caller, self._session.key.group, place)
+                led = self._api.led_partition(self._caller, self._session.key.group, place)
                 self._watched.append(led)
                 wanted = wanted._replace(nbytes=wanted.nbytes - waiting_bytes(led, wanted))
             except (CallRefused, DamagedLog, OSError):
@@ -114,17 +234,17 @@ class ShareFetchAttempts:
                 return True
         return False
 
-    def _partition(self, place: TopicIdIndex, wanted: Wanted) -> tuple[ShareFetchAnswerPartitions | None, Given]:
+    def _partition(self, place: TopicIdIndex, wanted: Wanted) -> tuple[bodies.ShareFetchAnswerPartitions | None, Given]:
         """The row of the answer, if there is anything to tell, and what is in it."""
         try:
-            led = led_partition(self._broker, self._caller, self._session.key.group, place)
+            led = self._api.led_partition(self._caller, self._session.key.group, place)
         except CallRefused as refused:
             return self._refused(place, AnswerOutcome(code_of(refused), str(refused) or None)), NOTHING
         self._watched.append(led)
         if led.ended:
             return self._refused(place, AnswerOutcome(led.ended)), NOTHING
         try:
-            given = give(led, self._session.key.member, wanted, self._broker.shares.now())
+            given = give(led, self._session.key.member, wanted, self._api.shares.now())
         except (DamagedLog, OSError) as error:
             led.replica.damaged(error)
             return self._refused(place, AnswerOutcome(errors.KAFKA_STORAGE_ERROR)), NOTHING
@@ -138,14 +258,179 @@ class ShareFetchAttempts:
         ]
         return row, given
 
-    def _refused(self, place: TopicIdIndex, outcome: AnswerOutcome) -> ShareFetchAnswerPartitions:
+    def _refused(self, place: TopicIdIndex, outcome: AnswerOutcome) -> bodies.ShareFetchAnswerPartitions:
         row = blank(place)
         row["error_code"], row["error_message"] = outcome
-        row["current_leader"] = leader_hint(self._broker, place, outcome.code)
+        row["current_leader"] = self._api.leader_hint(place, outcome.code)
         return row
 
 
-def blank(place: TopicIdIndex) -> ShareFetchAnswerPartitions:
+MOVED = frozenset((errors.NOT_LEADER_OR_FOLLOWER, errors.FENCED_LEADER_EPOCH))
+
+
+class AnswerOutcome(NamedTuple):
+    """What came of the answers for one partition."""
+
+    code: int = 0
+    text: str | None = None
+
+
+@dataclass(eq=False, repr=False)
+class ShareApi:
+    """The partitions that this node leads, as members of share groups read them."""
+
+    cluster: ClusterView
+    partitions: PartitionServers
+    rights: Authorizer
+    quotas: ClientQuotas
+    shares: LedSharePartitions
+    share_sessions: ShareSessions
+    reactor: Clock
+
+    def _session(self, body: bodies.ShareFetchRequest, member: MemberKey, caller: Caller) -> ShareSession:
+        """The session of a request. :raises CallRefused: it cannot have one, or contradicts itself."""
+        epoch = body["share_session_epoch"]
+        answers = any(row["acknowledgement_batches"] for topic in body["topics"] for row in topic["partitions"])
+        limits = ("max_bytes", "min_bytes", "max_records", "max_wait_ms")
+        wrong = [name for name in limits if body[name]] if body.get("is_renew_ack") else []  # type: ignore[literal-required]
+        if wrong:
+            text = f"A request that asks for more time gets no records: {', '.join(wrong)} must be 0."
+            raise CallRefused(errors.INVALID_REQUEST, text)
+        if epoch == BEGINS and answers:
+            raise CallRefused(errors.INVALID_REQUEST, "The first request of a share session cannot answer for records.")
+        sessions = self.share_sessions
+        session = sessions.begin(member, caller.connection) if epoch == BEGINS else sessions.of(member, epoch)
+        if epoch != ENDS:
+            sessions.update(session, body["topics"], body["forgotten_topics_data"])
+        return session
+
+    async def share_fetch(
+        self, body: bodies.ShareFetchRequest, version: int, caller: Caller
+    ) -> bodies.ShareFetchAnswer:
+        """It takes what the member says of the records that it has, and gives it others."""
+        try:
+            member = self.member_of(body)
+            session = self._session(body, member, caller)
+        except CallRefused as refused:
+            if refused.kafka_code == errors.SHARE_SESSION_LIMIT_REACHED:  # its client tries again at once
+                await pause(self.reactor, min(max(body["max_wait_ms"], 0), MOST_WAIT_MS) / 1000)
+            return {"error_code": code_of(refused), "error_message": str(refused) or None, "responses": []}
+        ends, renews = body["share_session_epoch"] == ENDS, bool(body.get("is_renew_ack"))
+        answered = Deferred.fromCoroutine(self.acknowledge(caller, member, _answering(body), renews=renews))
+        rows: ShareRows = {}
+        attempts = ShareFetchAttempts(self, body, caller, session)
+        if not ends and not renews:
+            found = attempts.start()
+            rows = await found if isinstance(found, Deferred) else found
+        told = await answered
+        if body["share_session_epoch"] == BEGINS:  # the first answer has all partitions, as Kafka's
+            rows = {place: rows.get(place) or blank(place) for place in session.places}
+        if ends:
+            self.share_sessions.end(member)
+        answer = self._answer(caller, member, rows, told)
+        if body.get("last_tries"):
+            answer["last_try"] = attempts.last_try
+            answer["delay_max_ms"] = MOST_DELAY_MS if self.cluster.finalized(FOURTH) else 0
+        return answer
+
+    def _answer(
+        self, caller: Caller, member: MemberKey, rows: ShareRows, told: Mapping[TopicIdIndex, AnswerOutcome]
+    ) -> bodies.ShareFetchAnswer:
+        for place, outcome in told.items():
+            row = rows.setdefault(place, blank(place))
+            row["acknowledge_error_code"], row["acknowledge_error_message"] = outcome
+            if outcome.code in MOVED:
+                row["current_leader"] = self.leader_hint(place, outcome.code)
+        moved = any({row["error_code"], row["acknowledge_error_code"]} & MOVED for row in rows.values())
+        return {
+            "throttle_time_ms": 0, "error_code": 0, "error_message": None, "responses": by_topic(rows.items()),
+            "acquisition_lock_timeout_ms": round(self.shares.settings(member.group).lock_s * 1000),
+            "node_endpoints": self.partitions.brokers(caller) if moved else [],
+        }  # fmt: skip
+
+    def member_of(self, body: Any) -> MemberKey:
+        """Who asks. :raises CallRefused: the request does not say it, or some node does not know share groups yet."""
+        if not self.cluster.finalized(SHARE_GROUPS):
+            text = "Some node of this cluster does not know share groups yet. Finish the upgrade first."
+            raise CallRefused(errors.UNSUPPORTED_VERSION, text)
+        if not body["group_id"]:
+            raise CallRefused(errors.INVALID_REQUEST, "Invalid group id in the request.")
+        if not body["member_id"]:
+            raise CallRefused(errors.INVALID_REQUEST, "Invalid member id in the request.")
+        return MemberKey(body["group_id"], body["member_id"])
+
+    def led_partition(self, caller: Caller, group: str, place: TopicIdIndex) -> LedSharePartition:
+        """A partition that this node leads, as the group reads it. :raises CallRefused: there is none for this caller."""
+        topic = self.cluster.topic(None, place.topic_id)
+        if topic is None:
+            raise CallRefused(errors.UNKNOWN_TOPIC_ID)
+        if not self.rights.may(caller, Operation.READ, Resource.TOPIC, topic.name):
+            text = self.rights.denied(caller, Operation.READ, Resource.TOPIC, topic.name)
+            raise CallRefused(errors.TOPIC_AUTHORIZATION_FAILED, text)
+        return self.shares.get(
+            ShareKey(group, topic.topic_id, place.number), self.partitions.leader(topic, place.number)
+        )
+
+    async def acknowledge(
+        self, caller: Caller, member: MemberKey, topics: Iterable[Any], *, renews: bool
+    ) -> dict[TopicIdIndex, AnswerOutcome]:
+        """Take the answers of a request. Those of one partition count together, or not at all. `renews`: it may ask for more time."""
+        waits: dict[TopicIdIndex, Deferred[int] | AnswerOutcome] = {}
+        for topic in topics:
+            for row in topic["partitions"]:
+                place = TopicIdIndex(bytes(topic["topic_id"]), row["partition_index"])
+                try:
+                    answers = _answers(row["acknowledgement_batches"], renews)
+                    if any(each.delay_ms for each in answers) and not self.cluster.finalized(FOURTH):
+                        raise CallRefused(
+                            errors.UNSUPPORTED_VERSION, "Some node knows no delays yet. Finish the upgrade first."
+                        )
+                    led = self.led_partition(caller, member.group, place)
+                    waits[place] = led.answer(member.member, answers) if answers else succeed(0)
+                except (CallRefused, ShareRefused) as refused:
+                    waits[place] = AnswerOutcome(code_of(refused), str(refused) or None)
+        return {
+            place: done if isinstance(done, AnswerOutcome) else AnswerOutcome(await done)
+            for place, done in waits.items()
+        }
+
+    def leader_hint(self, place: TopicIdIndex, code: int) -> Any:
+        """The field that says who leads a partition instead."""
+        if code not in MOVED:
+            return {"leader_id": -1, "leader_epoch": -1}
+        return self.partitions.current_leader(self.cluster.topic(None, place.topic_id), place.number)
+
+    async def share_acknowledge(
+        self, body: bodies.ShareAcknowledgeRequest, version: int, caller: Caller
+    ) -> bodies.ShareAcknowledgeAnswer:
+        """Epoch -1 ends the session, too."""
+        epoch, renews = body["share_session_epoch"], bool(body.get("is_renew_ack"))
+        try:
+            member = self.member_of(body)
+            if epoch == BEGINS:
+                raise CallRefused(errors.INVALID_SHARE_SESSION_EPOCH, "A share session begins with a ShareFetch.")
+            self.share_sessions.of(member, epoch)
+        except CallRefused as refused:
+            return {"error_code": code_of(refused), "error_message": str(refused) or None, "responses": []}
+        told = await self.acknowledge(caller, member, body["topics"], renews=renews)
+        if epoch == ENDS:
+            self.share_sessions.end(member)
+        rows = [
+            (place, {
+                "partition_index": place.number, "error_code": outcome.code, "error_message": outcome.text,
+                "current_leader": self.leader_hint(place, outcome.code),
+            })
+            for place, outcome in told.items()
+        ]  # fmt: skip
+        moved = any(outcome.code in MOVED for outcome in told.values())
+        return {
+            "throttle_time_ms": 0, "error_code": 0, "error_message": None, "responses": by_topic(rows),
+            "acquisition_lock_timeout_ms": round(self.shares.settings(member.group).lock_s * 1000),
+            "node_endpoints": self.partitions.brokers(caller) if moved else [],
+        }  # fmt: skip
+
+
+def blank(place: TopicIdIndex) -> bodies.ShareFetchAnswerPartitions:
     """The row of a partition of which there is nothing to tell."""
     return {
         "partition_index": place.number, "error_code": 0, "error_message": None, "acknowledge_error_code": 0,
@@ -154,53 +439,7 @@ def blank(place: TopicIdIndex) -> ShareFetchAnswerPartitions:
     }  # fmt: skip
 
 
-def _session(broker: KafkaBroker, body: ShareFetchRequest, member: MemberKey, caller: Caller) -> ShareSession:
-    """The session of a request. :raises CallRefused: it cannot have one, or contradicts itself."""
-    epoch = body["share_session_epoch"]
-    answers = any(row["acknowledgement_batches"] for topic in body["topics"] for row in topic["partitions"])
-    limits = ("max_bytes", "min_bytes", "max_records", "max_wait_ms")
-    wrong = [name for name in limits if body[name]] if body.get("is_renew_ack") else []  # type: ignore[literal-required]
-    if wrong:
-        text = f"A request that asks for more time gets no records: {', '.join(wrong)} must be 0."
-        raise CallRefused(errors.INVALID_REQUEST, text)
-    if epoch == BEGINS and answers:
-        raise CallRefused(errors.INVALID_REQUEST, "The first request of a share session cannot answer for records.")
-    sessions = broker.share_sessions
-    session = sessions.begin(member, caller.connection) if epoch == BEGINS else sessions.of(member, epoch)
-    if epoch != ENDS:
-        sessions.update(session, body["topics"], body["forgotten_topics_data"])
-    return session
-
-
-async def share_fetch(broker: KafkaBroker, body: ShareFetchRequest, version: int, caller: Caller) -> ShareFetchAnswer:
-    """The call. It takes what the member says of the records that it has, and gives it others."""
-    try:
-        member = member_of(broker, body)
-        session = _session(broker, body, member, caller)
-    except CallRefused as refused:
-        if refused.kafka_code == errors.SHARE_SESSION_LIMIT_REACHED:  # its client tries again at once
-            await pause(broker.reactor, min(max(body["max_wait_ms"], 0), MOST_WAIT_MS) / 1000)
-        return {"error_code": code_of(refused), "error_message": str(refused) or None, "responses": []}
-    ends, renews = body["share_session_epoch"] == ENDS, bool(body.get("is_renew_ack"))
-    answered = Deferred.fromCoroutine(acknowledge(broker, caller, member, _answering(body), renews=renews))
-    rows: ShareRows = {}
-    attempts = ShareFetchAttempts(broker, body, caller, session)
-    if not ends and not renews:
-        found = attempts.start()
-        rows = await found if isinstance(found, Deferred) else found
-    told = await answered
-    if body["share_session_epoch"] == BEGINS:  # the first answer has all partitions, as Kafka's
-        rows = {place: rows.get(place) or blank(place) for place in session.places}
-    if ends:
-        broker.share_sessions.end(member)
-    answer = _answer(broker, caller, member, rows, told)
-    if body.get("last_tries"):
-        answer["last_try"] = attempts.last_try
-        answer["delay_max_ms"] = MOST_DELAY_MS if broker.cluster.finalized(FOURTH) else 0
-    return answer
-
-
-def _answering(body: ShareFetchRequest) -> list[Any]:
+def _answering(body: bodies.ShareFetchRequest) -> list[Any]:
     """The topics of a request, with those partitions alone for whose records it answers."""
     topics = (
         {**topic, "partitions": [row for row in topic["partitions"] if row["acknowledgement_batches"]]}
@@ -209,17 +448,24 @@ def _answering(body: ShareFetchRequest) -> list[Any]:
     return [topic for topic in topics if topic["partitions"]]
 
 
-def _answer(
-    broker: KafkaBroker, caller: Caller, member: MemberKey, rows: ShareRows, told: Mapping[TopicIdIndex, AnswerOutcome]
-) -> ShareFetchAnswer:
-    for place, outcome in told.items():
-        row = rows.setdefault(place, blank(place))
-        row["acknowledge_error_code"], row["acknowledge_error_message"] = outcome
-        if outcome.code in MOVED:
-            row["current_leader"] = leader_hint(broker, place, outcome.code)
-    moved = any({row["error_code"], row["acknowledge_error_code"]} & MOVED for row in rows.values())
-    return {
-        "throttle_time_ms": 0, "error_code": 0, "error_message": None, "responses": by_topic(rows.items()),
-        "acquisition_lock_timeout_ms": round(broker.shares.settings(member.group).lock_s * 1000),
-        "node_endpoints": brokers(broker, caller) if moved else [],
-    }  # fmt: skip
+def _answers(batches: Iterable[Any], renews: bool) -> list[MemberAnswers]:
+    """:raises CallRefused: they are not in order, or ask for more time where the request has not said so."""
+    found: list[MemberAnswers] = []
+    for batch in batches:
+        row = MemberAnswers(
+            batch["first_offset"], batch["last_offset"], batch["acknowledge_types"], batch.get("delay_ms", 0)
+        )
+        if found and row.first < found[-1].last:
+            raise CallRefused(errors.INVALID_REQUEST, f"The answers from offset {row.first} on are not in order.")
+        if Answer.RENEW in row.kinds and not renews:
+            raise CallRefused(errors.INVALID_REQUEST, "Only a request with IsRenewAck may ask for more time.")
+        found.append(row)
+    return found
+
+
+def by_topic(rows: Iterable[tuple[TopicIdIndex, Any]]) -> list[Any]:
+    """Rows of partitions below their topics."""
+    found: dict[bytes, list[Any]] = {}
+    for place, row in rows:
+        found.setdefault(place.topic_id, []).append(row)
+    return [{"topic_id": topic_id, "partitions": parts} for topic_id, parts in found.items()]

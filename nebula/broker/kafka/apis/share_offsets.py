@@ -3,13 +3,24 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from twisted.internet.defer import Deferred
 
-from nebula.broker.kafka.apis.share_groups import known_group
+from nebula.broker.control.creation import TopicCreation
+from nebula.broker.control.links import Links
+from nebula.broker.control.view import ClusterView
+from nebula.broker.coordinators.consumer_groups import Coordinators
+from nebula.broker.coordinators.group_shard import GroupShard
+from nebula.broker.coordinators.led_share_partitions import LedSharePartitions
+from nebula.broker.kafka.apis.assigned_groups import known_group
+from nebula.broker.kafka.connection import Caller
+from nebula.broker.kafka.partition_servers import NO_ID
 from nebula.broker.kafka.refusals import code_of
+from nebula.broker.kafka.rights import Authorizer
+from nebula.broker.replicas.replicas import Replicas
 from nebula.cluster.access.acls import Operation, Resource
 from nebula.cluster.groups import GroupError
 from nebula.cluster.groups.consumer.member import TopicIdPartition
@@ -17,81 +28,175 @@ from nebula.cluster.groups.share import ShareGroup
 from nebula.cluster.groups.share.group import NewState
 from nebula.cluster.shares.records import TOPIC, UNKNOWN, ShareKey, ShareState
 from nebula.cluster.shares.spans import OffsetRange
+from nebula.cluster.topics import Topic
 from nebula.levels import SHARE_GROUPS
 from nebula.model import NebulaError, Offset, TopicPartition
-from nebula.wire import errors
-
-if TYPE_CHECKING:
-    from nebula.broker.coordinators.group_shard import GroupShard
-    from nebula.broker.kafka.broker import Caller, KafkaBroker
-    from nebula.cluster.topics import Topic
-    from nebula.wire.bodies.share_groups import (
-        AlterShareGroupOffsetsAnswer,
-        AlterShareGroupOffsetsRequest,
-        DeleteShareGroupOffsetsAnswer,
-        DeleteShareGroupOffsetsRequest,
-        DescribeShareGroupOffsetsAnswer,
-        DescribeShareGroupOffsetsAnswerGroups,
-        DescribeShareGroupOffsetsRequest,
-        DescribeShareGroupOffsetsRequestGroups,
-    )
-
-NO_ID = bytes(16)
+from nebula.wire import bodies, errors
 
 
-def _shard(broker: KafkaBroker, name: str) -> GroupShard:
-    """:raises GroupError: another node coordinates the group, or the cluster has no share groups yet."""
-    if not broker.cluster.finalized(SHARE_GROUPS):
-        raise GroupError(errors.UNSUPPORTED_VERSION, "Some node of this cluster does not know share groups yet.")
-    return broker.groups.shard(name)
+@dataclass(eq=False, repr=False)
+class ShareOffsetApi:
+    """For the coordinators of share groups."""
 
+    cluster: ClusterView
+    replicas: Replicas
+    rights: Authorizer
+    topics: TopicCreation
+    groups: Coordinators
+    shares: LedSharePartitions
+    peers: Links
 
-# ── describing ──────────────────────────────────────────────────────────────────────────────────────────────────────
+    def _shard(self, name: str) -> GroupShard:
+        """:raises GroupError: another node coordinates the group, or the cluster has no share groups yet."""
+        if not self.cluster.finalized(SHARE_GROUPS):
+            raise GroupError(errors.UNSUPPORTED_VERSION, "Some node of this cluster does not know share groups yet.")
+        return self.groups.shard(name)
 
+    async def describe_share_group_offsets(
+        self, body: bodies.DescribeShareGroupOffsetsRequest, version: int, caller: Caller
+    ) -> bodies.DescribeShareGroupOffsetsAnswer:
+        """What a group has not read has the start -1."""
+        return {"throttle_time_ms": 0, "groups": [await self._described(asked, caller) for asked in body["groups"]]}
 
-async def describe_share_group_offsets(
-    broker: KafkaBroker, body: DescribeShareGroupOffsetsRequest, version: int, caller: Caller
-) -> DescribeShareGroupOffsetsAnswer:
-    """The call. What a group has not read has the start -1."""
-    return {"throttle_time_ms": 0, "groups": [await _described(broker, asked, caller) for asked in body["groups"]]}
+    async def _described(
+        self, asked: bodies.DescribeShareGroupOffsetsRequestGroups, caller: Caller
+    ) -> bodies.DescribeShareGroupOffsetsAnswerGroups:
+        name, topics = asked["group_id"], asked["topics"]
+        try:
+            shard = self._shard(name)
+            if topics is None:
+                group = shard.groups.get(name)  # as in Kafka, what is no share group has read nothing
+                begun = group.begun.values() if isinstance(group, ShareGroup) else ()
+                wanted = [(topic.name, sorted(topic.partitions)) for topic in begun]
+                wanted = [row for row in wanted if self.rights.may(caller, Operation.DESCRIBE, Resource.TOPIC, row[0])]
+            else:
+                wanted = [(topic["topic_name"], topic["partitions"]) for topic in topics]
+        except GroupError as refused:
+            return {"group_id": name, "topics": [], "error_code": code_of(refused), "error_message": str(refused)}
+        rows = [await self._topic(name, topic, numbers, caller) for topic, numbers in wanted]
+        return {"group_id": name, "topics": rows, "error_code": 0, "error_message": None}
 
+    async def _topic(self, group: str, name: str, numbers: Sequence[int], caller: Caller) -> Any:
+        topic = self.cluster.topic(name)
+        if not self.rights.may(caller, Operation.DESCRIBE, Resource.TOPIC, name):
+            text = self.rights.denied(caller, Operation.DESCRIBE, Resource.TOPIC, name)
+            rows = [_row(number, None, UNKNOWN, errors.TOPIC_AUTHORIZATION_FAILED, text) for number in numbers]
+            return {"topic_name": name, "topic_id": NO_ID, "partitions": rows}
+        if topic is None:
+            return {
+                "topic_name": name,
+                "topic_id": NO_ID,
+                "partitions": [_row(number, None, UNKNOWN) for number in numbers],
+            }
+        logs = await self._logs(topic, numbers)
+        keys = [ShareKey(group, topic.topic_id, number) for number in numbers]
+        states = await self.shares.states.look([(key, log.first) for key, log in zip(keys, logs, strict=True)])
+        rows = [_row(number, state, log.end) for number, state, log in zip(numbers, states, logs, strict=True)]
+        return {"topic_name": name, "topic_id": bytes.fromhex(topic.topic_id), "partitions": rows}
 
-async def _described(
-    broker: KafkaBroker, asked: DescribeShareGroupOffsetsRequestGroups, caller: Caller
-) -> DescribeShareGroupOffsetsAnswerGroups:
-    name, topics = asked["group_id"], asked["topics"]
-    try:
-        shard = _shard(broker, name)
-        if topics is None:
-            group = shard.groups.get(name)  # as in Kafka, what is no share group has read nothing
-            begun = group.begun.values() if isinstance(group, ShareGroup) else ()
-            wanted = [(topic.name, sorted(topic.partitions)) for topic in begun]
-            wanted = [row for row in wanted if broker.may(caller, Operation.DESCRIBE, Resource.TOPIC, row[0])]
-        else:
-            wanted = [(topic["topic_name"], topic["partitions"]) for topic in topics]
-    except GroupError as refused:
-        return {"group_id": name, "topics": [], "error_code": code_of(refused), "error_message": str(refused)}
-    rows = [await _topic(broker, name, topic, numbers, caller) for topic, numbers in wanted]
-    return {"group_id": name, "topics": rows, "error_code": 0, "error_message": None}
+    async def _logs(self, topic: Topic, numbers: Iterable[int]) -> list[OffsetRange]:
+        """Where the logs of these partitions begin and end; 0 and -1 where nobody can say."""
+        found = []
+        for number in numbers:
+            log = OffsetRange(0, UNKNOWN)
+            if 0 <= number < len(topic.partitions):
+                replica = self.replicas.by_name.get(TopicPartition(topic.name, number))
+                leader = self.cluster.live_leader(topic.partitions[number].group)[0]
+                if replica is not None and replica.serving:
+                    log = OffsetRange(replica.log_start, replica.records_end)
+                elif leader is not None and leader != self.cluster.me.node:
+                    try:
+                        [answer] = await self.peers.call(leader, "lags", [(topic.name, number, 0)])
+                        log = OffsetRange(answer[2], answer[0]) if answer is not None else log
+                    except NebulaError:
+                        pass
+            found.append(log)
+        return found
 
-
-async def _topic(broker: KafkaBroker, group: str, name: str, numbers: Sequence[int], caller: Caller) -> Any:
-    topic = broker.cluster.topic(name)
-    if not broker.may(caller, Operation.DESCRIBE, Resource.TOPIC, name):
-        text = broker.denied(caller, Operation.DESCRIBE, Resource.TOPIC, name)
-        rows = [_row(number, None, UNKNOWN, errors.TOPIC_AUTHORIZATION_FAILED, text) for number in numbers]
-        return {"topic_name": name, "topic_id": NO_ID, "partitions": rows}
-    if topic is None:
-        return {
-            "topic_name": name,
-            "topic_id": NO_ID,
-            "partitions": [_row(number, None, UNKNOWN) for number in numbers],
+    async def alter_share_group_offsets(
+        self, body: bodies.AlterShareGroupOffsetsRequest, version: int, caller: Caller
+    ) -> bodies.AlterShareGroupOffsetsAnswer:
+        """AlterShareGroupOffsets: a group without members begins elsewhere. It is made if there is none."""
+        name = body["group_id"]
+        try:
+            self._shard(name)
+            if self.cluster.topic(TOPIC) is None:
+                await self.topics.ensure(TOPIC)
+            shard = self._shard(name)
+            group = shard.share_group(name)
+            _empty(group)
+        except GroupError as refused:
+            return {"error_code": code_of(refused), "error_message": str(refused), "responses": []}
+        new: list[NewState] = []
+        codes: dict[TopicPartition, int] = {}
+        for asked in body["topics"]:
+            topic = self.cluster.topic(asked["topic_name"])
+            for row in asked["partitions"]:
+                place = TopicPartition(asked["topic_name"], row["partition_index"])
+                if topic is None or not 0 <= place.partition < len(topic.partitions):
+                    codes[place] = errors.UNKNOWN_TOPIC_OR_PARTITION
+                elif row["start_offset"] < 0:
+                    codes[place] = errors.INVALID_REQUEST
+                else:
+                    state = TopicIdPartition(bytes.fromhex(topic.topic_id), place.partition)
+                    new.append(NewState(place.topic, state, row["start_offset"]))
+        done: Deferred[Sequence[int]] = Deferred()
+        shard.states.begin(group, new, done.callback)
+        outcomes = await done
+        group.set_begun([row for row, code in zip(new, outcomes, strict=True) if not code])
+        saved = await _saved(group)
+        shard.tidy(group)
+        codes |= {
+            TopicPartition(row.topic, row.place.partition): code or saved
+            for row, code in zip(new, outcomes, strict=True)
         }
-    logs = await _logs(broker, topic, numbers)
-    keys = [ShareKey(group, topic.topic_id, number) for number in numbers]
-    states = await broker.shares.states.look([(key, log.first) for key, log in zip(keys, logs, strict=True)])
-    rows = [_row(number, state, log.end) for number, state, log in zip(numbers, states, logs, strict=True)]
-    return {"topic_name": name, "topic_id": bytes.fromhex(topic.topic_id), "partitions": rows}
+        return {
+            "throttle_time_ms": 0, "error_code": 0, "error_message": None,
+            "responses": [self._altered(asked, codes) for asked in body["topics"]],
+        }  # fmt: skip
+
+    def _altered(self, asked: Any, codes: dict[TopicPartition, int]) -> Any:
+        name, topic = asked["topic_name"], self.cluster.topic(asked["topic_name"])
+        return {
+            "topic_name": name, "topic_id": bytes.fromhex(topic.topic_id) if topic is not None else NO_ID,
+            "partitions": [
+                {"partition_index": row["partition_index"], "error_message": None,
+                 "error_code": codes[TopicPartition(name, row["partition_index"])]}
+                for row in asked["partitions"]
+            ],
+        }  # fmt: skip
+
+    async def delete_share_group_offsets(
+        self, body: bodies.DeleteShareGroupOffsetsRequest, version: int, caller: Caller
+    ) -> bodies.DeleteShareGroupOffsetsAnswer:
+        """DeleteShareGroupOffsets: a group without members forgets topics. When it reads them again, it begins as a new group would."""
+        name = body["group_id"]
+        try:
+            shard = self._shard(name)
+            group = known_group(shard, name)
+            _empty(group)
+        except GroupError as refused:
+            return {"error_code": code_of(refused), "error_message": str(refused), "responses": []}
+        rows = [await self._forgotten(shard, group, asked["topic_name"]) for asked in body["topics"]]
+        code = await _saved(group)
+        if code:
+            return {"error_code": code, "error_message": None, "responses": []}
+        return {"throttle_time_ms": 0, "error_code": 0, "error_message": None, "responses": rows}
+
+    async def _forgotten(self, shard: GroupShard, group: ShareGroup, name: str) -> Any:
+        topic = self.cluster.topic(name)
+        topic_id = bytes.fromhex(topic.topic_id) if topic is not None else NO_ID
+        row = {"topic_name": name, "topic_id": topic_id, "error_code": 0, "error_message": None}
+        begun = group.begun.get(topic_id)
+        if begun is None:
+            text = f"Group {group.name} has not read topic {name}."
+            return {**row, "error_code": errors.UNKNOWN_TOPIC_OR_PARTITION, "error_message": text}
+        done: Deferred[Sequence[int]] = Deferred()
+        shard.states.end(group, map(partial(TopicIdPartition, topic_id), begun.partitions), done.callback)
+        code = max(await done)
+        if not code:
+            group.end_topics([topic_id])
+        return {**row, "error_code": code}
 
 
 def _row(number: int, state: ShareState | None, end: Offset, code: int = 0, text: str | None = None) -> Any:
@@ -103,87 +208,10 @@ def _row(number: int, state: ShareState | None, end: Offset, code: int = 0, text
     }  # fmt: skip
 
 
-async def _logs(broker: KafkaBroker, topic: Topic, numbers: Iterable[int]) -> list[OffsetRange]:
-    """Where the logs of these partitions begin and end; 0 and -1 where nobody can say."""
-    found = []
-    for number in numbers:
-        log = OffsetRange(0, UNKNOWN)
-        if 0 <= number < len(topic.partitions):
-            replica = broker.replicas.by_name.get(TopicPartition(topic.name, number))
-            leader = broker.cluster.live_leader(topic.partitions[number].group)[0]
-            if replica is not None and replica.serving:
-                log = OffsetRange(replica.log_start, replica.records_end)
-            elif leader is not None and leader != broker.cluster.me.node:
-                try:
-                    [answer] = await broker.peers.call(leader, "lags", [(topic.name, number, 0)])
-                    log = OffsetRange(answer[2], answer[0]) if answer is not None else log
-                except NebulaError:
-                    pass
-        found.append(log)
-    return found
-
-
-# ── changing ────────────────────────────────────────────────────────────────────────────────────────────────────────
-
-
 def _empty(group: ShareGroup) -> None:
     """:raises GroupError: the group has members, and may not be changed under their hands."""
     if group.live:
         raise GroupError(errors.NON_EMPTY_GROUP, f"Group {group.name} has members. Stop them first.")
-
-
-async def alter_share_group_offsets(
-    broker: KafkaBroker, body: AlterShareGroupOffsetsRequest, version: int, caller: Caller
-) -> AlterShareGroupOffsetsAnswer:
-    """The call: a group without members begins elsewhere. It is made if there is none."""
-    name = body["group_id"]
-    try:
-        _shard(broker, name)
-        if broker.cluster.topic(TOPIC) is None:
-            await broker.topics.ensure(TOPIC)
-        shard = _shard(broker, name)
-        group = shard.share_group(name)
-        _empty(group)
-    except GroupError as refused:
-        return {"error_code": code_of(refused), "error_message": str(refused), "responses": []}
-    new: list[NewState] = []
-    codes: dict[TopicPartition, int] = {}
-    for asked in body["topics"]:
-        topic = broker.cluster.topic(asked["topic_name"])
-        for row in asked["partitions"]:
-            place = TopicPartition(asked["topic_name"], row["partition_index"])
-            if topic is None or not 0 <= place.partition < len(topic.partitions):
-                codes[place] = errors.UNKNOWN_TOPIC_OR_PARTITION
-            elif row["start_offset"] < 0:
-                codes[place] = errors.INVALID_REQUEST
-            else:
-                state = TopicIdPartition(bytes.fromhex(topic.topic_id), place.partition)
-                new.append(NewState(place.topic, state, row["start_offset"]))
-    done: Deferred[Sequence[int]] = Deferred()
-    shard.states.begin(group, new, done.callback)
-    outcomes = await done
-    group.set_begun([row for row, code in zip(new, outcomes, strict=True) if not code])
-    saved = await _saved(group)
-    shard.tidy(group)
-    codes |= {
-        TopicPartition(row.topic, row.place.partition): code or saved for row, code in zip(new, outcomes, strict=True)
-    }
-    return {
-        "throttle_time_ms": 0, "error_code": 0, "error_message": None,
-        "responses": [_altered(broker, asked, codes) for asked in body["topics"]],
-    }  # fmt: skip
-
-
-def _altered(broker: KafkaBroker, asked: Any, codes: dict[TopicPartition, int]) -> Any:
-    name, topic = asked["topic_name"], broker.cluster.topic(asked["topic_name"])
-    return {
-        "topic_name": name, "topic_id": bytes.fromhex(topic.topic_id) if topic is not None else NO_ID,
-        "partitions": [
-            {"partition_index": row["partition_index"], "error_message": None,
-             "error_code": codes[TopicPartition(name, row["partition_index"])]}
-            for row in asked["partitions"]
-        ],
-    }  # fmt: skip
 
 
 async def _saved(group: ShareGroup) -> int:
@@ -191,37 +219,3 @@ async def _saved(group: ShareGroup) -> int:
     done: Deferred[int] = Deferred()
     group.save(done.callback)
     return await done
-
-
-async def delete_share_group_offsets(
-    broker: KafkaBroker, body: DeleteShareGroupOffsetsRequest, version: int, caller: Caller
-) -> DeleteShareGroupOffsetsAnswer:
-    """The call: a group without members forgets topics. When it reads them again, it begins as a new group would."""
-    name = body["group_id"]
-    try:
-        shard = _shard(broker, name)
-        group = known_group(shard, name)
-        _empty(group)
-    except GroupError as refused:
-        return {"error_code": code_of(refused), "error_message": str(refused), "responses": []}
-    rows = [await _forgotten(broker, shard, group, asked["topic_name"]) for asked in body["topics"]]
-    code = await _saved(group)
-    if code:
-        return {"error_code": code, "error_message": None, "responses": []}
-    return {"throttle_time_ms": 0, "error_code": 0, "error_message": None, "responses": rows}
-
-
-async def _forgotten(broker: KafkaBroker, shard: GroupShard, group: ShareGroup, name: str) -> Any:
-    topic = broker.cluster.topic(name)
-    topic_id = bytes.fromhex(topic.topic_id) if topic is not None else NO_ID
-    row = {"topic_name": name, "topic_id": topic_id, "error_code": 0, "error_message": None}
-    begun = group.begun.get(topic_id)
-    if begun is None:
-        text = f"Group {group.name} has not read topic {name}."
-        return {**row, "error_code": errors.UNKNOWN_TOPIC_OR_PARTITION, "error_message": text}
-    done: Deferred[Sequence[int]] = Deferred()
-    shard.states.end(group, map(partial(TopicIdPartition, topic_id), begun.partitions), done.callback)
-    code = max(await done)
-    if not code:
-        group.end_topics([topic_id])
-    return {**row, "error_code": code}

@@ -1,80 +1,134 @@
-"""DescribeUserScramCredentials and AlterUserScramCredentials (KIP-554): the users of the cluster, and their passwords.
+"""Calls about who clients are: logins, users and their passwords (KIP-554), and delegation tokens (KIP-48, 373).
 
 A client sends a salted password. What the cluster keeps is made from it, and cannot be used to log in.
+
+A token is for its owner, who may have had it made by somebody else, the requester. These two and the renewers may renew it and end it.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any
+from uuid import uuid4
 
 from twisted.internet.defer import Deferred, gatherResults, succeed
 
 from nebula.broker.control.change_refusals import judged
-from nebula.broker.kafka.refusals import CallRefused, refusal
+from nebula.broker.control.view import ClusterView
+from nebula.broker.kafka.connection import Caller
+from nebula.broker.kafka.login.tokens import TokenKeys
+from nebula.broker.kafka.refusals import CallRefused, code_of, refusal
+from nebula.broker.kafka.rights import Authorizer
+from nebula.cluster.access.acls import Operation, Resource
+from nebula.cluster.access.tokens import DelegationToken, EndToken, MakeToken
 from nebula.cluster.access.users import DropCredential, SetCredential, UserCommand
 from nebula.model import NebulaError
-from nebula.wire import errors
+from nebula.wire import bodies, errors
 from nebula.wire.scram import HASHES, ITERATIONS, MOST_ITERATIONS, NUMBERS, is_ambiguous, keys
 
-if TYPE_CHECKING:
-    from nebula.broker.kafka.broker import Caller, KafkaBroker
-    from nebula.wire.bodies import login, security
-
 LONGEST_NAME = 255
+NO_LOGINS = "Clients do not log in here: connect without a user name."
+MOST_MS = 7 * 86_400_000
+"""delegation.token.max.lifetime.ms of Kafka."""
+RENEWED_MS = 86_400_000
+"""delegation.token.expiry.time.ms of Kafka: for how long a new or renewed token lasts, if nobody asks for less."""
+USER = "User"
+"""The only kind of principal."""
+MOST_RENEWERS, LONGEST = 10, 260
+"""Renewers of a token, and letters of a principal. Every node has them in memory, and everybody may make tokens."""
 
 
-def describe_user_scram_credentials(
-    broker: KafkaBroker, body: security.DescribeUserScramCredentialsRequest, version: int, caller: Caller
-) -> security.DescribeUserScramCredentialsAnswer:
-    """The call: mechanisms and iterations of all users, or of those that are named."""
-    users = broker.cluster.state.access.users.credentials
-    wanted = Counter(row["name"] for row in body["users"] or []) or Counter(sorted(users))
-    rows: list[security.DescribeUserScramCredentialsAnswerResults] = []
-    for user, times in wanted.items():
-        code, text = 0, ""
-        if times > 1:
-            text = f"Cannot describe SCRAM credentials for the same user twice in a single request: {user}"
-            code = errors.DUPLICATE_RESOURCE
-        elif user not in users:
-            text = f"Attempt to describe a user credential that does not exist: {user}"
-            code = errors.RESOURCE_NOT_FOUND
-        found = users.get(user, {}) if not code else {}
-        infos: list[security.DescribeUserScramCredentialsAnswerCredentialInfos] = [
-            {"mechanism": number, "iterations": found[name].iterations}
-            for number, name in NUMBERS.items()
-            if name in found
-        ]
-        rows.append({"user": user, "error_code": code, "error_message": text, "credential_infos": infos})
-    return {"error_code": 0, "error_message": "", "results": rows}
+@dataclass(eq=False, repr=False)
+class UserApi:
+    """Users, and their logins (`nebula.broker.kafka.login`)."""
 
+    cluster: ClusterView
 
-def alter_user_scram_credentials(
-    broker: KafkaBroker, body: login.AlterUserScramCredentialsRequest, version: int, caller: Caller
-) -> Deferred[login.AlterUserScramCredentialsAnswer]:
-    """The call: all that is asked for one user is done, or nothing."""
-    asked: dict[str, list[Any]] = {}
-    for row in (*body["deletions"], *body["upsertions"]):
-        asked.setdefault(row["name"], []).append(row)
-    waits = [_one(broker, user, rows) for user, rows in asked.items()]
-    return gatherResults(waits).addCallback(lambda results: {"throttle_time_ms": 0, "results": results})
+    def describe_user_scram_credentials(
+        self, body: bodies.DescribeUserScramCredentialsRequest, version: int, caller: Caller
+    ) -> bodies.DescribeUserScramCredentialsAnswer:
+        """DescribeUserScramCredentials: mechanisms and iterations of all users, or of those that are named."""
+        users = self.cluster.state.access.users.credentials
+        wanted = Counter(row["name"] for row in body["users"] or []) or Counter(sorted(users))
+        rows: list[bodies.DescribeUserScramCredentialsAnswerResults] = []
+        for user, times in wanted.items():
+            code, text = 0, ""
+            if times > 1:
+                text = f"Cannot describe SCRAM credentials for the same user twice in a single request: {user}"
+                code = errors.DUPLICATE_RESOURCE
+            elif user not in users:
+                text = f"Attempt to describe a user credential that does not exist: {user}"
+                code = errors.RESOURCE_NOT_FOUND
+            found = users.get(user, {}) if not code else {}
+            infos: list[bodies.DescribeUserScramCredentialsAnswerCredentialInfos] = [
+                {"mechanism": number, "iterations": found[name].iterations}
+                for number, name in NUMBERS.items()
+                if name in found
+            ]
+            rows.append({"user": user, "error_code": code, "error_message": text, "credential_infos": infos})
+        return {"error_code": 0, "error_message": "", "results": rows}
 
+    def alter_user_scram_credentials(
+        self, body: bodies.AlterUserScramCredentialsRequest, version: int, caller: Caller
+    ) -> Deferred[bodies.AlterUserScramCredentialsAnswer]:
+        """AlterUserScramCredentials: all that is asked for one user is done, or nothing."""
+        asked: dict[str, list[Any]] = {}
+        for row in (*body["deletions"], *body["upsertions"]):
+            asked.setdefault(row["name"], []).append(row)
+        waits = [self._one(user, rows) for user, rows in asked.items()]
+        return gatherResults(waits).addCallback(lambda results: {"throttle_time_ms": 0, "results": results})
 
-def _one(broker: KafkaBroker, user: str, rows: list[Any]) -> Deferred[login.AlterUserScramCredentialsAnswerResults]:
-    """All changes of one user."""
+    def _one(self, user: str, rows: list[Any]) -> Deferred[bodies.AlterUserScramCredentialsAnswerResults]:
+        """All changes of one user."""
 
-    def refused(error: BaseException) -> login.AlterUserScramCredentialsAnswerResults:
-        return {"user": user, **refusal(error)}
+        def refused(error: BaseException) -> bodies.AlterUserScramCredentialsAnswerResults:
+            return {"user": user, **refusal(error)}
 
-    try:
-        commands = _commands(broker, user, rows)
-    except CallRefused as wrong:
-        return succeed(refused(wrong))
-    done = gatherResults(
-        [broker.cluster.submit(command).addCallback(judged) for command in commands], consumeErrors=True
-    )
-    good: login.AlterUserScramCredentialsAnswerResults = {"user": user, "error_code": 0, "error_message": None}
-    return done.addCallbacks(lambda _outcomes: good, lambda failure: refused(_first(failure.value)))
+        try:
+            commands = self._commands(user, rows)
+        except CallRefused as wrong:
+            return succeed(refused(wrong))
+        done = gatherResults(
+            [self.cluster.submit(command).addCallback(judged) for command in commands], consumeErrors=True
+        )
+        good: bodies.AlterUserScramCredentialsAnswerResults = {"user": user, "error_code": 0, "error_message": None}
+        return done.addCallbacks(lambda _outcomes: good, lambda failure: refused(_first(failure.value)))
+
+    def _commands(self, user: str, rows: list[Any]) -> list[UserCommand]:
+        """What is to be decided. :raises CallRefused: one of the changes is not possible."""
+        mechanisms = [NUMBERS.get(row["mechanism"], "") for row in rows]
+        if not all(mechanisms):
+            raise CallRefused(errors.UNSUPPORTED_SASL_MECHANISM, f"Known mechanisms: {', '.join(HASHES)}.")
+        if len(set(mechanisms)) < len(mechanisms):
+            raise CallRefused(errors.DUPLICATE_RESOURCE, "A user's credential can be changed only once by one request.")
+        mine = self.cluster.state.access.users.credentials.get(user, {})
+        commands: list[UserCommand] = []
+        for mechanism, row in zip(mechanisms, rows, strict=True):
+            if "salt" in row:
+                commands.append(_credential(user, mechanism, row))
+            elif mechanism in mine:
+                commands.append(DropCredential(user, mechanism))
+            else:
+                raise CallRefused(errors.RESOURCE_NOT_FOUND, f"{user!r} has no password for {mechanism}.")
+        return commands
+
+    def handshake(
+        self, body: bodies.SaslHandshakeRequest, version: int, caller: Caller
+    ) -> Deferred[bodies.SaslHandshakeAnswer] | bodies.SaslHandshakeAnswer:
+        login = caller.connection.login
+        if login is None:
+            return {"error_code": errors.ILLEGAL_SASL_STATE, "mechanisms": []}
+        return login.handshake(body["mechanism"], version)
+
+    def authenticate(
+        self, body: bodies.SaslAuthenticateRequest, version: int, caller: Caller
+    ) -> Deferred[bodies.SaslAuthenticateAnswer] | bodies.SaslAuthenticateAnswer:
+        login = caller.connection.login
+        if login is None:
+            return {"error_code": errors.ILLEGAL_SASL_STATE, "error_message": NO_LOGINS, "auth_bytes": b""}
+        return login.authenticate(bytes(body["auth_bytes"]))
 
 
 def _first(error: Any) -> BaseException:
@@ -83,26 +137,7 @@ def _first(error: Any) -> BaseException:
     return inner if isinstance(inner, NebulaError) else error
 
 
-def _commands(broker: KafkaBroker, user: str, rows: list[Any]) -> list[UserCommand]:
-    """What is to be decided. :raises CallRefused: one of the changes is not possible."""
-    mechanisms = [NUMBERS.get(row["mechanism"], "") for row in rows]
-    if not all(mechanisms):
-        raise CallRefused(errors.UNSUPPORTED_SASL_MECHANISM, f"Known mechanisms: {', '.join(HASHES)}.")
-    if len(set(mechanisms)) < len(mechanisms):
-        raise CallRefused(errors.DUPLICATE_RESOURCE, "A user's credential can be changed only once by one request.")
-    mine = broker.cluster.state.access.users.credentials.get(user, {})
-    commands: list[UserCommand] = []
-    for mechanism, row in zip(mechanisms, rows, strict=True):
-        if "salt" in row:
-            commands.append(_credential(user, mechanism, row))
-        elif mechanism in mine:
-            commands.append(DropCredential(user, mechanism))
-        else:
-            raise CallRefused(errors.RESOURCE_NOT_FOUND, f"{user!r} has no password for {mechanism}.")
-    return commands
-
-
-def _credential(user: str, mechanism: str, row: login.AlterUserScramCredentialsRequestUpsertions) -> SetCredential:
+def _credential(user: str, mechanism: str, row: bodies.AlterUserScramCredentialsRequestUpsertions) -> SetCredential:
     """A new password. :raises CallRefused: clients could not log in with it, or it would be weak."""
     salt, iterations = bytes(row["salt"]), row["iterations"]
     wrong = ""
@@ -116,3 +151,156 @@ def _credential(user: str, mechanism: str, row: login.AlterUserScramCredentialsR
         raise CallRefused(errors.UNACCEPTABLE_CREDENTIAL, wrong)
     made = keys(mechanism, bytes(row["salted_password"]))
     return SetCredential(user, mechanism, iterations, salt.hex(), made.stored.hex(), made.server.hex())
+
+
+@dataclass(eq=False, repr=False)
+class TokenApi:
+    """Delegation tokens."""
+
+    cluster: ClusterView
+    rights: Authorizer
+    tokens: TokenKeys
+    wall_ms: Callable[[], int]
+
+    def _check(self, caller: Caller) -> str:
+        """The name of the secret for new tokens. :raises CallRefused: the caller may not have tokens, or there are none here."""
+        login = caller.connection.login
+        if login is None or not login.may_have_tokens:
+            raise CallRefused(errors.DELEGATION_TOKEN_REQUEST_NOT_ALLOWED)
+        names = list(self.tokens.keys())
+        if not names:
+            raise CallRefused(errors.DELEGATION_TOKEN_AUTH_DISABLED)
+        return names[0]
+
+    def create_delegation_token(
+        self, body: bodies.CreateDelegationTokenRequest, version: int, caller: Caller
+    ) -> bodies.CreateDelegationTokenAnswer | Deferred[bodies.CreateDelegationTokenAnswer]:
+        try:
+            token = self._new(body, caller)
+        except CallRefused as refused:
+            return _refused(caller, refused)
+        made = self.cluster.submit(MakeToken(token)).addCallback(judged)
+        return made.addCallbacks(lambda _none: self._told(token), lambda failure: _refused(caller, failure.value))
+
+    def _new(self, body: bodies.CreateDelegationTokenRequest, caller: Caller) -> DelegationToken:
+        """:raises CallRefused: the caller may not have such a token."""
+        secret = self._check(caller)
+        owner = caller.principal
+        if body.get("owner_principal_name"):
+            owner = _principal(body.get("owner_principal_type"), body.get("owner_principal_name"))
+        if owner != caller.principal and not self.rights.may(caller, Operation.CREATE_TOKENS, Resource.USER, owner):
+            self.rights.denied(caller, Operation.CREATE_TOKENS, Resource.USER, owner)
+            raise CallRefused(errors.DELEGATION_TOKEN_AUTHORIZATION_FAILED)
+        renewers = tuple(_principal(row["principal_type"], row["principal_name"]) for row in body["renewers"])
+        if len(renewers) > MOST_RENEWERS or max(map(len, (owner, caller.principal, *renewers))) > LONGEST:
+            raise CallRefused(errors.INVALID_REQUEST)
+        now, wanted = self.wall_ms(), body["max_lifetime_ms"]
+        most = now + (min(wanted, MOST_MS) if wanted > 0 else MOST_MS)
+        return DelegationToken(
+            str(uuid4()), owner, caller.principal, renewers, now, most, min(most, now + RENEWED_MS), secret
+        )
+
+    def _told(self, token: DelegationToken) -> bodies.CreateDelegationTokenAnswer:
+        kind, name = _parts(token.owner)
+        requester_kind, requester = _parts(token.requester)
+        return {
+            "error_code": 0, "principal_type": kind, "principal_name": name, "token_requester_principal_type": requester_kind,
+            "token_requester_principal_name": requester, "issue_timestamp_ms": token.made_ms, "expiry_timestamp_ms": token.ends_ms,
+            "max_timestamp_ms": token.most_ms, "token_id": token.id, "hmac": self.tokens.password(token) or b"",
+        }  # fmt: skip
+
+    def renew_delegation_token(self, body: bodies.RenewDelegationTokenRequest, version: int, caller: Caller) -> Any:
+        period = body["renew_period_ms"]
+        return self._ended(bytes(body["hmac"]), min(period, RENEWED_MS) if period > 0 else RENEWED_MS, caller)
+
+    def expire_delegation_token(self, body: bodies.ExpireDelegationTokenRequest, version: int, caller: Caller) -> Any:
+        """A negative period ends the token at once."""
+        return self._ended(bytes(body["hmac"]), body["expiry_time_period_ms"], caller)
+
+    def _ended(self, password: bytes, period_ms: int, caller: Caller) -> Any:
+        """Let a token end after a period."""
+
+        def answer(error: BaseException | None, ends_ms: int = -1) -> Any:
+            return {
+                "error_code": code_of(error) if error is not None else 0, "expiry_timestamp_ms": ends_ms,
+                "token_id": token.id if token is not None else "",
+            }  # fmt: skip
+
+        token, now = None, self.wall_ms()
+        try:
+            self._check(caller)
+            token = self.tokens.find(password)
+            if token is None:
+                raise CallRefused(errors.DELEGATION_TOKEN_NOT_FOUND)
+            if not token.concerns(caller.principal):
+                raise CallRefused(errors.DELEGATION_TOKEN_OWNER_MISMATCH)
+            if token.ends_ms <= now and period_ms >= 0:
+                raise CallRefused(errors.DELEGATION_TOKEN_EXPIRED)
+        except CallRefused as refused:
+            return answer(refused)
+        ends = min(now + max(period_ms, 0), token.most_ms)
+        done = self.cluster.submit(EndToken(token.id, ends, now)).addCallback(judged)
+        return done.addCallbacks(lambda _none: answer(None, ends), lambda failure: answer(failure.value))
+
+    def describe_delegation_token(
+        self, body: bodies.DescribeDelegationTokenRequest, version: int, caller: Caller
+    ) -> bodies.DescribeDelegationTokenAnswer:
+        """DescribeDelegationToken: the caller's tokens, and those that the caller may see. Kafka tells the passwords of the latter, too;
+        here they are left out, since whoever sees one can log in with it."""
+        try:
+            self._check(caller)
+        except CallRefused as refused:
+            return {"error_code": refused.kafka_code, "tokens": []}
+        owners = body["owners"]
+        wanted = None if owners is None else {f"{row['principal_type']}:{row['principal_name']}" for row in owners}
+        sees_others = any(
+            self.rights.somewhere(caller, deed, kind)
+            for deed, kind in (
+                (Operation.DESCRIBE, Resource.DELEGATION_TOKEN),
+                (Operation.DESCRIBE_TOKENS, Resource.USER),
+            )
+        )  # most have no such right, and then nobody asks for each token
+        found = [
+            token
+            for token in self.cluster.state.access.tokens.rows.values()
+            if (wanted is None or any(map(token.concerns, wanted)))
+            and token.ends_ms > self.wall_ms()
+            and (token.concerns(caller.principal) or (sees_others and self._sees(caller, token)))
+        ]
+        return {"error_code": 0, "tokens": [self._row(token, token.concerns(caller.principal)) for token in found]}
+
+    def _sees(self, caller: Caller, token: DelegationToken) -> bool:
+        return self.rights.may(caller, Operation.DESCRIBE, Resource.DELEGATION_TOKEN, token.id) or self.rights.may(
+            caller, Operation.DESCRIBE_TOKENS, Resource.USER, token.owner
+        )
+
+    def _row(self, token: DelegationToken, whole: bool) -> bodies.DescribeDelegationTokenAnswerTokens:
+        told = self._told(token)
+        return {
+            "principal_type": told["principal_type"], "principal_name": told["principal_name"],
+            "token_requester_principal_type": told["token_requester_principal_type"],
+            "token_requester_principal_name": told["token_requester_principal_name"], "issue_timestamp": token.made_ms,
+            "expiry_timestamp": token.ends_ms, "max_timestamp": token.most_ms, "token_id": token.id,
+            "hmac": told["hmac"] if whole else b"",
+            "renewers": [{"principal_type": kind, "principal_name": name} for kind, name in map(_parts, token.renewers)],
+        }  # fmt: skip
+
+
+def _principal(kind: str | None, name: str | None) -> str:
+    """:raises CallRefused: it is no user."""
+    if kind != USER or not name:
+        raise CallRefused(errors.INVALID_PRINCIPAL_TYPE)
+    return f"{kind}:{name}"
+
+
+def _parts(principal: str) -> tuple[str, str]:
+    kind, _, name = principal.partition(":")
+    return kind, name
+
+
+def _refused(caller: Caller, error: BaseException) -> bodies.CreateDelegationTokenAnswer:
+    kind, name = _parts(caller.principal)
+    return {
+        "error_code": code_of(error), "principal_type": kind, "principal_name": name, "token_requester_principal_type": kind,
+        "token_requester_principal_name": name, "issue_timestamp_ms": -1, "expiry_timestamp_ms": -1, "max_timestamp_ms": -1,
+    }  # fmt: skip

@@ -1,34 +1,43 @@
-"""Logins: what all connections of a node share when their clients log in."""
+"""Logins: what all connections of a node share when their clients log in, and the way of each to a principal (`Login`)."""
 
 from __future__ import annotations
 
 import hmac
+import math
 import re
+import struct
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterable, Sequence
+from enum import Enum
 from functools import partial
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, cast
 
 from cryptography import x509
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import Deferred, fail, maybeDeferred, succeed
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
+from nebula import wire
 from nebula.broker.control.cluster_listener import ClusterListener
+from nebula.broker.control.view import ClusterView
 from nebula.broker.kafka.connection import KafkaConnection
-from nebula.broker.kafka.login.exchange import Exchange, LoginFailed, Proved
-from nebula.broker.kafka.login.machine import Login
+from nebula.broker.kafka.login.exchange import LONGEST, Exchange, LoginFailed, Proved, Reply
 from nebula.broker.kafka.login.passwords import credential, fits
-from nebula.broker.kafka.login.plain import PlainExchange
-from nebula.broker.process.jobs import JobRunner
+from nebula.broker.kafka.login.tokens import TokenKeys
+from nebula.broker.kafka.rights import Authorizer
+from nebula.broker.process.clock import Clock
+from nebula.broker.process.jobs import Job, JobRunner
+from nebula.broker.settings import NodeSettings
 from nebula.cluster.access.users import SetCredential
 from nebula.cluster.results import Result
 from nebula.model import NebulaError, StartRefused
+from nebula.wire import errors
 from nebula.wire.scram import HASHES, ITERATIONS
 
 if TYPE_CHECKING:
-    from nebula.broker.kafka.broker import KafkaBroker
     from nebula.broker.kafka.login.bearer import Verifier
+    from nebula.broker.process.clock import Timer
+    from nebula.wire.bodies.login import SaslAuthenticateAnswer, SaslHandshakeAnswer
 
 CAUGHT_UP_S = 5.0
 """How long a login waits for a node that has just started and does not know the users yet; less than clients wait."""
@@ -50,28 +59,39 @@ class Logins(ClusterListener):
 
     log = Logger()
 
-    def __init__(self, broker: KafkaBroker, fetches: JobRunner, optional: bool = False) -> None:
+    def __init__(
+        self,
+        cluster: ClusterView,
+        rights: Authorizer,
+        settings: NodeSettings,
+        tokens: TokenKeys,
+        checks: Checks,
+        reactor: Clock,
+        wall_ms: Callable[[], int],
+        fetches: JobRunner,
+        optional: bool = False,
+    ) -> None:
         """:param fetches: waits for an identity provider.
         :param optional: may clients log in where they need not? So they can be changed one by one before they have to.
         :raises StartRefused: a setting is not valid.
         """
-        self._broker = broker
-        self.clock = broker.reactor
-        self._failures = Failures(broker.reactor.seconds)
-        self.checks = broker.checks
+        self._cluster, self._rights, self._settings, self._tokens = cluster, rights, settings, tokens
+        self.clock = reactor
+        self._failures = Failures(reactor.seconds)
+        self.checks = checks
         self._verifier = self._bearers(fetches)
-        self._rules = parse_rules(broker.settings.certificate_users)
-        self.wall_ms = broker.wall_ms
+        self._rules = parse_rules(self._settings.certificate_users)
+        self.wall_ms = wall_ms
         self._first_on_way = False
         """The first user is being made."""
         self._optional = optional
         self.served: set[Login] = set()
         """Those whose clients have logged in, and are connected."""
-        broker.cluster.listen(self)
+        self._cluster.listen(self)
 
     def make_first(self, password: str) -> None:
         """Make the user `admin` if the cluster has no users. Clients that come meanwhile wait for it."""
-        cluster = self._broker.cluster
+        cluster = self._cluster
 
         def made(outcome: Result) -> None:
             if "error" not in outcome:
@@ -100,7 +120,7 @@ class Logins(ClusterListener):
     def replace_first(self, mechanisms: Iterable[str], password: str) -> None:
         """Give `admin` this password for these mechanisms. If that fails, whoever asks for it asks again."""
         for mechanism in mechanisms:
-            replaced = self._broker.cluster.submit(credential(FIRST, password, mechanism))
+            replaced = self._cluster.submit(credential(FIRST, password, mechanism))
             replaced.addErrback(lambda failure: failure.trap(NebulaError))
 
     def logins_changed(self) -> None:
@@ -114,7 +134,7 @@ class Logins(ClusterListener):
     def key_of(self, proved: Proved, mechanism: str) -> str:
         """What the password was checked with; nothing for logins without one, and for a token that ends before its login."""
         if proved.token:
-            token = self._broker.tokens.living(proved.token)
+            token = self._tokens.living(proved.token)
             return token.id if token is not None and token.ends_ms >= (proved.until_ms or 0) else ""
         user = proved.user
         mine = self._passwords(user)
@@ -123,12 +143,12 @@ class Logins(ClusterListener):
 
     def begin(self, connection: KafkaConnection) -> Login | None:
         """The login of a new connection; None if clients need not log in here."""
-        guarded = self._broker.guarded
+        guarded = self._rights.guarded
         return Login(connection, self, needed=guarded) if guarded or self._optional else None
 
     def _bearers(self, fetches: JobRunner) -> Verifier | None:
         """Who judges tokens; None if none are taken. :raises StartRefused: a setting is missing, or the keys cannot be had."""
-        s = self._broker.settings
+        s = self._settings
         given = {"oauth_keys": s.oauth_keys, "oauth_issuer": s.oauth_issuer, "oauth_audience": s.oauth_audience}
         missing = [name for name, value in given.items() if not value]
         if len(missing) == len(given):
@@ -137,8 +157,10 @@ class Logins(ClusterListener):
             raise StartRefused(
                 f"NEB-1206 {missing[0]} is missing: with {', '.join(given)} together tokens can be checked"
             )
-        from nebula.broker.kafka.login.bearer import Verifier  # PyJWT takes long to import, and few nodes need it
-        from nebula.broker.kafka.login.provider import Provider
+        from nebula.broker.kafka.login.bearer import (
+            Provider,
+            Verifier,  # PyJWT takes long to import, and few nodes need it
+        )
 
         return Verifier(Provider(s.oauth_keys, fetches, self.clock.seconds), s.oauth_issuer, s.oauth_audience)
 
@@ -148,7 +170,7 @@ class Logins(ClusterListener):
 
         credential = partial(self.credential_for, connection.address)
         known: dict[str, Callable[[], Exchange]] = {
-            name: partial(ScramExchange, name, credential, self._broker.tokens) for name in HASHES
+            name: partial(ScramExchange, name, credential, self._tokens) for name in HASHES
         }
         if connection.certificate is not None:
             known["PLAIN"] = partial(self.plain, connection.address)
@@ -178,11 +200,11 @@ class Logins(ClusterListener):
     def failed(self, address: str, mechanism: str, failure: LoginFailed) -> None:
         """Write it down, and count it."""
         self._failures.count(address, self._tried(failure.user))
-        self._broker.audit.login(LoginClaim(f"User:{failure.user}", address), mechanism, str(failure))
+        self._rights.audit.login(LoginClaim(f"User:{failure.user}", address), mechanism, str(failure))
 
     def succeeded(self, address: str, mechanism: str, user: str) -> None:
         """Write it down."""
-        self._broker.audit.login(LoginClaim(f"User:{user}", address), mechanism)
+        self._rights.audit.login(LoginClaim(f"User:{user}", address), mechanism)
 
     def credential_for(self, address: str, user: str, mechanism: str) -> SetCredential:
         """The user's credential, for somebody who logs in from there. :raises LoginFailed: they failed too often."""
@@ -196,11 +218,11 @@ class Logins(ClusterListener):
 
     def _passwords(self, user: str) -> dict[str, SetCredential]:
         """What the user's passwords are checked with, by mechanism; nothing for who has none."""
-        return self._broker.cluster.state.access.users.credentials.get(user, {})
+        return self._cluster.state.access.users.credentials.get(user, {})
 
     def credential(self, user: str, mechanism: str) -> SetCredential:
         """What a user's password is checked with. Who has none is given a made-up one, which is always the same and fits no password."""
-        users = self._broker.cluster.state.access.users
+        users = self._cluster.state.access.users
         found = self._passwords(user).get(mechanism)
         if found is not None:
             return found
@@ -212,7 +234,7 @@ class Logins(ClusterListener):
     def informed(self) -> Deferred[bool]:
         """Fires once this node knows all users that its clients may have heard of: a user who was made at another node just now is
         not to be told that the password is wrong. False: the node does not know enough to judge."""
-        cluster = self._broker.cluster
+        cluster = self._cluster
         caught_up = cluster.wait_until(lambda: cluster.caught_up and not self._first_on_way, CAUGHT_UP_S)
         return caught_up.addCallback(lambda _none: cluster.wait_for_seen_topics()).addCallback(
             lambda _none: cluster.caught_up
@@ -316,3 +338,325 @@ class Failures:
         if self._seconds() >= self._until:
             self._counts.clear()
             self._until = self._seconds() + PERIOD_S
+
+
+LOGIN_S = 30.0
+"""From the connection to the end of the login. A client on a busy machine may need long for TLS and SCRAM, and would begin anew each time.
+Whoever says nothing at all is closed earlier (see `connection_limits.py`)."""
+FAILED_S = 0.1
+"""Between the answer that a login failed and the end of the connection. The client reads it, and does not try again at once."""
+MAX_FRAME = 64 << 10
+"""Of a client that has not logged in yet."""
+SESSION_S = 3600.0
+"""How long a login lasts, if its proof does not end before."""
+WRONG = "The user name or the password is wrong, or there were too many failures: then wait a minute."
+"""The same for all causes: a stranger must not learn which names exist."""
+LONGEST_S = 30 * 86_400.0
+"""How long a client with a certificate is served on one connection, unless the certificate ends before."""
+CERTIFICATE = "certificate"
+"""How such a client logs in, for the audit log."""
+API_VERSIONS, HANDSHAKE, AUTHENTICATE = 18, 17, 36
+HEAD = struct.Struct(">h")
+
+
+class LoginStage(Enum):
+    """Where a login is, and which calls it takes there."""
+
+    NEW = frozenset({API_VERSIONS, HANDSHAKE})
+    CHOSEN = frozenset({API_VERSIONS, AUTHENTICATE})
+    """There is a mechanism."""
+    BARE = frozenset[int]()
+    """The same for old clients: frames are tokens without a header (SaslHandshake version 0)."""
+    SERVED = frozenset({HANDSHAKE})
+    FAILED = frozenset({-1})
+
+
+class Login:
+    """One connection's way from its first frame to a principal.
+
+    ::
+
+        ApiVersions* -> SaslHandshake -> SaslAuthenticate, as often as the mechanism wants -> served
+
+    Everything else before the end closes the connection. The order of a client's frames decides, not their time: what a client sends
+    behind a SaslAuthenticate is not even decoded before that is answered.
+
+    A session ends after a while. The client may log in again on the same connection, as the same user, and goes on as if nothing had
+    happened (KIP-368). What else it asks for after the end closes the connection.
+
+    The login of one connection, and its next ones.
+    """
+
+    def __init__(self, connection: KafkaConnection, logins: Logins, needed: bool = True) -> None:
+        """`needed`: is the client served only once it has logged in?"""
+        self._connection = connection
+        self._logins = logins
+        self._stage = LoginStage.NEW
+        self._exchange: Exchange | None = None
+        self._mechanism = ""
+        self._first: tuple[str, str] | None = None
+        """User and mechanism of the first login."""
+        self._timer: Timer | None = logins.clock.callLater(LOGIN_S, self._late) if needed else None
+        self._proved: Proved | None = None
+        """The latest proof."""
+        self._key = ""
+        """What its password was checked with."""
+        self._lasts_ms = 0
+        """How long the latest login lasts."""
+        self._ended = False
+        self._unseen = True
+        """Nobody has looked yet whether the client has a certificate."""
+        if needed:
+            connection.gate = self
+            connection.limit_frames(MAX_FRAME)
+
+    # ── frames ──────────────────────────────────────────────────────────────────────────────────────────────────────
+
+    def admits(self, frame: memoryview) -> bool:
+        """May this frame be carried out like any other? If not, it was dealt with here."""
+        if self._stage is LoginStage.BARE:
+            self._answer(bytes(frame)).addCallbacks(self._say, self._say_nothing)
+            return False
+        if self._stage is LoginStage.FAILED or not self._look_at_certificate():
+            return False
+        if self._connection.gate is None:
+            return True
+        api = HEAD.unpack_from(frame)[0] if len(frame) >= HEAD.size else -1
+        if api in self._stage.value:
+            return True
+        schema = wire.SCHEMAS.get(("request", api))
+        asked = schema.name if schema is not None else f"call {api}"
+        state = "its session is over" if self._first and self._stage is LoginStage.NEW else "it has not logged in"
+        self._refuse(f"asks for {asked}, but {state}")
+        return False
+
+    def _look_at_certificate(self) -> bool:
+        """With the first frame the TLS handshake is over. A client that has shown a certificate need not log in. False: it is refused."""
+        if not self._unseen:
+            return True
+        self._unseen = False
+        try:
+            proved = self._logins.by_certificate(self._connection)
+        except LoginFailed as nobody:
+            self._logins.failed(self._connection.address, CERTIFICATE, nobody)
+            self._refuse(f"cannot log in: {nobody}")
+            return False
+        if proved is not None:
+            self._begin_session(proved, CERTIFICATE, LONGEST_S)
+        return True
+
+    def _refuse(self, why: str) -> None:
+        self._stage = LoginStage.FAILED
+        self._connection.refuse(why)
+
+    # ── calls ───────────────────────────────────────────────────────────────────────────────────────────────────────
+
+    def handshake(self, mechanism: str, version: int) -> Deferred[SaslHandshakeAnswer] | SaslHandshakeAnswer:
+        """SaslHandshake: the client names its mechanism. A wrong one may be followed by another."""
+        known = self._logins.mechanisms(self._connection)
+        names = sorted(known, reverse=True)
+        if mechanism not in known:
+            self._connection.complain(f"wants to log in by {mechanism[:40]!r}; here are {', '.join(names)}")
+            return {"error_code": errors.UNSUPPORTED_SASL_MECHANISM, "mechanisms": names}
+        self._exchange, self._mechanism = known[mechanism](), mechanism
+        self._stage = LoginStage.BARE if version == 0 else LoginStage.CHOSEN
+        self._connection.gate = self
+
+        def informed(enough: bool) -> SaslHandshakeAnswer:
+            if not enough:
+                self._refuse("wants to log in, but this node has just started and does not know the users yet")
+            return {"error_code": 0, "mechanisms": names}
+
+        return self._alone(self._logins.informed()).addCallback(informed)
+
+    def authenticate(self, token: bytes) -> Deferred[SaslAuthenticateAnswer]:
+        """SaslAuthenticate: the next token of the mechanism."""
+        if self._exchange is None:
+            return succeed(answer(errors.ILLEGAL_SASL_STATE, "SaslHandshake comes first."))
+
+        def said(reply: Reply) -> SaslAuthenticateAnswer:
+            return answer(0, None, reply.token, self._lasts_ms if reply.proved is not None else 0)
+
+        def failed(failure: Failure) -> SaslAuthenticateAnswer:
+            failure.trap(LoginFailed)
+            return answer(errors.SASL_AUTHENTICATION_FAILED, WRONG)
+
+        return self._answer(token).addCallbacks(said, failed)
+
+    def _say(self, reply: Reply) -> None:
+        self._connection.say(reply.token)
+
+    def _say_nothing(self, failure: Failure) -> None:
+        """An old client has no way to hear why: it sees the connection end."""
+        failure.trap(LoginFailed)
+
+    # ── the outcome ─────────────────────────────────────────────────────────────────────────────────────────────────
+
+    def _answer(self, token: bytes) -> Deferred[Reply]:
+        """The reply to a token. What it means for the connection is settled before it is sent."""
+        assert self._exchange is not None
+        return self._alone(maybeDeferred(self._exchange.answer, token)).addCallbacks(self._judge, self._failed)
+
+    def _alone(self, outcome: Deferred[Any]) -> Deferred[Any]:
+        """Look at no further frame before `outcome`."""
+        held, over = False, False
+
+        def resume_requests(result: Any) -> Any:
+            nonlocal over
+            over = True
+            if held:
+                self._connection.resume_requests(_nothing)
+            return result
+
+        outcome.addBoth(resume_requests)
+        if not over:
+            held = True
+            self._connection.pause_requests(_nothing)
+        return outcome
+
+    def _judge(self, reply: Reply) -> Reply:
+        if reply.proved is not None:
+            who = reply.proved.user, self._mechanism
+            if self._first is not None and self._first[1] != CERTIFICATE and who != self._first:
+                other = LoginFailed(f"the connection belongs to {' by '.join(self._first)}", reply.proved.user)
+                return self._failed(Failure(other))
+            self._begin_session(reply.proved, self._mechanism, SESSION_S)
+        return reply
+
+    def _begin_session(self, proved: Proved, mechanism: str, longest_s: float) -> None:
+        """Serve the client from now on."""
+        self._first, self._exchange, self._stage = (proved.user, mechanism), None, LoginStage.SERVED
+        left_ms = proved.until_ms - self._logins.wall_ms() if proved.until_ms is not None else math.inf
+        self._lasts_ms = int(max(0, min(longest_s * 1000, left_ms)))
+        self._set_timer(self._lasts_ms / 1000, self.end)
+        self._connection.principal = f"User:{proved.user}"
+        self._connection.gate = None
+        self._connection.limit_frames()
+        self._proved, self._key = proved, self._logins.key_of(proved, mechanism)
+        self._logins.served.add(self)
+        self._logins.succeeded(self._connection.address, mechanism, proved.user)
+
+    def _failed(self, failure: Failure) -> Any:
+        """Every cause ends alike."""
+        self._exchange, self._stage = None, LoginStage.FAILED
+        self._connection.gate = self
+        self._set_timer(FAILED_S, self._connection.end)
+        failure.trap(LoginFailed)
+        error = failure.value
+        if isinstance(error, LoginFailed):
+            self._logins.failed(self._connection.address, self._mechanism, error)
+            self._connection.complain(f"could not log in as {error.user[:80]!r}: {error}")
+        return failure
+
+    # ── time ────────────────────────────────────────────────────────────────────────────────────────────────────────
+
+    def _set_timer(self, seconds: float, call: Any) -> None:
+        if self._timer is not None and self._timer.active():
+            self._timer.cancel()
+        self._timer = None if self._ended else self._logins.clock.callLater(seconds, call)
+
+    def connection_lost(self) -> None:
+        """Nobody logs in any more."""
+        self._ended = True
+        self._logins.served.discard(self)
+        self._set_timer(0, _nothing)
+
+    def _late(self) -> None:
+        self._refuse(f"has not logged in within {LOGIN_S:g} s")
+
+    @property
+    def is_valid(self) -> bool:
+        """Is the password still the one that the client has proved to know?"""
+        return (
+            self._first is None
+            or self._proved is None
+            or self._key == self._logins.key_of(self._proved, self._first[1])
+        )
+
+    @property
+    def may_have_tokens(self) -> bool:
+        """May the client ask for delegation tokens? Others on the way must not read them, and a token gives no further ones."""
+        return self._connection.certificate is not None and not (self._proved and self._proved.token)
+
+    def end(self) -> None:
+        """The session ends. The connection does so when the client asks for anything but another login."""
+        if self._stage is LoginStage.SERVED:
+            self._stage = LoginStage.NEW
+            self._connection.gate = self
+
+
+def answer(code: int, text: str | None, token: bytes = b"", lifetime_ms: int = 0) -> SaslAuthenticateAnswer:
+    """An answer to SaslAuthenticate."""
+    return {"error_code": code, "error_message": text, "auth_bytes": token, "session_lifetime_ms": lifetime_ms}
+
+
+def _nothing() -> None:
+    """Who waits for a login has nothing to tidy up."""
+
+
+# PLAIN (RFC 4616): the client sends its password. So it is taken only over TLS, and is checked like SCRAM's on a thread of its own.
+
+MOST_WAITING = 100
+"""Passwords that wait to be checked; each takes some milliseconds. More are refused, and their clients try again."""
+T = TypeVar("T")
+
+
+class Checks:
+    """Computes what takes some milliseconds, one after the other, where that keeps nobody waiting."""
+
+    def __init__(self, jobs: JobRunner) -> None:
+        self._jobs = jobs
+        self._waiting = 0
+
+    def compute(self, function: Callable[[], T]) -> Deferred[T]:
+        """What `function` returns. :raises LoginFailed: (as failure) too many wait already."""
+        if self._waiting >= MOST_WAITING:
+            return fail(LoginFailed("too many passwords wait to be checked"))
+        outcome: Deferred[T] = Deferred()
+
+        def job() -> Job[T]:
+            yield
+            return function()
+
+        def done(found: T | None, error: BaseException | None) -> None:
+            self._waiting -= 1
+            if error is not None:
+                outcome.errback(error)
+            else:
+                outcome.callback(cast(T, found))
+
+        self._waiting += 1
+        self._jobs.run(job(), done)
+        return outcome
+
+    def fits(self, password: str, credential: SetCredential) -> Deferred[bool]:
+        """Is it the password? :raises LoginFailed: (as failure) too many wait already."""
+        return self.compute(partial(fits, password, credential))
+
+
+class PlainExchange:
+    """One login: one token, and an empty answer."""
+
+    def __init__(self, credential: Callable[[str], SetCredential], checks: Checks) -> None:
+        self._credential = credential
+        self._checks = checks
+
+    def answer(self, token: bytes) -> Deferred[Reply]:
+        """What the client says: whom it acts for (itself, or empty), its name, and the password."""
+        try:
+            acts_for, user, password = token.decode().split("\0")
+        except ValueError:
+            raise LoginFailed("the token is not what PLAIN sends") from None
+        if not user or not password or len(token) > LONGEST:
+            raise LoginFailed("a name or a password is missing, or too long")
+        if acts_for not in ("", user):
+            raise LoginFailed(f"it wants to act for {acts_for}", user)
+
+        known = self._credential(user)
+
+        def judged(fits: bool) -> Reply:
+            if not fits or self._credential(user) != known:  # it may have been changed meanwhile
+                raise LoginFailed("the password is wrong, or there is no such user", user)
+            return Reply(b"", Proved(user))
+
+        return self._checks.fits(password, known).addCallback(judged)

@@ -9,7 +9,7 @@ from scramp import ScramClient
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.kafka.connection_limits import ConnectionLimits
-from nebula.broker.kafka.login import machine
+from nebula.broker.kafka.login import logins
 from nebula.broker.kafka.login.passwords import credential
 from nebula.broker.kafka.server import MAX_OWED_STRANGER
 from nebula.cluster.access.users import DropCredential
@@ -112,7 +112,7 @@ class OrderTests(Base):
             scram.set_server_first(client.bare(scram.get_client_first()))
             answer = client.bare(scram.get_client_final())
             if password == "wrong":
-                self.node.step_on(machine.FAILED_S)
+                self.node.step_on(logins.FAILED_S)
                 self.assertEqual((answer, client.closed), ("", True))
             else:
                 scram.set_server_final(answer)
@@ -133,7 +133,7 @@ class FailureTests(Base):
             client = LoginClient(self.node)
             said.append(client.log_in(user, password, mechanism))
             self.assertEqual((client.closed, len(client.logged)), (False, 1))
-            self.node.step_on(machine.FAILED_S)
+            self.node.step_on(logins.FAILED_S)
             self.assertTrue(client.closed)
         self.assertEqual(said[0]["error_code"], errors.SASL_AUTHENTICATION_FAILED)
         self.assertEqual(said, said[:1] * 3)
@@ -156,11 +156,11 @@ class FailureTests(Base):
 
     def test_large_frames(self) -> None:
         """Broken: strangers have the node take 100 MiB each."""
-        self.client.send((machine.MAX_FRAME + 1).to_bytes(4, "big"))
+        self.client.send((logins.MAX_FRAME + 1).to_bytes(4, "big"))
         self.assertTrue(self.client.closed)
         friend = LoginClient(self.node)
         friend.log_in()
-        friend.send((machine.MAX_FRAME + 1).to_bytes(4, "big"))
+        friend.send((logins.MAX_FRAME + 1).to_bytes(4, "big"))
         self.assertFalse(friend.closed)
 
     def test_many_requests_at_once(self) -> None:
@@ -184,7 +184,7 @@ class FailureTests(Base):
         friend, gone = LoginClient(self.node), LoginClient(self.node)
         friend.log_in()
         gone.connection.connectionLost()
-        self.node.step_on(machine.LOGIN_S)
+        self.node.step_on(logins.LOGIN_S)
         self.assertEqual((self.client.closed, friend.closed, gone.closed), (True, False, False))
 
 
@@ -194,7 +194,7 @@ class SessionTests(Base):
     def test_the_end(self) -> None:
         """Broken: a user whose password was taken away is served for ever."""
         self.client.log_in()
-        self.node.step_on(machine.SESSION_S)
+        self.node.step_on(logins.SESSION_S)
         self.assertFalse(self.client.closed)
         self.assertEqual(self.client.ask(METADATA, 1, ALL_TOPICS), {})
         self.assertTrue(self.client.closed)
@@ -202,7 +202,7 @@ class SessionTests(Base):
     def test_again(self) -> None:
         """Broken: clients lose their connections every hour (KIP-368)."""
         self.client.log_in()
-        for seconds in (machine.SESSION_S * 0.9, machine.SESSION_S):
+        for seconds in (logins.SESSION_S * 0.9, logins.SESSION_S):
             self.node.step_on(seconds)
             self.assertEqual(self.client.log_in()["error_code"], 0)
             self.assertIn("topics", self.client.ask(METADATA, 1, ALL_TOPICS))

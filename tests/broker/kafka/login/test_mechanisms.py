@@ -21,12 +21,11 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from scramp import ScramClient
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.kafka.login import logins, plain
-from nebula.broker.kafka.login.bearer import Verifier
+from nebula.broker.kafka.login import logins
+from nebula.broker.kafka.login.bearer import Provider, Verifier, parse
 from nebula.broker.kafka.login.exchange import LoginFailed
 from nebula.broker.kafka.login.logins import parse_rules, user_of
 from nebula.broker.kafka.login.passwords import credential
-from nebula.broker.kafka.login.provider import Provider, parse
 from nebula.cluster.access.acls import AddRules, Operation, Pattern, Resource, Rule
 from nebula.cluster.access.users import DropCredential
 from nebula.model import StartRefused
@@ -97,8 +96,8 @@ class PasswordTests(SynchronousTestCase):
 
     def test_too_many_at_once(self) -> None:
         """Broken: a flood of logins has the node compute for minutes, and nobody else can log in meanwhile."""
-        checks = plain.Checks(type("Never", (), {"run": lambda *_: None})())
-        waits = [checks.fits("x", credential("a", "b")) for _ in range(plain.MOST_WAITING + 1)]
+        checks = logins.Checks(type("Never", (), {"run": lambda *_: None})())
+        waits = [checks.fits("x", credential("a", "b")) for _ in range(logins.MOST_WAITING + 1)]
         self.failureResultOf(waits[-1], LoginFailed)
         self.assertNoResult(waits[0])
 

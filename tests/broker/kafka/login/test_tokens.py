@@ -9,7 +9,7 @@ from typing import Any
 from scramp import ScramClient
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.kafka.apis.tokens import MOST_MS, RENEWED_MS
+from nebula.broker.kafka.apis.users import MOST_MS, RENEWED_MS
 from nebula.broker.kafka.login.passwords import credential
 from nebula.broker.trust.secret import Secret
 from nebula.cluster.access.acls import AddRules, Operation, Pattern, Resource, Rule

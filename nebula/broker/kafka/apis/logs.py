@@ -1,0 +1,342 @@
+"""Calls about the logs on this node: their offsets, their producers, their sizes, and the deletion of their oldest records.
+
+Latest offsets are confirmed by a heartbeat round begun after the request.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+from collections import Counter
+from dataclasses import dataclass
+from typing import Any
+
+from twisted.internet.defer import Deferred, DeferredList
+
+from nebula.broker.control.view import ClusterView
+from nebula.broker.kafka.apis.fetch import READ_COMMITTED
+from nebula.broker.kafka.connection import Caller
+from nebula.broker.kafka.partition_servers import PartitionServers, confirm_leadership, epoch_end
+from nebula.broker.kafka.refusals import CallRefused, code_of, known_code
+from nebula.broker.process.clock import Clock, within
+from nebula.broker.replicas.replica import Replica
+from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.settings import NodeSettings
+from nebula.cluster.configs import effective
+from nebula.cluster.topics import COORDINATED, Topic
+from nebula.model import NebulaError, NotLeading, TopicPartition
+from nebula.storage import DamagedLog
+from nebula.wire import bodies, errors
+
+LATEST, EARLIEST, MAX_TIMESTAMP, EARLIEST_LOCAL, LATEST_TIERED, EARLIEST_PENDING = -1, -2, -3, -4, -5, -6
+FROM_VERSION = {LATEST: 1, EARLIEST: 1, MAX_TIMESTAMP: 7, EARLIEST_LOCAL: 8, LATEST_TIERED: 9, EARLIEST_PENDING: 11}
+"""Times below 0 have a meaning each, from some version on. Nothing is tiered here: -4 is the earliest, -5 and -6 none."""
+NO_VERSION = 1 << 15
+HIGH_WATERMARK = -1
+"""As an offset: all that is committed."""
+LONGEST_MS = 600_000
+"""A caller waits for no longer: its connection answers nothing else meanwhile."""
+MAX_PRODUCERS = 20_000
+"""In an answer, before the last partition that is listed: some 50 ms. A partition may have 43,000, and be named many times."""
+
+
+@dataclass(eq=False, repr=False)
+class LogApi:
+    """Each partition of a request is answered by itself."""
+
+    cluster: ClusterView
+    replicas: Replicas
+    partitions: PartitionServers
+    settings: NodeSettings
+    reactor: Clock
+
+    def list_offsets(
+        self, body: bodies.ListOffsetsRequest, version: int, caller: Caller
+    ) -> bodies.ListOffsetsAnswer | Deferred[bodies.ListOffsetsAnswer]:
+        """ListOffsets: -1 latest (the high watermark), -2 earliest, -3 largest timestamp, else the first record with ts >= t.
+
+        For whoever reads only what transactions have committed, the partition ends at the last stable offset.
+        A partition asked for twice is refused, as by Kafka.
+        """
+        waits: list[Deferred[None]] = []
+        topics: list[bodies.ListOffsetsAnswerTopics] = []
+        for wanted in body["topics"]:
+            topic = self.cluster.topic(wanted["name"])
+            rows: list[bodies.ListOffsetsAnswerPartitions] = []
+            places = Counter(part["partition_index"] for part in wanted["partitions"])
+            for part in {part["partition_index"]: part for part in wanted["partitions"]}.values():
+                row: bodies.ListOffsetsAnswerPartitions = {
+                    "partition_index": part["partition_index"], "error_code": 0, "timestamp": -1, "offset": -1,
+                    "leader_epoch": -1,
+                }  # fmt: skip
+                rows.append(row)
+                if places[part["partition_index"]] > 1:
+                    row["error_code"] = errors.INVALID_REQUEST
+                    continue
+                if part["timestamp"] < 0 and version < FROM_VERSION.get(part["timestamp"], NO_VERSION):
+                    row["error_code"] = errors.UNSUPPORTED_VERSION
+                    continue
+                wait = self._list_one(topic, part, row, body.get("isolation_level", 0) == READ_COMMITTED)
+                row["error_code"] = known_code("ListOffsets", version, row["error_code"])
+                if wait is not None:
+                    waits.append(wait)
+            topics.append({"name": wanted["name"], "partitions": rows})
+        answer: bodies.ListOffsetsAnswer = {"throttle_time_ms": 0, "topics": topics}
+        return DeferredList(waits).addCallback(lambda _done: answer) if waits else answer
+
+    def _list_one(
+        self, topic: Topic | None, part: bodies.ListOffsetsRequestPartitions, row: bodies.ListOffsetsAnswerPartitions,
+        committed: bool,
+    ) -> Deferred[None] | None:  # fmt: skip
+        try:
+            replica = self.partitions.leader(topic, part["partition_index"], part.get("current_leader_epoch", -1))
+        except CallRefused as refused:
+            row["error_code"] = refused.kafka_code
+            return None
+        if not replica.serving:
+            row["error_code"] = errors.OFFSET_NOT_AVAILABLE  # gotcha 17: never let a client see offsets go backwards
+            return None
+
+        def lost(failure: Any) -> None:
+            failure.trap(NotLeading)
+            row["error_code"] = code_of(failure.value)
+
+        return replica.confirmed().addCallbacks(
+            lambda _none: _tell_offset(replica, part["timestamp"], row, committed), lost
+        )
+
+    def offset_for_leader_epoch(
+        self, body: bodies.OffsetForLeaderEpochRequest, version: int, caller: Caller
+    ) -> bodies.OffsetForLeaderEpochAnswer | Deferred[bodies.OffsetForLeaderEpochAnswer]:
+        """OffsetForLeaderEpoch: where the records of an epoch end here (KIP-101, KIP-320)."""
+        waits: list[Deferred[None]] = []
+        topics: list[bodies.OffsetForLeaderEpochAnswerTopics] = []
+        for wanted in body["topics"]:
+            topic = self.cluster.topic(wanted["topic"])
+            rows: list[bodies.OffsetForLeaderEpochAnswerPartitions] = []
+            for part in wanted["partitions"]:
+                row: bodies.OffsetForLeaderEpochAnswerPartitions = {
+                    "error_code": 0, "partition": part["partition"], "leader_epoch": -1, "end_offset": -1,
+                }  # fmt: skip
+                rows.append(row)
+                try:
+                    replica = self.partitions.leader(topic, part["partition"], part.get("current_leader_epoch", -1))
+                except CallRefused as refused:
+                    row["error_code"] = refused.kafka_code
+                    continue
+                if part["leader_epoch"] <= replica.term:
+                    row["leader_epoch"], row["end_offset"] = epoch_end(replica, part["leader_epoch"])
+                else:  # consumers take it for lost records
+                    waits.append(confirm_leadership(replica, row))
+            topics.append({"topic": wanted["topic"], "partitions": rows})
+        answer: bodies.OffsetForLeaderEpochAnswer = {"throttle_time_ms": 0, "topics": topics}
+        return DeferredList(waits).addCallback(lambda _done: answer) if waits else answer
+
+    def delete_records(
+        self, body: bodies.DeleteRecordsRequest, version: int, caller: Caller
+    ) -> bodies.DeleteRecordsAnswer | Deferred[bodies.DeleteRecordsAnswer]:
+        """Each partition on its own; the error codes are Kafka's."""
+        waits: list[Deferred[Any]] = []
+        topics: list[bodies.DeleteRecordsAnswerTopics] = []
+        for wanted in body["topics"]:
+            topic = self.cluster.topic(wanted["name"])
+            rows: list[bodies.DeleteRecordsAnswerPartitions] = []
+            for part in wanted["partitions"]:
+                row: bodies.DeleteRecordsAnswerPartitions = {
+                    "partition_index": part["partition_index"], "low_watermark": -1, "error_code": 0,
+                }  # fmt: skip
+                rows.append(row)
+                wait = self._delete(topic, part, row)
+                if wait is not None:
+                    waits.append(wait)
+            topics.append({"name": wanted["name"], "partitions": rows})
+        answer: bodies.DeleteRecordsAnswer = {"throttle_time_ms": 0, "topics": topics}
+        if not waits:
+            return answer
+        self._limit(waits, body["timeout_ms"])
+        return DeferredList(waits).addCallback(lambda _done: answer)
+
+    def _limit(self, waits: list[Deferred[Any]], timeout_ms: int) -> None:
+        for wait in waits:
+            late = within(self.reactor, min(max(timeout_ms, 0), LONGEST_MS) / 1000, wait)
+            late.addErrback(lambda _late: None)  # the row says REQUEST_TIMED_OUT from the beginning
+
+    def _delete(
+        self,
+        topic: Topic | None,
+        part: bodies.DeleteRecordsRequestPartitions,
+        row: bodies.DeleteRecordsAnswerPartitions,
+    ) -> Deferred[Any] | None:
+        if topic is not None and topic.name in COORDINATED:
+            row["error_code"] = errors.INVALID_TOPIC_EXCEPTION
+            return None
+        try:
+            replica = self.partitions.leader(topic, part["partition_index"])
+        except CallRefused as refused:
+            row["error_code"] = refused.kafka_code
+            return None
+        assert topic is not None
+        if "delete" not in effective(topic.configs, "cleanup.policy").split(","):
+            row["error_code"] = errors.POLICY_VIOLATION
+            return None
+        if not replica.serving:
+            row["error_code"] = errors.NOT_LEADER_OR_FOLLOWER  # its high watermark may not be known here yet: try again
+            return None
+        return _begin(replica, part["offset"], row)
+
+    def describe_producers(
+        self, body: bodies.DescribeProducersRequest, version: int, caller: Caller
+    ) -> bodies.DescribeProducersAnswer:
+        """DescribeProducers (KIP-664): the idempotent producers that this node's replica remembers, leader or not, and their open
+        transactions."""
+        topics: list[bodies.DescribeProducersAnswerTopics] = []
+        count = 0
+        for asked in body["topics"]:
+            rows: list[bodies.DescribeProducersAnswerPartitions] = []
+            topics.append({"name": asked["name"], "partitions": rows})
+            for index in asked["partition_indexes"]:
+                row = self._producers(asked["name"], index) if count < MAX_PRODUCERS else _too_many(index)
+                rows.append(row)
+                count += len(row["active_producers"])
+        return {"throttle_time_ms": 0, "topics": topics}
+
+    def _producers(self, name: str, index: int) -> bodies.DescribeProducersAnswerPartitions:
+        topic = self.cluster.topic(name)
+        row: bodies.DescribeProducersAnswerPartitions = {
+            "partition_index": index, "error_code": 0, "error_message": None, "active_producers": [],
+        }  # fmt: skip
+        if topic is None:
+            return {**row, "error_code": self.partitions.no_topic(name), "error_message": f"no topic {name!r}"}
+        replica = self.replicas.by_name.get(TopicPartition(name, index))
+        if replica is None:
+            elsewhere = errors.NOT_LEADER_OR_FOLLOWER
+            return {
+                **row,
+                "error_code": elsewhere
+                if 0 <= index < len(topic.partitions)
+                else self.partitions.unknown(meanwhile=elsewhere),
+            }
+        state = replica.producers.state
+        ends, began = state.transactions.last_ends, state.transactions.open
+        row["active_producers"] = [
+            {"producer_id": known.number, "producer_epoch": known.epoch, "last_sequence": known.last_sequence,
+             "last_timestamp": known.last_timestamp, "current_txn_start_offset": began.get(known.number, -1),
+             "coordinator_epoch": ends[known.number].coordinator_epoch if known.number in ends else -1}
+            for known in state.active()
+        ]  # fmt: skip
+        return row
+
+    def describe_log_dirs(
+        self, body: bodies.DescribeLogDirsRequest, version: int, caller: Caller
+    ) -> bodies.DescribeLogDirsAnswer:
+        """DescribeLogDirs: sizes of the replicas on this broker, and the room on its disk. Null topics are all."""
+        wanted = None
+        if body["topics"] is not None:
+            wanted = {TopicPartition(row["topic"], index) for row in body["topics"] for index in row["partitions"]}
+        topics: dict[str, list[bodies.DescribeLogDirsAnswerPartitions]] = {}
+        for place, replica in self.replicas.by_name.items():
+            if wanted is None or place in wanted:
+                topics.setdefault(place.topic, []).append(_replica(place.partition, replica))
+        room = shutil.disk_usage(self.settings.data_dir)
+        found: bodies.DescribeLogDirsAnswerResults = {
+            "error_code": 0, "log_dir": self._directory(), "total_bytes": room.total, "usable_bytes": room.free,
+            "is_cordoned": False,
+            "topics": [{"name": name, "partitions": parts} for name, parts in sorted(topics.items())],
+        }  # fmt: skip
+        return {"throttle_time_ms": 0, "error_code": 0, "results": [found]}
+
+    def _directory(self) -> str:
+        return os.path.abspath(self.settings.data_dir)
+
+    def alter_replica_log_dirs(
+        self, body: bodies.AlterReplicaLogDirsRequest, version: int, caller: Caller
+    ) -> bodies.AlterReplicaLogDirsAnswer:
+        """AlterReplicaLogDirs: a replica is where it is. Its own directory is answered with success, any other is not there."""
+        topics: dict[str, list[bodies.AlterReplicaLogDirsAnswerPartitions]] = {}
+        for moved in body["dirs"]:
+            for row in moved["topics"]:
+                for index in row["partitions"]:
+                    code = self._move(moved["path"], row["name"], index)
+                    topics.setdefault(row["name"], []).append({"partition_index": index, "error_code": code})
+        return {
+            "throttle_time_ms": 0,
+            "results": [{"topic_name": name, "partitions": parts} for name, parts in topics.items()],
+        }
+
+    def _move(self, path: str, name: str, index: int) -> int:
+        if path != self._directory():
+            return errors.LOG_DIR_NOT_FOUND
+        topic = self.cluster.topic(name)
+        if topic is None or not 0 <= index < len(topic.partitions):
+            return errors.UNKNOWN_TOPIC_OR_PARTITION
+        return 0 if TopicPartition(name, index) in self.replicas.by_name else errors.NOT_LEADER_OR_FOLLOWER
+
+
+def _tell_offset(replica: Replica, timestamp: int, row: bodies.ListOffsetsAnswerPartitions, committed: bool) -> None:
+    """Into `row`; damage of the log is told as such, and leaves the other rows as they are."""
+    try:
+        _find(replica, timestamp, row, committed)
+    except (DamagedLog, OSError) as error:
+        replica.damaged(error)
+        row["error_code"] = errors.KAFKA_STORAGE_ERROR
+
+
+def _find(replica: Replica, timestamp: int, row: bodies.ListOffsetsAnswerPartitions, committed: bool) -> None:
+    log, high = replica.log, replica.high_watermark
+    if committed:
+        high = replica.producers.last_stable(high)
+    found: tuple[int, int] | None
+    if timestamp == LATEST:
+        row["offset"], row["leader_epoch"] = high, replica.term
+        return
+    if timestamp in (EARLIEST, EARLIEST_LOCAL):
+        start = replica.log_start
+        row["offset"], row["leader_epoch"] = start, log.term_at(start)
+        return
+    if timestamp in (LATEST_TIERED, EARLIEST_PENDING):
+        return
+    found = log.max_timestamp() if timestamp == MAX_TIMESTAMP else log.offset_for_time(timestamp)
+    if found is not None and replica.log_start <= found[1] < high:
+        row["timestamp"], row["offset"] = found
+        row["leader_epoch"] = log.term_at(found[1])
+
+
+def _begin(replica: Replica, offset: int, row: bodies.DeleteRecordsAnswerPartitions) -> Deferred[Any] | None:
+    high = replica.high_watermark
+    before = high if offset == HIGH_WATERMARK else offset
+    if not 0 <= before <= high:
+        row["error_code"] = errors.OFFSET_OUT_OF_RANGE
+        return None
+
+    def deleted(start: int) -> None:
+        row["low_watermark"], row["error_code"] = start, 0
+
+    def lost(failure: Any) -> None:
+        failure.trap(NotLeading)
+        row["error_code"] = code_of(failure.value)
+
+    try:
+        done = replica.delete_records(before)
+    except NebulaError as refused:
+        row["error_code"] = code_of(refused)
+        return None
+    row["error_code"] = errors.REQUEST_TIMED_OUT
+    return done.addCallbacks(deleted, lost)
+
+
+def _too_many(index: int) -> bodies.DescribeProducersAnswerPartitions:
+    text = f"the partitions before this one have {MAX_PRODUCERS} producers and more: ask for this one by itself"
+    return {
+        "partition_index": index,
+        "error_code": errors.INVALID_REQUEST,
+        "error_message": text,
+        "active_producers": [],
+    }
+
+
+def _replica(index: int, replica: Replica) -> bodies.DescribeLogDirsAnswerPartitions:
+    behind = max(0, replica.high_watermark - replica.end.offset)
+    return {
+        "partition_index": index, "partition_size": replica.log.size_bytes, "offset_lag": behind,
+        "is_future_key": False,
+    }  # fmt: skip

@@ -1,0 +1,190 @@
+"""ServiceHost: the upper half of a node, from the coordinators to the server for clients. Nodes and the simulator both make it here.
+
+It puts parts together, and is given to none of them: each has those that it uses.
+"""
+
+from __future__ import annotations
+
+import random
+import time
+from collections.abc import Callable, Iterator
+
+from nebula.broker.control.cluster_level import ClusterLevel
+from nebula.broker.control.creation import TopicCreation
+from nebula.broker.control.identity import Identity
+from nebula.broker.control.links import Addresses, Links
+from nebula.broker.control.producer_ids import ProducerIds
+from nebula.broker.control.view import ClusterView
+from nebula.broker.coordinators.consumer_groups import Coordinators, consumer_limits, limits, streams_limits
+from nebula.broker.coordinators.group_shards import GroupShards
+from nebula.broker.coordinators.group_topics import GroupTopics
+from nebula.broker.coordinators.led_share_partitions import LedSharePartitions
+from nebula.broker.coordinators.share_group_states import ShareGroupStates
+from nebula.broker.coordinators.share_states import ShareStates
+from nebula.broker.coordinators.transaction_coordinators import TransactionCoordinators
+from nebula.broker.kafka.apis.acls import AclApi, QuotaApi
+from nebula.broker.kafka.apis.assigned_groups import AssignedGroupApi, InternalTopics
+from nebula.broker.kafka.apis.cluster import ClusterApi, CoordinatorApi, QuorumApi
+from nebula.broker.kafka.apis.configs import AnswerReport, CarryOutOrder, ConfigApi
+from nebula.broker.kafka.apis.fetch import FetchApi, Sessions
+from nebula.broker.kafka.apis.group_offsets import OffsetApi
+from nebula.broker.kafka.apis.groups import GroupApi
+from nebula.broker.kafka.apis.logs import LogApi
+from nebula.broker.kafka.apis.metadata import MetadataApi, TopicMetadataCache
+from nebula.broker.kafka.apis.produce import ProduceApi, PublishQueues, TransactionalBatches
+from nebula.broker.kafka.apis.share_fetch import MemberKey, ShareApi, ShareSessions
+from nebula.broker.kafka.apis.share_offsets import ShareOffsetApi
+from nebula.broker.kafka.apis.topics import PlacementApi, TopicApi
+from nebula.broker.kafka.apis.transactions import TransactionApi
+from nebula.broker.kafka.apis.users import TokenApi, UserApi
+from nebula.broker.kafka.calls import CALLS, Calls
+from nebula.broker.kafka.connection_limits import IdleClients
+from nebula.broker.kafka.dead_letters import DeadLetters
+from nebula.broker.kafka.login.logins import Checks, Logins
+from nebula.broker.kafka.login.tokens import TokenKeys
+from nebula.broker.kafka.partition_servers import FollowerReads, PartitionServers
+from nebula.broker.kafka.pattern_topics import PatternTopics
+from nebula.broker.kafka.produce_runs import ProduceRuns
+from nebula.broker.kafka.publish import InProcessPublisher
+from nebula.broker.kafka.quotas import ClientQuotas
+from nebula.broker.kafka.rights import Authorizer
+from nebula.broker.kafka.server import NodeServer, client_limits
+from nebula.broker.process.audit import Audit
+from nebula.broker.process.clock import Clock, DatedClock
+from nebula.broker.process.counters import Sample
+from nebula.broker.process.jobs import JobRunner
+from nebula.broker.process.turns import Turns
+from nebula.broker.replicas.environment import ServeCall
+from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.settings import NodeSettings
+from nebula.broker.trust.node_trust import NodeTrust
+from nebula.cluster.commands import AllocateProducerIds
+from nebula.cluster.groups import Rebalance
+
+
+class ServiceHost:
+    """What a node does for clients."""
+
+    def __init__(
+        self, identity: Identity, cluster: ClusterView, replicas: Replicas, peers: Links, listeners: Addresses, settings: NodeSettings,
+        *, clock: DatedClock, reactor: Clock, rng: random.Random, serve: ServeCall, jobs: Callable[[], JobRunner],
+        trust: NodeTrust | None, rebalanced: Callable[[Rebalance], None], report: AnswerReport, order: CarryOutOrder,
+        awaited: Callable[[], str], wall_ms: Callable[[], int],
+    ) -> None:  # fmt: skip
+        """:param jobs: makes a thread for work that takes long. :param trust: None unless the cluster has a secret.
+        :param awaited: says why this node belongs to no cluster yet; nothing if it does."""
+        self.identity, self.cluster, self.replicas, self.peers = identity, cluster, replicas, peers
+        self.settings, self.reactor, self.wall_ms = settings, reactor, wall_ms
+        self._coordinate(clock, rng, jobs(), rebalanced)
+        self.topics = TopicCreation(cluster, settings, rng)
+        self.level = ClusterLevel(cluster, peers)
+        self.turns = Turns(reactor)
+        self.audit = Audit(settings.audit_log, settings.node)
+        self.rights = Authorizer(cluster, settings, identity, self.audit)
+        self.quotas = ClientQuotas(cluster, reactor)
+        self.checks = Checks(jobs())
+        self.tokens = TokenKeys(
+            cluster, self.wall_ms, lambda: trust.secrets if trust is not None else (), self.checks.compute
+        )
+        self.partitions = PartitionServers(cluster, replicas, peers, listeners, settings.rack)
+        self.follower_reads = FollowerReads(replicas, peers.call, serve, clock.seconds)
+        self.runs = ProduceRuns(cluster, replicas, self.rights, self.quotas, self.wall_ms)
+        self.backlog = PublishQueues(reactor)
+        self.topic_metadata = TopicMetadataCache(cluster, replicas)
+        self.share_sessions = ShareSessions(self._session_ended)
+        self.publisher = InProcessPublisher(cluster, replicas, self.topics, peers, reactor, self.wall_ms)
+        self.letters = DeadLetters(cluster, self.topics, self.publisher)
+        self.logins = Logins(
+            cluster, self.rights, settings, self.tokens, self.checks, reactor, self.wall_ms, jobs(),
+            optional=trust is not None and settings.login == "auto",
+        )  # fmt: skip
+        batches = TransactionalBatches(self.transactions)
+        produce = ProduceApi(
+            cluster, replicas, self.partitions, self.quotas, self.runs, batches, self.backlog, reactor, self.wall_ms
+        )
+        owners = produce, *self._owners(serve, listeners, report, order, awaited)
+        self.calls = Calls(owners, cluster, replicas, self.rights, self.quotas, reactor)
+        self.server = NodeServer(
+            reactor, self.calls.dispatch, produce.produce_single, runs=self.runs, log_in=self.logins.begin,
+            limits=client_limits(settings.connections, settings.connections_each, self.quotas.connect),
+        )  # fmt: skip
+        self._idle = IdleClients(self.server.connections, settings.client_idle)
+        self.transactions.serve_peers(serve)
+        self.shares.states.serve_peers(serve)
+        serve("publish", self.publisher.publish_here, (str, int, str))
+
+    def _coordinate(
+        self, clock: DatedClock, rng: random.Random, assignments: JobRunner, rebalanced: Callable[[Rebalance], None]
+    ) -> None:
+        """Consumer groups, transactions and share groups."""
+        s, cluster, replicas = self.settings, self.cluster, self.replicas
+        states = ShareStates(cluster, replicas, self.peers, clock)
+        shards = GroupShards(
+            limits(s), clock, lambda: f"{rng.getrandbits(128):032x}", rebalanced, GroupTopics(cluster, assignments),
+            consumer_limits(s), ShareGroupStates(states), streams_limits(s),
+        )  # fmt: skip
+        self.groups = Coordinators(shards, cluster, replicas)
+        cluster.listen(self.groups)
+        self.transactions = TransactionCoordinators(cluster, replicas, self.peers, clock, self.groups)
+        self.shares = LedSharePartitions(states, cluster, clock, lambda led, span: self.letters.write(led, span))
+
+    def _owners(
+        self, serve: ServeCall, listeners: Addresses, report: AnswerReport, order: CarryOutOrder, awaited: Callable[[], str]
+    ) -> list[object]:  # fmt: skip
+        """The objects whose methods answer the calls, but for publishes."""
+        cluster, replicas, partitions, rights = self.cluster, self.replicas, self.partitions, self.rights
+        topics, groups, quotas, reactor = self.topics, self.groups, self.quotas, self.reactor
+        patterns = PatternTopics(cluster, groups, rights, self.turns)
+        internal_topics = InternalTopics(cluster, topics, rights, quotas, reactor)
+        sessions = Sessions(random.SystemRandom(), time.monotonic)
+        producer_ids = ProducerIds(lambda count: cluster.submit(AllocateProducerIds(cluster.me.node, count)))
+        placement = PlacementApi(cluster, replicas, topics, self.peers)
+        quorum = QuorumApi(cluster, replicas, self.peers)
+        serve("hand_over", placement.hand_over, [int])
+        serve("quorum", quorum.described, int)
+        return [
+            placement,
+            quorum,
+            FetchApi(cluster, replicas, partitions, rights, quotas, self.follower_reads, sessions, reactor),
+            LogApi(cluster, replicas, partitions, self.settings, reactor),
+            MetadataApi(cluster, replicas, partitions, rights, topics, self.identity, self.settings, self.topic_metadata, self.turns),
+            TopicApi(cluster, rights, quotas, topics, self.settings),
+            ConfigApi(cluster, rights, groups, listeners, self.settings, report, order),
+            ClusterApi(cluster, partitions, rights, self.identity, self.level, awaited),
+            CoordinatorApi(cluster, partitions, topics, groups, self.transactions),
+            AclApi(cluster, rights),
+            QuotaApi(cluster, quotas),
+            UserApi(cluster),
+            TokenApi(cluster, rights, self.tokens, self.wall_ms),
+            GroupApi(rights, groups),
+            OffsetApi(cluster, partitions, rights, groups, self.transactions, self.wall_ms),
+            AssignedGroupApi(cluster, rights, topics, groups, self.shares, patterns, internal_topics),
+            ShareApi(cluster, partitions, rights, quotas, self.shares, self.share_sessions, reactor),
+            ShareOffsetApi(cluster, replicas, rights, topics, groups, self.shares, self.peers),
+            TransactionApi(cluster, partitions, topics, groups, self.transactions, producer_ids, self.wall_ms),
+        ]  # fmt: skip
+
+    def _session_ended(self, key: MemberKey) -> None:
+        self.shares.release(key.group, key.member)
+        if not self.share_sessions.reads(key.group):
+            self.shares.forget(key.group)
+
+    def tick(self) -> None:
+        """Called several times a second: what is due in groups and transactions happens."""
+        self.groups.tick()
+        self.transactions.tick()
+        self.shares.tick()
+
+    def look(self) -> None:
+        """Called about once a second: what is over is forgotten."""
+        self._idle.look()
+        self.audit.look()
+        self.quotas.look()
+        self.follower_reads.look()
+
+    def samples(self) -> Iterator[Sample]:
+        """For metrics: connections, batches that wait, and how long each kind of request took."""
+        yield "nebula_client_connections", (), len(self.server.connections)
+        yield "nebula_publishes_waiting", (), self.backlog.waiting
+        for api, timing in sorted(self.server.timings.items()):
+            yield "nebula_request_seconds", (CALLS[api].name,), timing
