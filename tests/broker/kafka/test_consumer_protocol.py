@@ -2,17 +2,22 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Any
 
 from twisted.internet.defer import maybeDeferred
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.assignors.protocol import TopicSubscription, decode_assignment, encode_assignment, encode_subscription
+from nebula.broker.kafka.pattern_topics import compile_pattern
+from nebula.cluster.commands import SetConfigs
+from nebula.cluster.groups import Committed
 from nebula.cluster.groups.records import TOPIC
 from nebula.levels import SECOND
 from nebula.model import TopicPartition
 from nebula.wire import errors
 from tests.simulator.broker import BrokerInHand
+from tests.work import growth
 
 SUBSCRIPTION = encode_subscription(TopicSubscription(["t"], []), "range")
 WHOLE = {
@@ -186,6 +191,54 @@ class CallsTests(SynchronousTestCase):
         self.assertEqual((topic["topic_name"], topic["partitions"]), ("t", [0, 1, 2, 3]))
         self.assertEqual(member["target_assignment"], member["assignment"])
         self.assertEqual((member["instance_id"], member["rack_id"], member["member_type"]), ("i", "r", 1))
+
+    def test_a_commit_for_others(self) -> None:
+        """If this failed, a member could not set a bookmark in a partition of another one, or half of a stale commit would count."""
+        self.beat("a", 0)
+        self.node.step_on(2)
+        self.beat("b", 0)
+        self.assertEqual(self.beat("a", 2, topic_partitions=[])["member_epoch"], 3)
+        self.assertEqual(self.commit("a", 2), [errors.STALE_MEMBER_EPOCH] * 4)
+        self.assertEqual(self.fetch(None, -1)["topics"], [])
+        self.assertEqual(self.commit("a", 3), [0] * 4)
+
+    def test_who_is_upgraded(self) -> None:
+        """If this failed, Kafka's tools would show members of the classic protocol as upgraded."""
+        self.beat("a", 0)
+        self.join_classic()
+        (row,) = self.ask("ConsumerGroupDescribe", 1, {"group_ids": ["g"], "include_authorized_operations": False})[
+            "groups"
+        ]
+        self.assertEqual([member["member_type"] for member in row["members"]], [1, 0])
+
+    def test_anchors(self) -> None:
+        """If this failed, a pattern with anchors would find only some of its topics, and say nothing."""
+        for pattern in (r"\Aorders-.*", r"orders-\d\z", r"(?-m:^orders-\d$)", r"[^x]*-\d"):
+            self.assertEqual(
+                compile_pattern(pattern)(["a", "orders-1", "orders-2", "xorders-3"]), ["orders-1", "orders-2"]
+            )
+
+    def test_many_offsets(self) -> None:
+        """If this failed, a question for all offsets would cost the square of the topics, or one for a single offset all of them."""
+        self.patch(self.node.cluster, "still_meant", lambda _topic, _row: True)
+
+        def prepare(topics: Any, size: int) -> Any:
+            name = f"g{size}"
+            rows = {(f"t{number}", 0): Committed(7, -1, "", 0) for number in range(size)}
+            self.node.groups.shard(name).any_group(name).offsets.keep(rows)
+            return partial(self.ask, "OffsetFetch", 7, {"group_id": name, "topics": topics, "require_stable": False})
+
+        self.assertLess(growth(partial(prepare, None), 200), 11)
+        self.assertLess(growth(partial(prepare, [{"name": "t1", "partition_indexes": [0]}]), 200), 1.5)
+
+    def test_what_makes_groups_look_at_topics(self) -> None:
+        """If this failed, each change of a config would make all groups go through their topics, or a new topic would not."""
+        version = self.node.groups.shard("g").topics_version
+        before = version()
+        self.node.submit(SetConfigs("t", {"retention.ms": "5000"}))
+        self.assertEqual(version(), before)
+        self.node.create("u")
+        self.assertNotEqual(version(), before)
 
     def test_patterns(self) -> None:
         """Broken: a client's pattern stops the reactor, is misread, or misses topics that come later."""

@@ -1,0 +1,198 @@
+"""What groups cost at ten times the size. If one of these failed, a large group would make its coordinator stand still."""
+
+from __future__ import annotations
+
+import random
+import struct
+from collections.abc import Callable
+from functools import partial
+from types import SimpleNamespace
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.assignors import ASSIGNORS, SERVER_ASSIGNORS, TopicSubscription
+from nebula.broker.console.group_reports import GroupReports
+from nebula.broker.coordinators.consumed_offsets import ConsumedRounds
+from nebula.broker.coordinators.lag import PartitionLag
+from nebula.broker.coordinators.share_giving import Giving, Wanted
+from nebula.cluster.groups import Committed
+from nebula.cluster.groups.consumer import ConsumerGroup, ConsumerGroupSettings, ConsumerHeartbeat
+from nebula.cluster.groups.offsets import GroupOffsets
+from nebula.cluster.groups.share import ShareGroup, ShareGroupSettings, ShareHeartbeat
+from nebula.cluster.partition_transactions import AbortedTransaction
+from nebula.cluster.shares import SharePartition, ShareSettings
+from nebula.cluster.shares.partition import Portion
+from nebula.cluster.shares.records import ShareKey, ShareState
+from nebula.model import TopicPartition
+from nebula.records.batch import TRANSACTIONAL
+from nebula.records.record import build_batch
+from tests.cluster.consumer_story import Coordinator
+from tests.work import Name, growth
+
+Action = Callable[[], object]
+CONSTANT, LINEAR = 1.5, 15
+"""Bounds of `growth`. A square has 100."""
+ROW = Committed(7, -1, "", 0)
+
+
+def names(count: int) -> list[str]:
+    return [Name(f"t{number:05}") for number in range(count)]
+
+
+def host_with(topics: int, partitions: int = 1) -> Coordinator:
+    host = Coordinator()
+    host.topics = dict.fromkeys(names(topics), partitions)
+    host.begin_states = lambda _group, rows, then: then([0] * len(rows))
+    return host
+
+
+def consumers(host: Coordinator, count: int, **wants: object) -> ConsumerGroup:
+    """A group whose members all have their partitions."""
+    group = ConsumerGroup("g", ConsumerGroupSettings(), host)
+    for number in range(count):
+        group.beat(ConsumerHeartbeat(f"m{number}", 0, rebalance_ms=1000, owned=frozenset(), **wants), host.time)
+    group.resolved("t.*", frozenset(host.topics), host.time)
+    host.time += 2
+    for member in (*group.roster, *group.roster):
+        group.beat(ConsumerHeartbeat(member.member_id, member.epoch, owned=frozenset()), host.time)
+    group.when_saved([].append)
+    return group
+
+
+class AssignorTests(SynchronousTestCase):
+    """Members and topics grow together."""
+
+    def test_many_topics(self) -> None:
+        """If this failed, an assignment would cost members times topics, or more, also where only one member's list differs."""
+
+        def prepare(assign: Callable[..., object], first_has_all: bool, size: int) -> Action:
+            topics = names(10 * size)
+            owned = [TopicPartition(topic, 0) for topic in topics[1:]] if first_has_all else []
+            members = {f"m{number}": TopicSubscription(topics, []) for number in range(1, size)}
+            return partial(assign, dict.fromkeys(topics, 1), {"m0": TopicSubscription(topics[1:], owned), **members})
+
+        for name, assign in (ASSIGNORS | SERVER_ASSIGNORS).items():
+            for first_has_all in (False, True):
+                self.assertLess(growth(partial(prepare, assign, first_has_all), 5), LINEAR, name)
+
+    def test_sticky_is_level(self) -> None:
+        """If this failed, the quick way would leave a member with two partitions more than another one that could read one of them."""
+        rng = random.Random(3)
+        for _ in range(300):
+            partitions = {topic: rng.randrange(7) for topic in "tuvwx"}
+            places = [TopicPartition(topic, number) for topic in partitions for number in range(partitions[topic])]
+            members = {
+                str(number): TopicSubscription(
+                    rng.sample("tuvwx", rng.randrange(1, 5)), rng.sample(places, len(places) // 2), number
+                )
+                for number in range(rng.randrange(1, 7))
+            }
+            found = ASSIGNORS["sticky"](partitions, members)
+            read = [place for place in places if any(place.topic in each.topics for each in members.values())]
+            self.assertEqual(sorted(place for some in found.values() for place in some), read)
+            for giver, some in found.items():
+                for place in some:
+                    loads = [len(found[name]) for name, each in members.items() if place.topic in each.topics]
+                    self.assertIn(place.topic, members[giver].topics)
+                    self.assertLess(len(some) - min(loads), 2)
+
+
+class CoordinatorTests(SynchronousTestCase):
+    """What a coordinator does again and again."""
+
+    def test_a_heartbeat(self) -> None:
+        """If this failed, each heartbeat that says nothing new would go through all topics."""
+
+        def consumer(by_pattern: bool, size: int) -> Action:
+            host = host_with(size)
+            group = consumers(host, size, **({"pattern": "t.*"} if by_pattern else {"topics": frozenset(host.topics)}))
+            return partial(group.heartbeat, ConsumerHeartbeat("m1", group.epoch), host.time, [].append)
+
+        def share(size: int) -> Action:
+            host = host_with(size)
+            group = ShareGroup("g", ShareGroupSettings(), host)
+            group.heartbeat(ShareHeartbeat("m", 0, topics=frozenset(host.topics)), host.time, [].append)
+            beat = partial(group.heartbeat, ShareHeartbeat("m", group.epoch), host.time, [].append)
+            beat()
+            return beat
+
+        for prepare in (partial(consumer, True), partial(consumer, False), share):
+            self.assertLess(growth(prepare, 10), CONSTANT)
+
+    def test_what_members_read(self) -> None:
+        """If this failed, a description of a group would cost members times topics."""
+
+        def prepare(size: int) -> Action:
+            group = consumers(host_with(size), size, pattern="t.*")
+            return lambda: self.assertEqual(sum(len(group.reads(member)) for member in group.roster), size)
+
+        self.assertLess(growth(prepare, 10), LINEAR)
+
+    def test_a_share_group_begins(self) -> None:
+        """If this failed, a share group on many topics or partitions would cost their square, at its start or in each look at it."""
+
+        def prepare(topics: int, partitions: int) -> Action:
+            host = host_with(topics, partitions)
+            group, reports = ShareGroup("g", ShareGroupSettings(), host), GroupReports.__new__(GroupReports)
+            parts = [PartitionLag("g", name, number, 0, 1, 0.0) for name in host.topics for number in range(partitions)]
+            reports._by_group, reports._history, reports._coordinators = {"g": parts}, {}, host
+
+            def begin_and_look() -> None:
+                group.heartbeat(ShareHeartbeat("m", 0, topics=frozenset(host.topics)), host.time, [].append)
+                self.assertEqual(reports._numbers(group)["lag"], len(parts))
+
+            return begin_and_look
+
+        self.assertLess(growth(lambda size: prepare(size, 1), 50), LINEAR)
+        self.assertLess(growth(lambda size: prepare(1, size), 50), LINEAR)
+
+    def test_offsets_in_transactions(self) -> None:
+        """If this failed, each transaction of a member would go through those of all others, or memory would be counted wrongly."""
+
+        def prepare(size: int) -> Action:
+            grown: list[int] = []
+            offsets = GroupOffsets(grown.append)
+            offsets.flying.update(("u", number) for number in range(size))
+            for number in range(size):
+                offsets.wait(number, {("t", number): ROW})
+
+            def one() -> None:
+                offsets.land([("u", 0)])
+                offsets.wait(0, {("t", 0): ROW, ("t", 1): ROW})
+                offsets.keep({("t", 2): ROW})
+                offsets.end_transaction(0, True)
+                self.assertEqual(sum(grown), 400 * size)
+
+            return one
+
+        self.assertLess(growth(prepare, 20), CONSTANT)
+
+    def test_aborted_transactions(self) -> None:
+        """If this failed, a share group that wants committed records would go through all aborted transactions for each batch."""
+
+        def prepare(size: int) -> Action:
+            batch = build_batch([(None, b"x", (), 0)], producer_id=7, producer_epoch=0, attributes=TRANSACTIONAL)
+            data = b"".join(struct.pack(">q", 2 * number) + batch[8:] for number in range(size))
+            aborted = [AbortedTransaction(7, 2 * number, 2 * number + 1) for number in range(size - 1)]
+            giving = Giving(SharePartition(0), "m", Wanted(1 << 20, 500), 0.0, ShareSettings())
+
+            def take() -> None:
+                giving.take([data], Portion(0), aborted, 500)
+                self.assertEqual(giving.rows, [(2 * size - 2, 2 * size - 1, 1)] if size <= 2_000 else [])
+
+            return take
+
+        self.assertLess(growth(prepare, 100), LINEAR)
+        self.assertLess(growth(prepare, 2_000), CONSTANT, "one turn looks at so many batches")
+
+    def test_retention_asks(self) -> None:
+        """If this failed, retention would go through all topics for each state of a share group."""
+
+        def prepare(size: int) -> Action:
+            topics = {number.to_bytes(16): SimpleNamespace(name=name) for number, name in enumerate(names(size))}
+            cluster = SimpleNamespace(topic=lambda _name, topic_id: topics[topic_id])
+            rounds = ConsumedRounds(None, None, cluster, None, Coordinator())
+            shard = SimpleNamespace(states={ShareKey("g", each.hex(), 0): ShareState(1, start=5) for each in topics})
+            return partial(self.assertRaises, StopIteration, rounds._share_rows([(1, names(size))], shard).send, None)
+
+        self.assertLess(growth(prepare, 30), LINEAR)
