@@ -1,8 +1,9 @@
-"""A node that may open 512 files, with 400 partitions."""
+"""A node that may open few files, or serve few clients."""
 
 from __future__ import annotations
 
 import os
+from contextlib import ExitStack
 
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -46,3 +47,18 @@ class FewDescriptorTests(SynchronousTestCase):
                     self.assertEqual(answer["base_offset"], 2)
                     before, after = client.fetch("many", number, 0)["values"], client.fetch("many", number, 2)["values"]
                     self.assertEqual([*before, *after], [(turn, b"%d %d" % (turn, number)) for turn in range(3)])
+
+
+class ConnectionLimitTests(SynchronousTestCase):
+    """The settings that say how many clients may be connected."""
+
+    def test_the_setting_counts(self) -> None:
+        """If this failed, a node would go by its own limits, whatever `connections_each` and the quotas of addresses say."""
+        with ProcessCluster(1, settings={"CONNECTIONS_EACH": "3"}) as cluster, ExitStack() as stack:
+
+            def connected() -> bool:
+                return bool(stack.enter_context(cluster.client("n1")).metadata([]))
+
+            for _ in range(3):
+                eventually("a client is served", connected)
+            self.assertRaises(OSError, connected)

@@ -478,7 +478,7 @@ class NodeServer(Factory):
         :param log_in: begins the login of each connection that needs one.
         """
         self.request_memory = RequestMemory(reactor)
-        self.connections = limits or ConnectionLimits(connections(allowed()))
+        self.connections = ConnectionLimits(connections(allowed())) if limits is None else limits
         self.timings: dict[int, Histogram] = {api: Histogram() for api in wire.SERVED}
         self.sockets = ClientSockets(reactor, runs, self.timings[0])
         self.dispatch, self.short_way, self.runs, self.log_in = dispatch, short_way, runs, log_in
