@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from typing import Any, NamedTuple
 
@@ -35,6 +36,8 @@ WHILE_FILLED = {
 than the topic asks for. A majority has each batch all the same."""
 SENT = 1 << 20
 """Bytes of one request, unless its first batch is larger."""
+ABREAST = 32
+"""Topics that are created at a time: each waits for a sync and an election, which serve many at once."""
 TRIES, PAUSE_S = 20, 0.2
 """How often a request is sent that fails for a passing reason; and the first pause, which grows."""
 
@@ -105,13 +108,19 @@ class Restoring:
     def topics(self, wishes: list[Wish], told: Callable[[int], object]) -> None:
         """Create the topics and fill them. `told` is called with the number of offsets just covered."""
         there, nodes = set(self._client.topics()), len(self._client.nodes())
-        for wish in wishes:
+
+        def prepare(wish: Wish) -> None:
             topic = self._catalog.topics[wish.name]
             if wish.into not in there:
                 configs = {**topic.configs, **self._configs, **WHILE_FILLED}
                 self._client.create_topic(wish.into, len(topic.partitions), min(topic.replicas, nodes), configs)
             elif wish.into not in self._opened:
                 self._cluster.set_configs(wish.into, {**self._configs, **WHILE_FILLED})
+
+        with ThreadPoolExecutor(ABREAST) as pool:
+            list(pool.map(prepare, wishes))
+        for wish in wishes:
+            topic = self._catalog.topics[wish.name]
             for number, (first, end) in enumerate(topic.partitions):
                 self._partition(topic, TopicPartition(wish.into, number), first, end, told)
 

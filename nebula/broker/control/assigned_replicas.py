@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import time
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 
 from nebula.broker.replicas.environment import CONTROLLER
 from nebula.broker.replicas.replica import Replica
@@ -34,7 +34,7 @@ from nebula.cluster.state import ClusterState
 from nebula.cluster.topics import INTERNAL, PartitionPlacement, Topic
 from nebula.model import GroupID, NodeName, TopicPartition, Voter
 
-OPENED_A_TURN, TURN_S = 50, 0.1
+OPENED_A_TURN, TURN_S = 50, 0.025
 """Replicas made or opened in one turn at most, and after how many seconds it takes no more of them: a disk that is busy may
 take long for every new file, and a turn of an election timeout would cost this node all that it leads."""
 ReplicaOpened = Callable[[Replica, bool], None]
@@ -81,9 +81,12 @@ class AssignedReplicas:
         elif isinstance(command, DeleteTopic):
             self._replicas.delete(*outcome["groups"])
             self._replicas.forget(outcome["groups"])
-        elif isinstance(command, SetConfigs | EditConfigs):
-            for topic in state.topics.topics.values():
-                self._configure(topic)
+        elif isinstance(command, SetConfigs):
+            self._configure(state.topics.topics[command.topic])
+        elif isinstance(command, EditConfigs) and command.scope == "topic":
+            self._configure(state.topics.topics[command.name])
+        elif isinstance(command, EditConfigs) and command.scope == "cluster":
+            self._configure_all(iter(list(state.topics.topics)))
 
     def restored(self, state: ClusterState) -> None:
         """`state` came from a snapshot: open what it has; what it knew and has not, was deleted.
@@ -182,6 +185,15 @@ class AssignedReplicas:
     def _is_awaited(self, group: GroupID, tp: TopicPartition) -> bool:
         """Are there files, which `Replicas.reopen` will come to?"""
         return self._replicas.opening and self._replicas.on_disk(group, str(tp))
+
+    def _configure_all(self, names: Iterator[str]) -> None:
+        """The defaults of all topics have changed. One turn takes some of them."""
+        began = self._clock()
+        for name in names:
+            if name in self._state.topics.topics:
+                self._configure(self._state.topics.topics[name])
+            if self._later is not None and self._clock() - began > TURN_S:
+                return self._later(lambda: self._configure_all(names), False)
 
     def _configure(self, topic: Topic, first: int = 0, end: int | None = None) -> None:
         """What open replicas keep of the topic's configs is set anew."""

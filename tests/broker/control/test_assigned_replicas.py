@@ -30,6 +30,7 @@ from nebula.storage import BallotJournal
 from tests.broker.control.test_controller import Alone
 from tests.simulator.disk import SimulatedDisk
 from tests.storage.world import PowerCut, StoppableDisk
+from tests.work import growth
 
 
 class Beside(SynchronousTestCase):
@@ -377,3 +378,33 @@ class NoRoomTests(Beside):
         self.look()
         self.assertEqual((sorted(self.node.replicas.groups), self.node.replicas.damaged()), ([0, 2, 3], 1))
         self.assertEqual((self.told(LogLevel.warn), self.told(LogLevel.critical)), (["t-1"], ["t-0"]))
+
+
+class ConfigCostTests(Beside):
+    """What a change of configs costs where there are many topics."""
+
+    def create_topics(self, count: int) -> None:
+        for number in range(len(self.state.topics.topics), count):
+            self.create(f"t{number}", 1)
+        while self.turns:
+            self.turns.pop()()
+
+    def test_one_topic(self) -> None:
+        """If this failed, setting the configs of 10,000 topics would take each node for minutes."""
+
+        def prepare(count):
+            self.create_topics(count)
+            return lambda: self.apply(EditConfigs("topic", "t0", (("segment.bytes", "set", "2000000"),)))
+
+        self.assertLess(growth(prepare, 5), 1.1)
+
+    def test_defaults_take_several_turns(self) -> None:
+        """If this failed, a new default would stop every node for as long as it has replicas, or miss some of them."""
+        self.create_topics(20)
+        self.step_s = 0.01
+        self.apply(EditConfigs("cluster", "", (("log.segment.bytes", "set", "2000000"),)))
+        self.assertEqual(len(self.turns), 1)
+        self.create_topics(20)
+        self.assertEqual(
+            [self.node.replicas.by_name[f"t{n}", 0].log.segment_bytes for n in range(20)], [2_000_000] * 20
+        )
