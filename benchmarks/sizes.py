@@ -1,0 +1,249 @@
+"""What ten times the usual size costs, at real nodes on this machine.
+
+    python benchmarks/sizes.py topic --size 30            a partition of so many GB, on two of three nodes: it needs twice that of disk
+    python benchmarks/sizes.py names --size 10000         so many topics, groups and users
+    python benchmarks/sizes.py connections --size 5000
+
+Each line is one step: its time, the processor time of all nodes, and the longest that one of them let a small request wait meanwhile.
+"""
+
+from __future__ import annotations
+
+import argparse
+import base64
+import hashlib
+import os
+import resource
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from threading import Event, Thread
+from urllib.request import Request, urlopen
+
+from many_partitions import PATIENCE_S, cpu_s
+
+from nebula import NebulaClient
+from nebula.model import TopicPartition
+from nebula.ports import Ports
+from nebula.records.record import build_batch
+from nebula.testing.processes import ProcessCluster, eventually
+
+PASSWORD = "a password for benchmarks"
+RECORDS, RECORD_BYTES = 100, 10_000
+"""A batch of the long topic: 1 MB."""
+
+
+def page(cluster: ProcessCluster, name: str, path: str) -> bytes:
+    login = (
+        {"Authorization": f"Basic {base64.b64encode(':'.join(cluster.login).encode()).decode()}"}
+        if cluster.login
+        else {}
+    )
+    with urlopen(
+        Request(f"http://127.0.0.1:{Ports.of(cluster.port(name)).http}{path}", headers=login), timeout=300
+    ) as answer:
+        return answer.read()
+
+
+@contextmanager
+def step(cluster: ProcessCluster, what: str) -> Iterator[None]:
+    def used() -> dict[int, float]:
+        return {each.pid: cpu_s(each.pid) for each in cluster.processes.values() if each.poll() is None}
+
+    def ask() -> None:
+        while not over.wait(0.02):
+            for name in cluster.names:
+                asked = time.monotonic()
+                with suppress(OSError):
+                    page(cluster, name, "/healthz")
+                    waits.append(time.monotonic() - asked)
+
+    over, waits, before, began = Event(), [0.0], used(), time.monotonic()
+    asking = Thread(target=ask, daemon=True)
+    asking.start()
+    try:
+        yield
+    finally:
+        took = time.monotonic() - began
+        over.set()
+        asking.join()
+    cpu = sum(now - before.get(pid, 0) for pid, now in used().items())
+    print(f"{what:44} {took:8.2f} s {cpu:8.2f} s of processor, longest wait {max(waits) * 1000:5.0f} ms", flush=True)
+
+
+def long_turns(cluster: ProcessCluster) -> None:
+    for name in cluster.names:
+        lines = page(cluster, name, "/metrics").decode().splitlines()
+        print(
+            name,
+            f"{cluster.rss_bytes(name) >> 20} MB",
+            *(each for each in lines if "turn" in each.partition("{")[0] and each[0] != "#"),
+        )
+
+
+def fill(cluster: ProcessCluster, batches: int, first_ms: int) -> None:
+    """Each batch is a millisecond younger than the one before. All have the same keys."""
+    values = [os.urandom(RECORD_BYTES) for _ in range(RECORDS)]
+    with cluster.client(cluster.leader_of("long", 0)) as wire:
+        for number in range(batches):
+            batch = build_batch([(b"%d" % key, value, (), first_ms + number) for key, value in enumerate(values)])
+            rows = [{"name": "long", "partition_data": [{"index": 0, "records": batch}]}]
+            answer = wire.call(0, 9, {"acks": -1, "timeout_ms": 60_000, "topic_data": rows})
+            assert not answer["responses"][0]["partition_responses"][0]["error_code"], answer
+
+
+def stored(cluster: ProcessCluster) -> int:
+    """Bytes of the long topic's files, on all nodes."""
+    total = 0
+    for folder, _folders, names in os.walk(cluster.directory):
+        for name in names if "long" in os.path.basename(folder) else ():
+            with suppress(OSError):
+                total += os.stat(os.path.join(folder, name)).st_size
+    time.sleep(0.5)
+    return total
+
+
+def topic(gigabytes: int) -> None:
+    batches, first_ms, place = gigabytes * 1000, int(time.time() * 1000) - 600_000, TopicPartition("long", 0)
+    middle = batches // 2
+    with ProcessCluster(3, settings={"RETENTION_CHECK": "5"}) as cluster, NebulaClient(cluster.bootstrap) as client:
+        client.create_topic("long", 1, 1)
+        with step(cluster, f"{gigabytes} GB are published"):
+            fill(cluster, batches, first_ms)
+        leader, first = cluster.leader_of("long", 0), client.leader("long").id
+        cluster.kill(leader)
+        with step(cluster, "after kill -9 it is read again"):
+            cluster.restart(leader)
+            assert client.offsets("long", timeout=PATIENCE_S)[0] == (0, batches * RECORDS)
+        with cluster.client(leader) as wire:
+            with step(cluster, "100 reads by offset, all over it"):
+                for offset in range(0, batches * RECORDS, batches):
+                    assert offset in dict(wire.fetch("long", 0, offset)["values"])
+            with step(cluster, "100 offsets by time"):
+                for number in range(middle, middle + 100):
+                    rows = [{"name": "long", "partitions": [{"partition_index": 0, "timestamp": first_ms + number}]}]
+                    answer = wire.call(2, 1, {"replica_id": -1, "topics": rows})
+                    assert answer["topics"][0]["partitions"][0]["offset"] == number * RECORDS
+        with step(cluster, "a new replica catches up"):
+            client.move_replicas({place: [first, next(node.id for node in client.nodes() if node.id != first)]})
+            eventually("it is moved", lambda: time.sleep(0.5) or not client.moving(), PATIENCE_S)
+        whole = stored(cluster)
+        with step(cluster, "the older half is deleted"):
+            client.delete_records("long", 0, middle * RECORDS, timeout=PATIENCE_S)
+            eventually("its files are gone", lambda: stored(cluster) < whole * 0.52, PATIENCE_S)
+        with step(cluster, "the rest is compacted"):
+            client.alter_topic_configs("long", {"cleanup.policy": "compact"})
+            eventually("little is left", lambda: stored(cluster) < 100e6, PATIENCE_S)
+        with step(cluster, "the topic is deleted"):
+            client.delete_topic("long")
+            eventually("its files are gone", lambda: not stored(cluster), PATIENCE_S)
+        long_turns(cluster)
+
+
+def in_parts(count: int, make: Callable[[range], list[dict[str, int]]]) -> None:
+    for first in range(0, count, 500):
+        rows = make(range(first, min(count, first + 500)))
+        assert not [row for row in rows if row["error_code"]], rows[:3]
+
+
+def command(cluster: ProcessCluster, *words: str) -> None:
+    login = {"NEBULA_USER": "admin", "NEBULA_PASSWORD_FILE": os.path.join(cluster.directory, "password")}
+    environ, program = (
+        os.environ | login | {"NEBULA_BROKERS": cluster.bootstrap},
+        os.path.join(os.path.dirname(sys.executable), "nebula"),
+    )
+    with step(cluster, f"nebula {' '.join(words[:2])}"):
+        done = subprocess.run([program, *words], env=environ, capture_output=True, text=True)
+    if done.returncode:
+        print(f"    ended with {done.returncode}: {(done.stdout + done.stderr)[-600:]}")
+
+
+def names(count: int) -> None:
+    salt = os.urandom(16)
+    user = {
+        "mechanism": 1,
+        "iterations": 4096,
+        "salt": salt,
+        "salted_password": hashlib.pbkdf2_hmac("sha256", b"secret", salt, 4096),
+    }
+    shape = {"num_partitions": 1, "replication_factor": 1, "assignments": [], "configs": []}
+    with ExitStack() as stack:
+        cluster = stack.enter_context(ProcessCluster(3, password=PASSWORD))
+        with cluster.client("n1") as wire, step(cluster, f"{count} topics and users are created"):
+            in_parts(count, lambda part: wire.call(19, 5, {
+                "topics": [{"name": f"t{i}", **shape} for i in part], "timeout_ms": 60_000, "validate_only": False,
+            })["topics"])  # fmt: skip
+            in_parts(count, lambda part: wire.call(51, 0, {
+                "deletions": [], "upsertions": [{"name": f"u{i}", **user} for i in part],
+            })["results"])  # fmt: skip
+        client = stack.enter_context(NebulaClient(cluster.bootstrap, user="admin", password=PASSWORD))
+        with step(cluster, f"{count} groups commit an offset"):
+            for number in range(count):
+                client.reset_group(f"g{number}", f"t{number}", 0)
+        for path in ("/metrics", "/api/cluster", "/api/topics", "/api/groups", "/api/users"):
+            with step(cluster, f"GET {path}"):
+                page(cluster, "n1", path)
+        kept = os.path.join(cluster.directory, "kept")
+        for words in (["topic", "list"], ["group", "list"], ["user", "list"], ["doctor"], ["backup", "create", kept]):
+            command(cluster, *words)
+        with step(cluster, "the nodes are restarted one by one"):
+            for name in cluster.names:
+                cluster.stop(name)
+                cluster.restart(name)
+        command(cluster, "upgrade", "--yes")
+        long_turns(cluster)
+        other = stack.enter_context(ProcessCluster(3, password=PASSWORD))
+        command(other, "backup", "restore", kept)
+        long_turns(other)
+
+
+def connections(count: int) -> None:
+    most = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
+    settings = {"CONNECTIONS": str(count + 100), "CONNECTIONS_EACH": str(count + 100)}
+    with ProcessCluster(3, settings=settings) as cluster, ExitStack() as stack:
+        leader, wires = cluster.leader_of("t", 0), []
+        with step(cluster, f"{count} connect, and publish once"):
+            for _ in range(count):
+                wires.append(stack.enter_context(cluster.client(leader)))
+                assert not wires[-1].produce("t", 0, [(None, b"x")])["error_code"]
+        with step(cluster, "all are idle for 10 s"):
+            time.sleep(10)
+        batch = build_batch([(None, b"x" * 100, (), int(time.time() * 1000))])
+        publish = {
+            "acks": -1,
+            "timeout_ms": 60_000,
+            "topic_data": [{"name": "t", "partition_data": [{"index": 0, "records": batch}]}],
+        }
+        wanted = {"partition": 0, "fetch_offset": 2 * count, "partition_max_bytes": 1 << 20}
+        fetch = {
+            "replica_id": -1,
+            "max_wait_ms": 30_000,
+            "min_bytes": 1,
+            "topics": [{"topic": "t", "partitions": [wanted]}],
+        }
+        with step(cluster, "all publish at once"):
+            for wire in wires:
+                wire.send(0, 9, publish)
+            assert not any(wire.answer(0, 9)["responses"][0]["partition_responses"][0]["error_code"] for wire in wires)
+        with step(cluster, "all wait for a record, and get it"):
+            for wire in wires[1:]:
+                wire.send(1, 4, fetch)
+            wires[0].produce("t", 0, [(None, b"x")])
+            assert all(wire.answer(1, 4)["responses"][0]["partitions"][0]["records"] for wire in wires[1:])
+        long_turns(cluster)
+        with step(cluster, "all leave"):
+            stack.close()
+            time.sleep(1)
+
+
+if __name__ == "__main__":
+    SIZES = {"topic": (topic, 30), "names": (names, 10_000), "connections": (connections, 5000)}
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
+    parser.add_argument("what", choices=SIZES)
+    parser.add_argument("--size", type=int)
+    given = parser.parse_args()
+    measure, usual = SIZES[given.what]
+    measure(given.size or usual)
