@@ -17,7 +17,7 @@ from twisted.web.resource import Resource
 from twisted.web.server import NOT_DONE_YET, Request, Site
 
 from longtests.console import rights
-from longtests.console.world import Answer, World, listed, reader
+from longtests.console.world import OPEN, Answer, World, listed, reader
 from nebula.http.console import mount
 
 SCENES = ("three", "empty", "many", "dying", "broken", "chaos", "alice")
@@ -67,6 +67,8 @@ class Api(Resource):
                 return listed([world.topic_row(name) for name in sorted(world.topics)], query, "topic")
             case ["groups"]:
                 return {**listed([world.group_row(name) for name in world.groups], query, "group"), "incomplete": None}
+            case ["transactions"]:
+                return {**listed([OPEN], query, "transaction"), "incomplete": None}
             case ["topics", name] if name in world.topics:
                 return world.topic(name) | {"may_publish": not self.limited}
             case ["me"]:

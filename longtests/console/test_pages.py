@@ -30,6 +30,7 @@ PLACES = {
     "#/topics/orders/settings": "retention.ms",
     "#/groups": "search-index",
     "#/groups/billing": "connection closed",
+    "#/groups?view=transactions": "bills-1",
     "#/nodes/n2": "Planned work",
     "#/rights?user=billing&name=orders": "The rule that decides",
     "#/rights/users": "Quotas of others",
@@ -167,13 +168,37 @@ class PageTests(BrowserTestCase):
         looked = self.look("chaos", "#/chaos")
         self.see(looked, "4,711")
         self.assertEqual(looked.violations(), [])
-        looked.page.get_by_role("button", name="Kill n3").click()
+        notes, buttons = looked.page.locator("main .note.warn"), looked.page.locator(".deeds").last
+        self.assertGreater(
+            notes.first.bounding_box()["y"], buttons.bounding_box()["y"], "notes would push the buttons down"
+        )
+        looked.page.get_by_role("button", name="Kill n3").dblclick()
         looked.page.get_by_role("button", name="n2 – n3").click()
         orders = [{"do": "kill", "node": "n3"}, {"do": "cut", "node": "n2", "other": "n3"}]
         eventually("the orders", lambda: [body for _, body in tell("chaos", "actions")] == orders)
         looked = self.look("three", "#/chaos")
         self.see(looked, "What may I stop?")
         self.assertEqual(looked.page.get_by_role("link", name="Chaos").count(), 0)
+
+    def test_a_name_typed_at_once(self) -> None:
+        """Broken: letters are lost while somebody types a topic's name, and a topic of another name is made."""
+        page = self.look("three", "#/topics?create=1").page
+        field = page.get_by_label("Name", exact=True).element_handle()
+        field.type("meine-bestellungen")
+        self.assertEqual(field.evaluate("field => [field.isConnected, field.value]"), [True, "meine-bestellungen"])
+
+    def test_where_one_is(self) -> None:
+        """Broken: tabs and members look alike, a wrong address looks right, or a key is looked for among names only."""
+        looked = self.look("dying", "#/nowhere")
+        for text in ("There is no page “nowhere”", "nobody reads for it"):
+            self.see(looked, text)
+        self.assertEqual(looked.violations(), [])
+        looked.go("#/groups/billing")
+        self.see(looked, "cli-84 …4-1f0c")
+        eventually("the title", lambda: looked.page.title() == "billing – Groups – Nebula")
+        looked.page.get_by_label("Search topics").fill("k38597")
+        looked.page.get_by_role("link", name="Search keys of").first.click()
+        self.see(looked, "1 found")
 
     def test_a_time_line(self) -> None:
         """Broken: a fail-over cannot be opened, or not by those who use the keyboard or a screen reader."""

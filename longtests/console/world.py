@@ -15,6 +15,14 @@ GROUPS = {"billing": "orders", "fraud-check": "payments", "mailer": "emails", "s
 NASTY = "<img src=x onerror=document.title='taken'>"
 NODES_DOWN = {"chaos": {"n1": "away"}, "dying": {"n1": "silent"}, "broken": {"n1": "away", "n3": "away"}}
 """Scenes in which nodes are not heard from the beginning."""
+UNREAD = {
+    "kind": "group", "about": "search-index", "status": "warn", "todo": "Start its consumers.",
+    "text": "The group search-index stands still, for nobody reads for it: 220,400 records unread, the oldest 3 hours old.",
+}  # fmt: skip
+OPEN = {
+    "transaction": "bills-1", "producer": 7, "state": "Ongoing", "open_s": 41.0, "timeout_s": 60.0, "holds_up": ["orders-3"],
+    "groups": ["billing"],
+}  # fmt: skip
 
 
 class World:
@@ -168,6 +176,8 @@ class World:
             "log_bytes": 73_400_320,
             "sync_ms": 3.1 + place,
             "stall_ms": 4.0,
+            "long_turns": 0,
+            "longest_turn": None,
             "clients": 7 + place,
             "published_per_s": self.wave(leads * 180.0, now),
             "read_per_s": self.wave(leads * 190.0, now),
@@ -239,6 +249,7 @@ class World:
             "last_event": self.place(),
             "version": "0.1.0",
             "verdict": self.verdict(),
+            "troubles": [UNREAD] if self.down and "search-index" in self.groups else [],
             "nodes": nodes,
             "partitions": {
                 "total": len(states),
@@ -540,6 +551,7 @@ class World:
             "ts": round(time.time() - 0.37 * number, 3),
             "key": {"kind": "text", "text": key, "bytes": len(key), "cut": False},
             "value": None if number % 11 == 9 else {**value, "bytes": size},
+            "transaction": None,
             "headers": [
                 {"name": "trace", "value": {"kind": "text", "text": f"4bf92f{number:04x}", "bytes": 10, "cut": False}}
             ],

@@ -25,6 +25,7 @@ from nebula.broker.console.group_reports import GroupReports
 from nebula.broker.console.node_report import NodeReporter
 from nebula.broker.console.partition_search import PartitionSearcher
 from nebula.broker.console.traffic_history import STEP_S, TrafficHistory
+from nebula.broker.console.transactions import open_here
 from nebula.broker.control.cluster_formation import hello
 from nebula.broker.control.identity import Identity
 from nebula.broker.control.membership import ClusterMembership, members
@@ -48,8 +49,8 @@ from nebula.broker.network.listeners import Listeners
 from nebula.broker.network.peer_calls import PeerCalls
 from nebula.broker.network.peers import Peers, raft_factory
 from nebula.broker.process.attached import Attached
-from nebula.broker.process.clock import NodeClock
 from nebula.broker.process.counters import Stalls
+from nebula.broker.process.long_turns import LongTurns
 from nebula.broker.process.reactor import at_turn_end
 from nebula.broker.process.repeated import Repeated
 from nebula.broker.process.signals import stop
@@ -60,8 +61,10 @@ from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.samples import ReplicaSamples
 from nebula.broker.settings import NodeSettings
 from nebula.broker.upkeep.upkeep import Upkeep
+from nebula.broker.watch.clocks import ClusterClock
 from nebula.broker.watch.health import Health, ends
 from nebula.broker.watch.observer import Observer
+from nebula.broker.watch.troubles import Troubles
 from nebula.model import NebulaError, NodeName, StartRefused
 from nebula.ports import Ports
 from nebula.raft import RaftSettings
@@ -79,7 +82,7 @@ class NebulaNode(MultiService):
         self.settings = settings
         self.reactor = reactor
         self.system = system
-        self.clock = NodeClock(reactor, system.monotonic, system.time)
+        self.clock = ClusterClock(settings.node, reactor, system.monotonic, system.time)
         self.wall_ms = self.clock.wall_ms
         self.rng = system.rng
         """Ids come from it that others must not guess, and it cannot be computed from those that they have seen."""
@@ -91,6 +94,7 @@ class NebulaNode(MultiService):
         self._begun = False
         self._threads: list[StoppableJobRunner] = []
         self.stalls = Stalls()
+        self.long_turns = LongTurns(reactor.callFromThread, self.clock.seconds)
         self.observer = Observer(
             settings.node, lambda name: self.peers.silence(name), lambda: self.health, lambda: self._samples
         )
@@ -230,11 +234,17 @@ class NebulaNode(MultiService):
     def _observe(self) -> None:
         """What the node shows of itself."""
         self.replicas.listen(self.observer)
-        self.health = Health(self.view, self.replicas, self.peers, self.space, self.clock, self._awaited)
+        self.troubles = troubles = Troubles(
+            self.clock, self.view, self.replicas, self.peers, self.coordinators, self.lag, self.long_turns,
+            lambda: self.listeners.own_certificates, lambda: (self.disk.free(self.data.path), self.disk.size(self.data.path)),
+        )  # fmt: skip
+        self.health = Health(
+            self.view, self.replicas, self.peers, self.space, self.clock, self._awaited, troubles.refusals
+        )
         self._samples = (
             self.health.samples, self.stalls.samples, self.data.samples, ReplicaSamples(self.replicas).samples,
             self.gossip.samples, self.coordinators.samples, self.broker.shares.samples, self.lag.samples,
-            self.upkeep.samples,
+            self.upkeep.samples, troubles.samples, self.long_turns.samples,
             lambda: [("nebula_insecure", (), int(bool(open_to(self.settings, self.identity))))],
             self.broker.samples,
         )  # fmt: skip
@@ -245,6 +255,8 @@ class NebulaNode(MultiService):
         self.host.serve_peers(serve)
         self.security.serve_peers(serve)
         serve("lags", self.lag.here, [(str, int, int)])
+        serve("time", self.clock.wall_s, None)
+        serve("transactions", partial(open_here, self.broker.transactions, self.troubles), None)
         serve("ends", partial(ends, self.replicas), [int])
         serve("floors", self.consumed.here, [(int, [str])])
 
@@ -254,9 +266,9 @@ class NebulaNode(MultiService):
             NodeLayout(self.data.path).events, self.observer.events, self.data.background, self.searches,
             partial(led_by, self.replicas), self.system.time,
         )  # fmt: skip
-        gauges = Gauges(self.view, self.data, self.server, self.stalls, self.peers, self.gossip)
+        gauges = Gauges(self.view, self.data, self.server, self.stalls, self.peers, self.gossip, self.troubles)
         known = about(self.settings, list(map(text_of, self.listeners.client_addresses or ())))
-        group_reports = GroupReports(self.coordinators, self.lag)
+        group_reports = GroupReports(self.coordinators, self.lag, self.wall_ms)
         traffic = TrafficHistory(self.replicas.groups.values, self.server.timings[PRODUCE])
         reporter = NodeReporter(
             self.replicas,
@@ -353,6 +365,7 @@ class NebulaNode(MultiService):
             self.peers.introduce(name, *node.raft_address)
         if self.view.caught_up:
             self.replicas.checkpoint()
+        self.troubles.look()
         self.upkeep.look(self.view.caught_up)
 
     def _caught_up(self) -> None:
@@ -360,6 +373,7 @@ class NebulaNode(MultiService):
         at = ", ".join(map(text_of, self.listeners.client_addresses or ()))
         self.log.info("{node} is ready: clients on {at}", node=self.identity.node, at=at)
         self.observer.events.tell("node", "ready")
+        self.troubles.look()
         if self._admin_password or self._first_password:
             self.broker.logins.make_first(self._admin_password or self._first_password)
         self.membership.become_current()

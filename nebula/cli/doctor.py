@@ -7,9 +7,10 @@ import os
 import sys
 import threading
 import time
+from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, get_args
 
 import click
 
@@ -21,6 +22,8 @@ from nebula.cli.running import UNHEALTHY
 from nebula.cli.security_doctor import judge
 from nebula.cli.upgrade import behind, upgrade_levels
 from nebula.errors.client import CertificateRefused, ClientError
+from nebula.errors.words import span
+from nebula.http.answers.cluster import TroubleKind
 from nebula.levels import FIRST
 
 SLOW_MS = 500.0
@@ -32,13 +35,15 @@ LOOKS, BETWEEN_S = 3, 0.5
 UNHEARD_LOOKS = 8
 """The nodes need about three seconds to notice that another one has gone, and to elect leaders in its place."""
 GROUPS = 5
-"""So many groups that somebody should look at are named."""
+"""So many groups that somebody should look at are named, and so many troubles of one kind."""
 QUIET_S = 5.0
 """Seconds after which whoever waits is told that it goes on."""
 LASTS_S = 3.0
 """What contradicts the verdict, and still does after so long, does not pass by itself."""
 PATIENCE_S = 8.0
 """After so long the latest look is believed. In a cluster that is in trouble each may take seconds."""
+CLOCKS_S, REFUSED_S = 120.0, 3600.0
+"""From so many seconds on it is told that the cluster's clock differs from this machine's; and from so many on publishes are refused."""
 WORDS = {"ok": "ok", "warn": "!", "bad": "BAD", "unknown": "?"}
 COLOURS = {"ok": "green", "warn": "yellow", "bad": "red"}
 
@@ -177,12 +182,18 @@ def summary(findings: list[Finding]) -> Iterator[str]:
     if first.do:
         yield f"Do: {first.do[:1].lower()}{first.do[1:]}"
     missing = {finding.node for finding in others if finding.check == "runs" and finding.status != "ok"}
+    named: Counter[str] = Counter()
     for finding in others:
-        if finding.status in ("bad", "warn") and finding.node not in missing and (finding.node or not missing):
+        if finding.check in get_args(TroubleKind):
+            if finding.status != "ok" and finding.text not in first.text:
+                named[finding.check] += 1
+                if named[finding.check] <= GROUPS:
+                    yield f"{finding.check}: {finding.text} {finding.do}"
+        elif finding.status in ("bad", "warn") and finding.node not in missing and (finding.node or not missing):
             todo = f". {finding.do}" if finding.status == "warn" and finding.do else ""
             yield f"{finding.node or finding.check}: {finding.text.removesuffix('.') if todo else finding.text}{todo}"
     yield from sorted({finding.text for finding in others if finding.check == "kernel" and finding.status != "ok"})
-    if first.status != "ok":
+    if first.status != "ok" or max(named.values(), default=0) > GROUPS:
         yield "Details: nebula doctor -v"
 
 
@@ -190,8 +201,13 @@ def _findings(
     client: Any, told: Any, addresses: Mapping[int, tuple[str, int]], reasons: Mapping[int, ClientError | None]
 ) -> Iterator[Finding]:
     """The verdict first, then node by node."""
-    verdict, counts = told["verdict"], told["partitions"]
-    yield Finding(verdict["status"], "cluster", None, verdict["text"], verdict["todo"])
+    verdict, counts, ahead_s = told["verdict"], told["partitions"], told["at"] - time.time()
+    first = Finding(verdict["status"], "cluster", None, verdict["text"], verdict["todo"])
+    clock = _clock(ahead_s)
+    yield clock._replace(check="cluster") if first.status == "ok" and abs(ahead_s) >= REFUSED_S else first
+    for each in told.get("troubles", ()):
+        yield Finding(each["status"], each["kind"], None, each["text"], each["todo"])
+    yield clock
     text = f"{counted(counts['total'], 'partition')}, {counts['leaderless']} without a leader, {counts['behind']} with replicas behind"
     yield Finding("bad" if counts["leaderless"] else "warn" if counts["behind"] else "ok", "partitions", None, text)
 
@@ -205,6 +221,20 @@ def _findings(
 
     for rows in together(one, told["nodes"]):
         yield from rows
+
+
+def _clock(ahead_s: float) -> Finding:
+    """Whether the cluster's time is that of this machine. Nodes that are all wrong alike cannot know it, nor can a single one."""
+    if abs(ahead_s) < CLOCKS_S:
+        return Finding("ok", "clock", None, "the cluster's clock agrees with this machine's")
+    text = f"The cluster's clock is {span(abs(ahead_s))} {'ahead of' if ahead_s > 0 else 'behind'} this machine's."
+    return Finding(
+        "warn",
+        "clock",
+        None,
+        text,
+        "Set the clocks that are wrong, and turn on NTP: retention and publishes go by them.",
+    )
 
 
 def _groups(client: Any) -> Iterator[Finding]:
@@ -250,6 +280,9 @@ def _node(
     syncs = "no disk syncs lately" if node["sync_ms"] is None else f"99 of 100 disk syncs take at most {sync:.1f} ms"
     text = f"{syncs}; longest stall lately {stall:.0f} ms"
     yield Finding("ok" if sync < SLOW_SYNC_MS and stall < SLOW_MS else "unknown", "pace", name, text)
+    if node.get("long_turns"):
+        turns = f"computed for more than 50 ms at once {counted(node['long_turns'], 'time')} in ten minutes"
+        yield Finding("unknown", "turns", name, f"{turns}; at most {node['longest_turn']}")
     yield _kernel(node)
     stop = "may be stopped" if node["may_stop"] else "must not be stopped now: partitions would lose their majority"
     yield Finding("ok" if node["may_stop"] else "unknown", "stopping", name, stop)

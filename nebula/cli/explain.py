@@ -15,6 +15,7 @@ from nebula.cli.group_life import rebalances, trouble
 from nebula.cli.output import counted
 from nebula.cli.transactions import age, typed_name
 from nebula.errors.client import ClientError, InvalidGroup, NoSuchTopic, NotAuthorised, UnsupportedByBroker
+from nebula.errors.words import span
 from nebula.model import TopicPartition
 
 SHOWN = 10
@@ -34,12 +35,23 @@ def explain(name: str, brokers: Any) -> None:
             lines = _partition(client, topic, number, called) if topic in topics and number is not None else None
             if lines is None and topic in topics:
                 lines = _topic(client, topic, called)
+            if lines is not None and _waits_for_restore(client, topic):
+                click.echo(f"{topic} takes no records until its restore is finished: `nebula doctor` says what to do.")
             for line in lines or _group(client, name):
                 click.echo(line)
         except InvalidGroup as none:
             near = difflib.get_close_matches(name, [*topics, *(each.name for each in client.groups())], 1, 0.6)
             hint = f" Did you mean {near[0]!r}?" if near else ""
             raise click.UsageError(f"there is no topic, no partition and no group {name!r}.{hint}") from none
+
+
+def _waits_for_restore(client: Any, topic: str) -> bool:
+    """Is the topic closed to producers? Whoever may not see its configs is not told."""
+    try:
+        config = client.topic_configs(topic).get("nebula.restoring")
+    except ClientError:
+        return False
+    return config is not None and config.value == "true"
 
 
 def _topic(client: Any, topic: str, called: _Names) -> Iterator[str]:
@@ -52,7 +64,8 @@ def _topic(client: Any, topic: str, called: _Names) -> Iterator[str]:
     well = len(partitions) - len(ill)
     if well:
         which = f"{well} of {len(partitions)} partitions of {topic} are" if ill else f"{topic} is"
-        yield f"{which} well: every partition has a leader, and every replica is in step."
+        how = "whole" if _waits_for_restore(client, topic) else "well"
+        yield f"{which} {how}: every partition has a leader, and every replica is in step."
     if not ill:
         held = sum(max(0, each.high - each.low) for each in partitions)
         yield f"It holds {counted(held, 'record')} in {counted(well, 'partition')}. `nebula explain {topic}-0` tells more of one."
@@ -105,7 +118,7 @@ def _partition(client: Any, topic: str, number: int, called: _Names) -> Iterator
             else "One more failure stops publishing: bring them back before you touch another node."
         )  # fmt: skip
     else:
-        yield "Every replica is in step: all is well."
+        yield "Every replica is in step" + ("." if _waits_for_restore(client, topic) else ": all is well.")
     preferred = each.replicas[0]
     if preferred != each.leader:
         yield f"Its preferred leader is {called[[preferred]]}; leadership goes back to it once it has caught up."
@@ -187,14 +200,6 @@ def _group(client: Any, name: str) -> Iterator[str]:
     if told is not None and told["rebalances"]:
         yield "Its latest rebalances:"
         yield from (f"  {line}" for line in rebalances(told))
-
-
-def span(seconds: float) -> str:
-    """A time as a person says it."""
-    for size, name in ((86400, "days"), (3600, "hours"), (60, "minutes")):
-        if seconds >= 2 * size:
-            return f"{seconds / size:.0f} {name}"
-    return counted(round(seconds), "second")
 
 
 class _Names:

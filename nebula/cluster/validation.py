@@ -62,16 +62,18 @@ def validated(rules: Admission, place: str, batch: memoryview, header: Header, n
             problem = "the producer says that the time is the log's, which is the broker's to say"
             _refuse(place, [(number, problem) for number in range(min(header.count, NAMED))], header.count, True)
         if rules.compacted:
-            _check(place, batch, header, None)
+            _check(place, batch, header, now_ms, None)
         return _stamped(batch, header, header.attributes & ~OWN | LOG_APPEND_TIME, now_ms)
     if not looks_at_records(rules, header, now_ms):
         return header
     bounds = now_ms - rules.before_ms, now_ms + rules.after_ms
-    largest = _check(place, batch, header, bounds, keys=rules.compacted)
+    largest = _check(place, batch, header, now_ms, bounds, keys=rules.compacted)
     return _stamped(batch, header, header.attributes & ~OWN, largest)
 
 
-def _check(place: str, batch: memoryview, header: Header, bounds: tuple[int, int] | None, keys: bool = True) -> int:
+def _check(
+    place: str, batch: memoryview, header: Header, now_ms: int, bounds: tuple[int, int] | None, keys: bool = True
+) -> int:
     """The largest time of the records. :raises RecordsRefused: some have no key, or a time outside `bounds`."""
     problems: list[tuple[int, str]] = []
     count, late, largest = 0, False, NO_TIME
@@ -83,6 +85,7 @@ def _check(place: str, batch: memoryview, header: Header, bounds: tuple[int, int
             early = time < bounds[0]
             limit = f"{'before' if early else 'after'} {_moment(bounds[not early])}"
             problem, late = f"timestamp {time} ({_moment(time)}) is {limit}, which {place} does not take", True
+            problem += f": the node's clock says {_moment(now_ms)}"
         else:
             continue
         count += 1

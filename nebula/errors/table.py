@@ -26,7 +26,7 @@ NEB-1003 RefusedBatch kafka 87 43
   do: Read the reason in the message. Records of a compacted topic need keys.
 NEB-1007 InvalidTimestamp kafka 32
   what: A record's timestamp lies further from the broker's clock than the topic allows.
-  do: Correct the producer's clock, or raise the topic's message.timestamp.before.max.ms or message.timestamp.after.max.ms.
+  do: Set the clock that is wrong, the producer's or the node's. Or raise the topic's message.timestamp.before.max.ms or .after.max.ms.
 NEB-1010 ProducerError
   what: A batch's producer id, epoch or sequence number does not fit what the log has seen from that producer; nothing was stored.
   do: Nothing, if the client is Nebula's: it takes a new producer id by itself. Otherwise restart the producer.
@@ -247,7 +247,7 @@ NEB-3007 PlainTextExpected
   what: This client spoke TLS, and the port expects plain text.
   do: Leave out ssl_context (for the nebula command, unset NEBULA_CA), or use the port of the TLS listener.
 NEB-3008 CertificateRefused
-  what: The broker's certificate is not trusted, or was issued for another host name.
+  what: The broker's certificate is not trusted, has ended, or was issued for another host name.
   do: Give the CA's certificate to the ssl_context (cafile=…; for the nebula command NEBULA_CA=FILE), and connect to the name in it.
 NEB-3009 HTTPPort
   what: The port speaks HTTP, not Kafka's protocol.

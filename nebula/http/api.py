@@ -16,7 +16,9 @@ from twisted.web.server import NOT_DONE_YET, Request
 from zope.interface import implementer
 
 from nebula.http.answers.changes import ActionAnswer
+from nebula.http.answers.paths import ApiPages
 from nebula.http.answers.records import SearchLine
+from nebula.http.downloads import encoded, form_of
 from nebula.http.events import MAX_STREAMS, Stream, message
 from nebula.http.source import Query, Tell
 from nebula.model import NebulaError
@@ -153,8 +155,8 @@ async def following(lines: AsyncIterator[SearchLine]) -> SearchLine | None:
 
 
 @implementer(IPushProducer)
-class JsonLines:
-    """Sends lines of JSON as they come, no quicker than the client reads."""
+class SentLines:
+    """Sends the lines of a search as they come, no quicker than the client reads."""
 
     def __init__(self, request: Request, lines: AsyncIterator[SearchLine]) -> None:
         self._request = request
@@ -164,14 +166,13 @@ class JsonLines:
         self.gone = False
         request.notifyFinish().addErrback(lambda _gone: self.stopProducing())
 
-    async def send(self, first: SearchLine | None, form: Callable[[SearchLine], object | None]) -> None:
-        """Send them all. `form` makes of each line what is sent, or None."""
+    async def send(self, first: SearchLine | None, form: Callable[[SearchLine], bytes]) -> None:
+        """Send them all. `form` makes of each line what is sent."""
         self._request.registerProducer(self, True)
         line = first
         while line is not None and not self.gone:
-            told = form(line)
-            if told is not None:
-                self._request.write(encoded(told) + b"\n")
+            if told := form(line):
+                self._request.write(told)
             if self._room is not None:
                 await self._room
             line = await following(self._lines)
@@ -213,21 +214,21 @@ class RecordsLeaf(Leaf):
                 if not gone:
                     send(request, *self.failed(error, request))
                 return
-            saved = query.get("download", ["0"])[-1] not in ("", "0")
-            request.setHeader(b"content-type", b"application/x-ndjson")
+            ending, kind, written = form_of(query.get("download", [""])[-1])
+            request.setHeader(b"content-type", kind)
             request.setHeader(b"cache-control", b"no-store")
-            if saved:
+            if ending:
                 name = "".join(char for char in query["topic"][-1] if char.isalnum() or char in "._-")
-                request.setHeader(b"content-disposition", f'attachment; filename="{name}.jsonl"'.encode())
+                request.setHeader(b"content-disposition", f'attachment; filename="{name}.{ending}"'.encode())
 
-            def form(line: SearchLine) -> object | None:
+            def form(line: SearchLine) -> bytes:
                 self.reader(request)
-                return line.get("record") if saved else line
+                return written(line)
 
             try:
                 if not gone:
-                    await JsonLines(request, lines).send(first, form)
-            except NebulaError:  # the user was removed, or has another password
+                    await SentLines(request, lines).send(first, form)
+            except NebulaError:  # the user was removed, or has another password; or a download would lack records
                 if request.channel is not None:
                     request.channel.forceAbortClient()
             await lines.aclose()  # type: ignore[attr-defined]
@@ -263,6 +264,8 @@ class ActionsLeaf(Leaf):
                 raise ForeignRequest("This request does not come from the console.")
             try:
                 body = json.load(cast(IO[bytes], request.content))
+                # Python reads NaN, endless numbers and halves of characters, which JSON in UTF-8 does not have.
+                json.dumps(body, ensure_ascii=False, allow_nan=False).encode()
             except (ValueError, RecursionError):
                 body = None
             return await self.console().act(name, body, reader)
@@ -283,7 +286,13 @@ class Api(Resource):
 
     def getChild(self, path: bytes, request: Request) -> Resource:
         """All that has no place of its own."""
-        return self._answers
+        return self._answers if path or request.postpath else self
+
+    def render_GET(self, request: Request) -> int:
+        """/api itself names what is below it."""
+        paths = [f"/api/{name}" for name in (*ApiPages.__annotations__, "records")]
+        send(request, 200, encoded({"paths": paths}))
+        return NOT_DONE_YET
 
     def close(self) -> None:
         """End what goes on."""
@@ -312,8 +321,3 @@ def queried(request: Request) -> dict[str, list[str]]:
         name.decode("utf-8", "replace"): [value.decode("utf-8", "replace") for value in values]
         for name, values in (request.args or {}).items()
     }
-
-
-def encoded(answer: object) -> bytes:
-    """An answer as JSON. :raises ValueError: it has an endless number, which no browser can read."""
-    return json.dumps(answer, ensure_ascii=False, separators=(",", ":"), allow_nan=False).encode("utf-8", "replace")

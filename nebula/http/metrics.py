@@ -106,6 +106,25 @@ METRICS: dict[str, MetricInfo] = {
     "nebula_reactor_stall_seconds": MetricInfo(
         "histogram", (), "How late the node's timer came: for so long it stood still."
     ),
+    "nebula_long_turns": MetricInfo(
+        "counter",
+        (),
+        "How often the node computed for more than 50 ms without a look at its sockets. Its log says on what.",
+    ),
+    "nebula_trouble": MetricInfo(
+        "gauge",
+        ("kind", "about"),
+        "1 for each thing that `nebula doctor` wants somebody to see to: a clock, certificate, disk, restore, group, transaction or turn.",
+    ),
+    "nebula_clock_ahead_seconds": MetricInfo(
+        "gauge", (), "By how much the node's clock is ahead of those of a majority; 0 while they agree within 5 s."
+    ),
+    "nebula_certificate_left_seconds": MetricInfo(
+        "gauge", (), "Time until the first of your own certificates ends that the node shows to clients."
+    ),
+    "nebula_transaction_open_seconds_max": MetricInfo(
+        "gauge", (), "Age of the oldest open transaction in the partitions that this node leads."
+    ),
     "nebula_ready": MetricInfo(
         "gauge", (), "1 from the node's registration until it stops. /readyz also asks for its replicas."
     ),

@@ -19,8 +19,9 @@ from twisted.web.resource import Resource
 from twisted.web.server import NOT_DONE_YET, Request, Site
 
 from nebula.addresses import is_address, is_loopback
-from nebula.http.api import CHALLENGE, Api, ConsoleSource, who
+from nebula.http.api import CHALLENGE, Api, ConsoleSource, send, who
 from nebula.http.console import mount
+from nebula.http.downloads import encoded
 from nebula.http.events import Events
 from nebula.http.metrics import MetricsSnapshot, render
 from nebula.http.source import NodeSource
@@ -37,6 +38,8 @@ MOST_AT_ONCE = 8
 turn of the event loop."""
 MOST_SENT = 4 << 20
 """Bytes of one request's body: a record that is published from the console."""
+MOST_HEARD = 128 << 20
+"""A request that goes on beyond so many bytes loses its connection without an answer."""
 INDEX = b"""<!doctype html><title>Nebula</title><h1>Nebula</h1><ul><li><a href="healthz">healthz</a><li><a href="readyz">readyz</a>
 <li><a href="metrics">metrics</a><li><a href="events">events</a></ul>
 """
@@ -103,6 +106,13 @@ class SmallRequest(Request):
         """Answer it, once the password is checked that came with it."""
         if not self.channel.transport.takes_one_more():  # type: ignore[union-attr,attr-defined]
             return
+        if self._taken > MOST_SENT:
+            text = {
+                "code": "NEB-2401",
+                "text": "The request is too large.",
+                "todo": f"Send {MOST_SENT >> 20} MiB at most.",
+            }
+            return send(self, 413, encoded({"error": text}))
         site: Any = self.channel.site  # type: ignore[union-attr,attr-defined]
         proof = site.prove(*who(self)) if self.path not in OPEN and not site.sends_on(self) else None
         if proof is None:
@@ -114,11 +124,11 @@ class SmallRequest(Request):
         proof.addCallback(lambda _none: None if gone else answer())
 
     def handleContentChunk(self, data: bytes) -> None:
-        """Take a part of its body, or end its connection."""
+        """Take a part of its body. One that is too long is read on without being kept, for most clients hear no answer before."""
         self._taken += len(data)
         if self._taken <= MOST_SENT:
             super().handleContentChunk(data)
-        elif self.channel is not None:
+        elif self._taken > MOST_HEARD and self.channel is not None:
             self.channel.forceAbortClient()
 
 

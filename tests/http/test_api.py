@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import json
 from typing import Any
+from unittest import mock
 
 from twisted.internet.defer import Deferred, succeed
+from twisted.web.http import Request
 
 from nebula.broker.console.tables import BadQuestion
 from nebula.http.events import MAX_STREAMS
-from nebula.http.server import MOST_SENT, HttpServer
+from nebula.http.server import MOST_HEARD, MOST_SENT, HttpServer
 from tests.http.test_server import SiteCase
 
 
@@ -36,7 +38,7 @@ class FakeConsole:
             yield {"record": {"offset": number}}
             if query["topic"] == ["live"]:
                 await self.more
-        yield {"searched": {"done": True}}
+        yield {"searched": {"done": True, "why": "end"}}
 
     async def answer(self, path: list[str], query: Any, reader: str) -> dict[str, Any]:
         if path == ["wrong"]:
@@ -129,7 +131,7 @@ class ApiTests(SiteCase):
         status, body = self.answer("/api/records?topic=a")
         self.assertEqual(status, 200)
         self.assertEqual(body.count('{"record":{"offset":'), 3)
-        self.assertIn('{"searched":{"done":true}}\n', body)
+        self.assertIn('{"searched":{"done":true,"why":"end"}}\n', body)
         head, _, body = self.ask("/api/records?topic=a/b&download=1").value().decode().partition("\r\n\r\n")
         self.assertIn('filename="ab.jsonl"', head)
         self.assertNotIn("searched", body)
@@ -162,12 +164,27 @@ class ApiTests(SiteCase):
     def test_long_bodies(self) -> None:
         """Broken: whoever reaches the port fills the node's disk with the body of one request."""
         protocol, transport = self.connect()
-        protocol.dataReceived(b"POST /api/actions/publish HTTP/1.1\r\nHost: x\r\nContent-Length: 99999999\r\n\r\n")
-        for _ in range(MOST_SENT >> 20):
-            self.assertFalse(transport.aborted)
-            protocol.dataReceived(bytes(1 << 20))
-        protocol.dataReceived(b"1")
-        self.assertTrue(transport.aborted)
+        protocol.dataReceived(b"POST /api/actions/publish HTTP/1.1\r\nHost: x\r\nContent-Length: 999999999\r\n\r\n")
+        with mock.patch.object(Request, "handleContentChunk") as kept:
+            for _ in range(MOST_HEARD >> 20):
+                self.assertFalse(transport.aborted)
+                protocol.dataReceived(bytes(1 << 20))
+            protocol.dataReceived(b"1")
+        self.assertEqual((transport.aborted, kept.call_count), (True, MOST_SENT >> 20))
+
+    def test_what_is_no_parameter(self) -> None:
+        """Broken: a script that sends too much hears nothing, or what no JSON has ends in a traceback."""
+        own = "Content-Type: application/json\r\nX-Nebula-Console: 1\r\n"
+        status, said = self.act(own, " " * (MOST_SENT + 1))
+        self.assertEqual((status, "4 MiB at most" in said), (413, True))
+        for body in ('{"value": "\\ud800"}', '{"to": NaN}', '{"to": 1e999}', '{"\\udc00": 1}'):
+            self.assertIn('"body":null', self.act(own, body)[1])
+
+    def test_the_top(self) -> None:
+        """Broken: whoever opens /api, which the manual names, is told that only HEAD is allowed."""
+        for path in ("/api", "/api/"):
+            status, body = self.answer(path)
+            self.assertEqual((status, "/api/cluster" in json.loads(body)["paths"]), (200, True))
 
     def test_streams_are_bounded_and_end(self) -> None:
         """Broken: forgotten pages take a node's connections, or its stop waits for them."""

@@ -80,4 +80,4 @@ class FileTests(SynchronousTestCase):
 
     def test_small(self) -> None:
         """Broken: the console takes seconds to open through a slow tunnel."""
-        self.assertLess(sum(len(compress((FOLDER / name).read_bytes())) for name in OWN), 60_000)
+        self.assertLess(sum(len(compress(b"".join(self.fetch(f"console/{name}").written))) for name in OWN), 60_000)

@@ -42,6 +42,9 @@ class TurnClock(Clock):
     def wall_ms(self) -> int:
         return 1000
 
+    def doubt_ms(self) -> int:
+        return 0
+
     def turn(self) -> None:
         """Make the calls that are due now, and not those that they ask for."""
         due, self.calls = self.calls, []

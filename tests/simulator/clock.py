@@ -62,6 +62,9 @@ class BootClock:
         """The wall clock, which is never wrong here."""
         return int(self._clock.now * 1000)
 
+    def doubt_ms(self) -> int:
+        return 0
+
     def callLater(self, delay: float, call: Callable[..., object], /, *args: object) -> SimulatedTimer:
         timer = SimulatedTimer(lambda: call(*args))
         self._later(delay, timer.run)

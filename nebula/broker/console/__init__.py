@@ -15,7 +15,8 @@ What is made of it:
 - `report_rounds`: asks all nodes. `node_snapshot`: what one node has told. `cluster_snapshot`: all news, joined. `partition_health`: how
   one partition is. `partition_words`: how many there are.
 - `merged_events`: the events of all nodes. `bundles`: events in sentences.
-- `cluster`, `raft`, `topics`, `groups`: what the paths answer. `cluster` also says whether all is well, and what may be stopped.
+- `cluster`, `raft`, `topics`, `groups`, `transactions`: what the paths answer. `cluster` also says whether all is well, and what may be
+  stopped.
 - `permissions`: who may do what, and which rights nobody needs. `granting`: rights are given and taken away.
 - `search`, `partition_search`, `record_filter`: records that somebody looks for. `console_users`: who looks, and what they may.
 - `actions`, `node_removal`: what can be changed. `internal_calls`: the calls that are made for that. `patience`: leaders may move

@@ -76,10 +76,13 @@ class Actions:
         known = self._snapshot.state.topics.topics.get(topic)
         if known is None:
             raise no_topic(topic, self._snapshot)
-        if partition is not None and partition not in range(len(known.partitions)):
+        if partition is not None and (type(partition) is not int or partition not in range(len(known.partitions))):
             raise BadQuestion(f"{topic} has no partition {partition!r}.", f"It has 0 to {len(known.partitions) - 1}.")
         key, value = (None if body.get(name) is None else text(body, name).encode() for name in ("key", "value"))
-        headers = tuple((text(row, "name"), text(row, "value").encode()) for row in body.get("headers") or ())
+        rows = body.get("headers") or []
+        if not isinstance(rows, list) or not all(isinstance(row, Mapping) for row in rows):
+            raise BadQuestion(f"headers is {rows!r}.", 'It is a list: [{"name": "trace", "value": "4bf9"}].')
+        headers = tuple((text(row, "name"), text(row, "value").encode()) for row in rows)
         words = ["nebula", "topic", "produce", topic]
         words += ["-k", text(body, "key")] if key is not None else []
         words += ["-p", str(partition)] if partition is not None else []
@@ -94,7 +97,7 @@ class Actions:
 
     async def _create(self, body: Mapping[str, Any], reader: Caller, doing: bool) -> ActionOutcome:
         topic, configs = text(body, "topic"), _plain(body)
-        partitions, replicas = (whole(body, name, -1) for name in ("partitions", "replicas"))
+        partitions, replicas = (whole(body, name, -1, (1 << 15) - 1) for name in ("partitions", "replicas"))
         row = {
             "name": topic, "num_partitions": partitions, "replication_factor": replicas, "assignments": [],
             "configs": [{"name": name, "value": str(value)} for name, value in configs.items()],
@@ -172,6 +175,10 @@ class Actions:
         known = self._snapshot.state.topics.topics.get(topic)
         if known is None:
             raise no_topic(topic, self._snapshot)
+        strange = sorted(to.keys() - map(str, range(len(known.partitions)))) if isinstance(to, Mapping) else []
+        if strange or to == {}:
+            said = f"{topic} has no partition {strange[0]!r}." if strange else "to names no partition."
+            raise BadQuestion(said, f"It has 0 to {len(known.partitions) - 1}.")
         coordinator = partial(self._coordinator, group)
         told = await self._internal_calls.group(coordinator, group)
         before = {
@@ -211,12 +218,14 @@ class Actions:
         if isinstance(to, Mapping):
             if str(index) not in to:
                 return None
+            if to[str(index)] is None:
+                raise BadQuestion(f"The offset of partition {index} is null.", "It is a whole number.")
             start, end, _size = await self._span(topic, index, 0, 1 << 62)
             return min(max(start, whole(to, str(index), 0)), end)  # beyond them the group could not read on
         if to in ("earliest", "latest"):
             start, end, _size = await self._span(topic, index, 0, 1 << 62)
             return int(start if to == "earliest" else end)
-        if isinstance(to, int | float) and not isinstance(to, bool):
+        if isinstance(to, int | float) and not isinstance(to, bool) and 0 <= to < 1 << 40:
             return int((await self._span(topic, index, int(to * 1000), 1 << 62))[0])
         raise BadQuestion(
             f"to is {to!r}.", "It is earliest, latest, a moment in seconds, or an offset for each partition."

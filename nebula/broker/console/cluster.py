@@ -16,6 +16,7 @@ from nebula.broker.console.partition_words import partitions_in_words
 from nebula.broker.console.percentiles import percentile_ms
 from nebula.broker.console.report_types import NodeGauges
 from nebula.broker.control.links import Links
+from nebula.broker.watch.troubles import filling
 from nebula.errors.words import counted
 from nebula.http.answers.cluster import (
     ClusterHealth,
@@ -26,6 +27,7 @@ from nebula.http.answers.cluster import (
     NodesAnswer,
     NodeState,
     StopAnswer,
+    Trouble,
     Verdict,
     VerdictStatus,
 )
@@ -46,7 +48,8 @@ class ClusterAnswers:
 
     def seen(self) -> list[NodeSeen]:
         """The nodes of the cluster, and whether they are there."""
-        return [self._one(name) for name in self._snapshot.news]
+        snapshot = self._snapshot  # its news may be of before a node was removed
+        return [self._one(name) for name in snapshot.news if name in snapshot.state.nodes or name == snapshot.me]
 
     def _one(self, name: NodeName) -> NodeSeen:
         news = self._snapshot.news[name]
@@ -81,12 +84,14 @@ class ClusterAnswers:
         name, snapshot = seen.name, self._snapshot
         news, rate = snapshot.news[name], snapshot.rate(node=name)
         now = news.now
+        turns, longest = now.get("long_turns", (None, None))
         return {
             "version": news.about["version"], "kernel": news.about.get("kernel"), "kernel_reason": news.about.get("kernel_reason"),
             "ready": now["ready"], "leads": snapshot.totals.leads[name],
             "replicas": len(news.replicas) - len(news.replicas.keys() & snapshot.internal()),
             "disk_used": seen.disk_used, "disk_free_bytes": now["disk_free"], "disk_full": now["disk_full"],
             "log_bytes": sum(replica.nbytes for replica in news.replicas.values()),
+            "long_turns": turns, "longest_turn": longest,
             "sync_ms": percentile_ms(news.histograms.get("sync", [])), "stall_ms": now["stall_ms"], "clients": now["clients"],
             "published_per_s": per_s(rate, 0), "read_per_s": per_s(rate, 2), "may_stop": not snapshot.totals.needed[name],
         }  # fmt: skip
@@ -122,15 +127,25 @@ class ClusterAnswers:
         """May these nodes be stopped?"""
         return may_stop(names, self.seen(), self._snapshot.health.values())
 
+    def _troubles(self) -> list[Trouble]:
+        """What the nodes have judged, each once, the most urgent first. Those of earlier releases only tell how full their disks are."""
+        found: dict[tuple[str, str, str], Trouble] = {}
+        for name in sorted(self._snapshot.heard):
+            now = self._snapshot.news[name].now
+            for each in now["troubles"] if "troubles" in now else filling(name, now["disk_free"], now["disk_size"]):
+                found.setdefault((each["kind"], each["about"], "" if each["kind"] == "clock" else each["text"]), each)
+        return sorted(found.values(), key=lambda each: (each["status"] != "bad", each["kind"] in ASIDE))
+
     def cluster(self) -> ClusterHealth:
         """The overview."""
         seen, snapshot = self.seen(), self._snapshot
         totals = snapshot.totals
-        states = totals.states
+        states, troubles = totals.states, self._troubles()
         rate = snapshot.rate()
         acks = [news.histograms["ack"] for news in snapshot.news.values() if "ack" in news.histograms]
         return {
-            "verdict": verdict(seen, *(list(listed.values()) for listed in (totals.dead, totals.tight, totals.few))),
+            "verdict": verdict(seen, [*totals.dead.values()], [*totals.tight.values()], [*totals.few.values()], troubles),
+            "troubles": troubles,
             "nodes": [self._node(node) for node in seen],
             "partitions": {
                 "total": sum(len(topic.partitions) for topic in snapshot.visible()),
@@ -155,8 +170,8 @@ def _used(now: NodeGauges) -> float:
 # it.
 
 SHOWN = 3
-FULL = 0.9
-"""From here on a disk is said to fill up."""
+ASIDE = ("group", "turn")
+"""Troubles that are shown, and leave the verdict as it is: the cluster does its work, and nothing gets worse by waiting."""
 
 
 class NodeSeen(NamedTuple):
@@ -178,12 +193,13 @@ class NodeSeen(NamedTuple):
 
 
 def verdict(
-    nodes: Sequence[NodeSeen], dead: Sequence[PartitionHealth], tight: Sequence[PartitionHealth], few: Sequence[PartitionHealth] = ()
+    nodes: Sequence[NodeSeen], dead: Sequence[PartitionHealth], tight: Sequence[PartitionHealth], few: Sequence[PartitionHealth] = (),
+    troubles: Sequence[Trouble] = (),
 ) -> Verdict:  # fmt: skip
     """The most urgent cause.
 
     :param dead: partitions that nobody leads. :param tight: those that one more failure stops.
-    :param few: those that stop with a node, for they have fewer than three replicas.
+    :param few: those that stop with a node, for they have fewer than three replicas. :param troubles: the most urgent first.
     """
     older = [node.name for node in nodes if node.is_older]
     if older:
@@ -206,15 +222,15 @@ def verdict(
         )
         text = f"The disk of {' and '.join(full)} is full: {rest}."
         return _said("bad", text, "Free space there, or let retention delete more. No restart is needed.")
+    trouble = next((each for each in troubles if each["kind"] not in ASIDE), None)
+    if trouble is not None and (trouble["status"] == "bad" or not missing):
+        works = "Everything works. " if trouble["kind"] == "disk" else ""
+        return _said(trouble["status"], works + trouble["text"], trouble["todo"])
     if missing:
         what = "publishing" if any(each.place.topic for each in tight) else "the controller"
         harm = f"stops {what}" if tight else _stops(few) or "does no harm"
         text = f"Everything works. One more failure {harm}: {gone}."
         return _said("warn", text, f"{start} Stop no other node." if tight else start)
-    filling = [f"{node.name} ({node.disk_used:.0%})" for node in nodes if (node.disk_used or 0) >= FULL]
-    if filling:
-        text = f"Everything works. The disk of {' and '.join(filling)} fills up."
-        return _said("warn", text, "Free space, or let retention delete more, before it is full.")
     if tight:
         text = f"Everything works. Replicas of {some(tight)} are catching up: one more failure stops them."
         return _said("warn", text, "Wait until they have. Stop no node.")

@@ -27,7 +27,7 @@ from nebula.broker.console.console_users import ConsoleUsers
 from nebula.broker.console.event_archive import ArchivedPeriod
 from nebula.broker.console.granting import Granter
 from nebula.broker.console.group_reports import GroupReports
-from nebula.broker.console.groups import DescribeGroup, GroupAnswers
+from nebula.broker.console.groups import GroupAnswers
 from nebula.broker.console.internal_calls import FORM as ERRAND
 from nebula.broker.console.internal_calls import InternalCalls
 from nebula.broker.console.merged_events import MergedEvents
@@ -44,6 +44,7 @@ from nebula.broker.console.search import Search, asked
 from nebula.broker.console.tables import BadQuestion, moment, near, number, one, patch
 from nebula.broker.console.topics import TopicAnswers, no_topic
 from nebula.broker.console.traffic_history import joined
+from nebula.broker.console.transactions import transactions
 from nebula.broker.control.links import Links
 from nebula.broker.kafka.calls import Calls
 from nebula.broker.kafka.connection import ANONYMOUS, Caller
@@ -70,6 +71,8 @@ PATIENCE_S = 2.0
 LONG_S = 5.0
 """Seconds that a question about the past may take: a node reads its files for it."""
 MOST_SEARCHES = 4
+AskNode = Callable[[NodeName, str, object], Awaitable[Any]]
+"""Makes a call to a node, which may be this one."""
 
 
 class Console:
@@ -100,16 +103,12 @@ class Console:
             broker.cluster.me.node, lambda: broker.cluster.state, broker.reactor.seconds, broker.cluster.is_there
         )
         permissions = PermissionAnswers(
-            self._snapshot,
-            broker.rights,
-            broker.reactor,
-            lambda node: within(broker.reactor, PATIENCE_S, self._ask(node, "needed", None)),
+            self._snapshot, broker.rights, broker.reactor, lambda node: self._ask_briefly(node, "needed", None)
         )
         self._answers = AnswersByPath(
-            self._snapshot, events, links,
-            lambda node, group: within(broker.reactor, PATIENCE_S, self._ask(node, "group", group)), self._rights, self._me, readers,
+            self._snapshot, events, links, self._ask_briefly, self._rights, self._me, readers,
             lambda node, since, until: within(broker.reactor, LONG_S, self._ask(node, "past", [int(since * 1000), int(until * 1000)])),
-            lambda: broker.identity.cluster, permissions, chaos,
+            broker, permissions, chaos,
         )  # fmt: skip
         self._followers = LiveStreams(events, self._answer)
         self._rounds = ReportRounds(
@@ -151,6 +150,9 @@ class Console:
         if name == self._broker.cluster.me.node:
             return self._calls.answer(call, params)
         return self._broker.peers.call(name, call, params)
+
+    def _ask_briefly(self, name: NodeName, call: str, params: object) -> Deferred[Any]:
+        return within(self._broker.reactor, PATIENCE_S, self._ask(name, call, params))
 
     def _rights(self, reader: Caller) -> ConsoleRights:
         """What the reader may do here."""
@@ -260,7 +262,10 @@ class Console:
                 "This node's console changes nothing.", "Start the node with --console write, or use the command.", 403
             )
         if not isinstance(body, dict):
-            raise BadQuestion("The parameters are no JSON object.", 'Send {"topic": "orders"}, say.')
+            raise BadQuestion(
+                "The parameters are no JSON object of whole characters and finite numbers.",
+                'Send {"topic": "orders"}, say.',
+            )
         await self._rounds.fresh()
         with self._readers.without_suggestions(reader):
             answer = await self._actions.act(name, body, reader)
@@ -280,24 +285,21 @@ AnswerBody = dict[str, Any]
 
 
 class AnswersByPath:
-    """Answers: which path of the console's API is answered by what. `nebula.http.answers` has their types.
-
-    All that is read once.
-    """
+    """Which path of the console's API is answered by what, of those that are read once. `nebula.http.answers` has their types."""
 
     def __init__(
-        self, snapshot: ClusterSnapshot, events: MergedEvents, links: Links, group: DescribeGroup,
+        self, snapshot: ClusterSnapshot, events: MergedEvents, links: Links, ask: AskNode,
         rights: Callable[[Caller], ConsoleRights], me: Callable[[Caller], ReaderAnswer], readers: ConsoleUsers,
-        past: ReadArchive, cluster: Callable[[], str], permissions: PermissionAnswers, chaos: Chaos,
+        past: ReadArchive, broker: ServiceHost, permissions: PermissionAnswers, chaos: Chaos,
     ) -> None:  # fmt: skip
-        """:param group: asks a coordinator for a group. :param rights: what a reader may do. :param me: the same, and how to connect.
-        :param past: asks a node for its past. :param cluster: gives the cluster's id."""
+        """:param rights: what a reader may do. :param me: the same, and how to connect.
+        :param past: asks a node for its past."""
         self._snapshot = snapshot
         self._events = events
         self._rights = rights
         self._readers = readers
-        self._id = cluster
-        self._groups = GroupAnswers(snapshot, group)
+        self._broker = broker
+        self._groups = GroupAnswers(snapshot, lambda node, group: ask(node, "group", group))
         self._cluster = ClusterAnswers(snapshot, links, events.gone)
         self._topics = TopicAnswers(snapshot, self._groups.readers)
         history, raft = HistoryAnswers(snapshot, past, time.time), RaftAnswers(snapshot)
@@ -314,6 +316,10 @@ class AnswersByPath:
             "groups": lambda query, reader: self._groups.rows(
                 query, lambda name: readers.sees(reader, Resource.GROUP, name)
             ),
+            "transactions": lambda query, reader: transactions(
+                snapshot, lambda node: ask(node, "transactions", None), self._groups.readers(),
+                lambda name: readers.sees(reader, Resource.TRANSACTIONAL_ID, name), query,
+            ),
             "history": lambda query, _reader: history.history(query),
             "timeline": lambda query, _reader: timeline(events.events(), query),
             "events": lambda query, _reader: {"entries": [each.told for each in events.after(one(query, "after"))]},
@@ -321,7 +327,7 @@ class AnswersByPath:
             "users": permissions.users,
             "may": lambda query, _reader: permissions.may(query),
             "chaos": lambda _query, _reader: chaos.told(),
-        }
+        }  # fmt: skip
         self._things: ApiThings = {"topics": self._topic, "groups": lambda name, _reader: self._groups.one(name)}
 
     async def answer(self, path: list[str], query: Query, reader: Caller) -> AnswerBody:
@@ -340,7 +346,7 @@ class AnswersByPath:
         else:
             hint = near(path[0], self._pages) or "The manual lists the paths of the console's API."
             raise BadQuestion(f"There is no /api/{'/'.join(path)}.", hint, 404)
-        now: AnswerMoment = {"at": round(time.time(), 3), "last_event": self._events.place}
+        now: AnswerMoment = {"at": self._broker.wall_ms() / 1000, "last_event": self._events.place}
         return {**now, **answer}
 
     async def _topic(self, name: str, reader: Caller) -> TopicAnswer:
@@ -353,9 +359,9 @@ class AnswersByPath:
     def _overview(self, reader: Caller) -> ClusterAnswer:
         snapshot = self._snapshot
         return {
-            "cluster": self._id(), "seen_from": snapshot.me, "version": __version__, **self._cluster.cluster(),
+            "cluster": self._broker.identity.cluster, "seen_from": snapshot.me, "version": __version__, **self._cluster.cluster(),
             "history": joined(news.beats for news in snapshot.news.values()), "worst_lag": self._groups.worst(),
-            "groups_incomplete": self._groups.incomplete(),
+            "groups_incomplete": self._groups.incomplete() or self._groups.unmeasured(),
             "lately": lately(self._events.events()), "console": self._rights(reader),
         }  # fmt: skip
 
@@ -374,10 +380,7 @@ ReadArchive = Callable[[NodeName, float, float], Awaitable[Any]]
 
 
 class HistoryAnswers:
-    """What /api/history answers: the cluster at a moment of the past, and what happened from there on, from the memories of all nodes.
-
-    Answers about the past.
-    """
+    """What /api/history answers: the cluster at a moment of the past, and what happened from there on, from the memories of all nodes."""
 
     def __init__(self, snapshot: ClusterSnapshot, ask: ReadArchive, wall_s: Callable[[], float]) -> None:
         self._snapshot = snapshot
@@ -488,8 +491,6 @@ class LiveStreams:
     """Streams of events and of answers that change. After each look at the cluster, each follower is told what is new to it.
 
     An answer that several follow is made once a round.
-
-    All streams of this node.
     """
 
     log = Logger()

@@ -17,6 +17,7 @@ from nebula.broker.network.gossip import GossipProtocol
 from nebula.broker.network.peers import Peers
 from nebula.broker.process.counters import Stalls
 from nebula.broker.settings import SETTABLE, NodeSettings
+from nebula.broker.watch.troubles import Troubles
 from nebula.model import NodeName
 
 PRODUCE = wire.NUMBERS["Produce"]
@@ -61,7 +62,8 @@ class Gauges:
     """Reads them off a node's parts."""
 
     def __init__(
-        self, cluster: ClusterView, data: DataDirectory, server: NodeServer, stalls: Stalls, peers: Peers, gossip: GossipProtocol
+        self, cluster: ClusterView, data: DataDirectory, server: NodeServer, stalls: Stalls, peers: Peers, gossip: GossipProtocol,
+        troubles: Troubles,
     ) -> None:  # fmt: skip
         self._cluster = cluster
         self._data = data
@@ -69,10 +71,12 @@ class Gauges:
         self._stalls = stalls
         self._peers = peers
         self._gossip = gossip
+        self._troubles = troubles
 
     def read(self) -> NodeGauges:
         """All of them."""
-        disk = os.statvfs(self._data.path)
+        disk, turns = os.statvfs(self._data.path), self._troubles.turns.lately()
+        longest = max(turns, key=lambda turn: turn.seconds, default=None)
         return {
             "at": round(time.time(), 3), "ready": self._cluster.caught_up, "clients": len(self._server.connections),
             "stall_ms": round(self._stalls.max_s * 1000, 1), "disk_free": disk.f_bavail * disk.f_frsize,
@@ -80,7 +84,8 @@ class Gauges:
             "histograms": {
                 "sync": list(self._data.log_syncs.timing.counts), "ack": list(self._server.timings[PRODUCE].counts),
             },
-            "links": self._links(),
+            "links": self._links(), "troubles": self._troubles.all(),
+            "long_turns": (len(turns), f"{longest.seconds * 1000:.0f} ms in {longest.doing}" if longest else None),
         }  # fmt: skip
 
     def _links(self) -> dict[NodeName, tuple[bool, str]]:

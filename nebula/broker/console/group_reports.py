@@ -4,8 +4,8 @@ trouble."""
 from __future__ import annotations
 
 import time
-from collections import deque
-from collections.abc import Iterable, Mapping
+from collections import Counter, deque
+from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
 from nebula.broker.console.report_types import GroupNumbers, GroupPortrait, GroupReport
@@ -13,6 +13,7 @@ from nebula.broker.coordinators.consumer_groups import Coordinators
 from nebula.broker.coordinators.group_shard import AnyGroup
 from nebula.broker.coordinators.lag import ROUND_S, LagWatch, PartitionLag
 from nebula.broker.process.turns import Pace
+from nebula.broker.watch.troubles import unread
 from nebula.cluster.groups.assigned import AssignedGroup
 from nebula.cluster.groups.assigned.description import awaited_members
 from nebula.cluster.groups.classic.consumer import reads_of
@@ -34,8 +35,8 @@ PATIENCE_S = 0.2
 """Seconds to wait for the lag of now. A leader that hangs must not hold up what else this node has to tell."""
 OLD_S = 2 * ROUND_S
 """Seconds after which a lag is not of now any more."""
-UNITS = 20
-"""Work of one group's row, in microseconds."""
+UNITS, PART_UNITS = 20, 3
+"""Work of one group's row, and of each of its partitions, in microseconds."""
 Point = tuple[float, int]
 """Seconds since 1970, and the lag in records."""
 
@@ -43,7 +44,8 @@ Point = tuple[float, int]
 class GroupReports:
     """Reads them off the coordinators."""
 
-    def __init__(self, coordinators: Coordinators, lag: LagWatch) -> None:
+    def __init__(self, coordinators: Coordinators, lag: LagWatch, wall_ms: Callable[[], int]) -> None:
+        self._wall_ms = wall_ms
         self._coordinators = coordinators
         self._lag = lag
         self._rows: list[PartitionLag] = []
@@ -57,12 +59,9 @@ class GroupReports:
         found: dict[str, GroupReport] = {}
         for shard in self._coordinators.shards():
             for name, group in list(shard.groups.items()):
-                found[name] = {
-                    **self._numbers(group),
-                    "members": len(group.members),
-                    "partitions": len(self._parts(group)),
-                }
-                if pace.spend(UNITS):
+                parts = self._parts(group)
+                found[name] = {**self._numbers(group), "members": len(group.members), "partitions": len(parts)}
+                if pace.spend(UNITS + PART_UNITS * len(parts)):
                     await pace.rest()
         return found
 
@@ -84,7 +83,8 @@ class GroupReports:
     def _parts(self, group: AnyGroup) -> list[PartitionLag]:
         """Its lag by partition. What it has committed since the lag was measured counts."""
         if isinstance(group, ShareGroup):
-            return [part for part in self._by_group.get(group.name, ()) if (part.topic, part.partition) in group.places]
+            places = group.places
+            return [part for part in self._by_group.get(group.name, ()) if (part.topic, part.partition) in places]
         found = []
         for part in self._by_group.get(group.name, ()):
             committed = group.offsets.get((part.topic, part.partition))
@@ -94,23 +94,24 @@ class GroupReports:
 
     def _numbers(self, group: AnyGroup) -> GroupNumbers:
         parts = self._parts(group)
-        read = group.places if isinstance(group, ShareGroup) else group.offsets
-        known = len(parts) >= len(read)  # else some leader has not said how far its partition is
-        topics = sorted({topic for topic, _ in read} | (group.subscribed() or frozenset()))
-        by_topic: dict[str, list[PartitionLag]] = {}
+        read = Counter(topic for topic, _ in (group.places if isinstance(group, ShareGroup) else group.offsets))
+        by_topic: dict[str, list[PartitionLag]] = {topic: [] for topic in sorted({*read, *(group.subscribed() or ())})}
         for part in parts:
-            by_topic.setdefault(part.topic, []).append(part)
-        lags: dict[str, tuple[int, float] | None] = {topic: _lag(by_topic.get(topic, [])) for topic in topics}
-        lag, seconds = _lag(parts) if known and parts else (None, None)
+            by_topic[part.topic].append(part)
+        # Where parts are missing, some leader has not said how far its partition is.
+        lags = {topic: _lag(some) if len(some) >= read[topic] else None for topic, some in by_topic.items()}
+        lag, seconds = _lag(parts) if parts and len(parts) >= read.total() else (None, None)
         history = self._history.get(group.name, ())
         return {
             "group": group.name, "state": group.state, "topics": lags, "lag": lag, "seconds": seconds,
             "protocol": group.protocol_type if isinstance(group, AssignedGroup) else "classic",
-            "generation": group.generation, **trend(history), "trouble": self._trouble(group),
+            "generation": group.generation, **trend(history), "trouble": self._trouble(group, parts),
         }  # fmt: skip
 
-    def _trouble(self, group: AnyGroup) -> str | None:
+    def _trouble(self, group: AnyGroup, parts: list[PartitionLag]) -> str | None:
         """What somebody should know of the group, in a sentence."""
+        if not group.members and any(part.seconds for part in parts):
+            return unread(group, parts, self._wall_ms())
         now = self._coordinators.now()
         if isinstance(group, AssignedGroup):
             return _late(group, now)
@@ -137,7 +138,8 @@ class GroupReports:
         self.look()
         reads = _reads(group)
         readers = {(topic, index): who for who, places in reads.items() for topic in places for index in places[topic]}
-        lags = {(part.topic, part.partition): part for part in self._parts(group)}
+        parts = self._parts(group)
+        lags = {(part.topic, part.partition): part for part in parts}
         committed: dict[tuple[str, int], int] = {place: row.offset for place, row in group.offsets.items()}
         own = lags
         if isinstance(group, ShareGroup):  # its members share each partition, and nobody is behind alone

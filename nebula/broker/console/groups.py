@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterator
 
 from nebula.broker.console.cluster_snapshot import ClusterSnapshot
+from nebula.broker.console.group_reports import OLD_S
 from nebula.broker.console.report_types import GroupPortrait, GroupReport
 from nebula.broker.console.tables import BadQuestion, near, table
 from nebula.cluster.groups.records import TOPIC
@@ -57,17 +58,27 @@ class GroupAnswers:
         found: dict[str, list[TopicReader]] = {}
         for _name, row in self._all():
             for topic, lag in row["topics"].items():
-                if lag is not None:
-                    found.setdefault(topic, []).append({"group": row["group"], "lag": lag[0], "seconds": lag[1]})
+                records, seconds = lag or (None, None)
+                found.setdefault(topic, []).append({"group": row["group"], "lag": records, "seconds": seconds})
         return found
 
     def worst(self) -> WorstLag | None:
-        """The group that is latest; None if all are up to date."""
-        late = [(row["seconds"] or 0.0, row["lag"], row["group"]) for _name, row in self._all() if row["lag"]]
+        """The group that is latest; None if all are up to date.
+
+        Coordinators measure at different moments. So of those that are about equally late, it is the one with most records.
+        """
+        late = [(row["lag"], row["group"], row["seconds"] or 0.0) for _name, row in self._all() if row["lag"]]
         if not late:
             return None
-        seconds, records, group = max(late)
+        latest = max(seconds for _records, _group, seconds in late)
+        records, group, seconds = max(each for each in late if each[2] >= latest - min(OLD_S, latest / 2))
         return {"group": group, "records": records, "seconds": seconds}
+
+    def unmeasured(self) -> str | None:
+        """Says so if it is not known of some group how far it is behind."""
+        names = [row["group"] for _name, row in self._all() if row["lag"] is None and None in row["topics"].values()]
+        more = f" and {len(names) - 1:,} more" if len(names) > 1 else ""
+        return f"The lag of {min(names)}{more} is not measured yet." if names else None
 
     async def one(self, name: str) -> GroupAnswer:
         """All about a group. :raises BadQuestion: there is none of this name."""

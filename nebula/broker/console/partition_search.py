@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from bisect import bisect_right
 from collections.abc import Generator, Mapping
 from typing import Any, NamedTuple
 
@@ -12,8 +13,9 @@ from nebula.broker.console.record_filter import RecordFilter
 from nebula.broker.process.jobs import JobRunner
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas
+from nebula.cluster.partition_transactions import PartitionTransactions
 from nebula.decoders import CUT, Decoder, hidden, installed, shown
-from nebula.http.answers.records import RecordPart, RecordRow
+from nebula.http.answers.records import RecordPart, RecordRow, Uncommitted
 from nebula.model import Buffer, NebulaError, Offset, TopicPartition
 from nebula.records.batch import HEADER_SIZE, Header, walk
 from nebula.records.compression import decompress
@@ -25,7 +27,7 @@ PART_BYTES = 512 << 10
 STEP_S = 0.002
 """Seconds after which the thread lets the reactor have its turn."""
 MOST_FOUND = 1000
-"""Records that one piece gives."""
+"""Records that one piece gives. It ends where more would follow."""
 SPAN, LOOK = (str, int, int, int), (str, int, int, int, dict, bool)
 """What peers send with the calls "span" and "look"."""
 
@@ -48,6 +50,26 @@ class SearchedPiece(NamedTuple):
     nbytes: int
     oldest_ms: int
     """The smallest time of its batches: what comes before is older, as a rule."""
+
+
+class UncommittedRecords:
+    """Which batches of a piece belong to transactions that were aborted, or are open. It is a copy, for another thread."""
+
+    def __init__(self, transactions: PartitionTransactions, low: Offset, high: Offset) -> None:
+        self._open = dict(transactions.open)
+        self._aborted: dict[int, list[tuple[Offset, Offset]]] = {}
+        for producer_id, first, end in transactions.aborted.between(low, high):
+            self._aborted.setdefault(producer_id, []).append((first, end))
+
+    def state(self, header: Header) -> Uncommitted | None:
+        """None if its records count."""
+        if not header.is_transactional:
+            return None
+        offset, spans = header.base_offset, self._aborted.get(header.producer_id, [])
+        if offset >= self._open.get(header.producer_id, offset + 1):
+            return "open"
+        before = bisect_right(spans, offset, key=lambda span: span[0])
+        return "aborted" if before and offset < spans[before - 1][1] else None
 
 
 class PartitionSearcher:
@@ -87,7 +109,10 @@ class PartitionSearcher:
     def look(
         self, topic: str, partition: int, low: Offset, high: Offset, wanted: Mapping[str, Any], whole: bool
     ) -> Deferred[SearchedPiece]:
-        """Look through a partition from `low` on, up to `high` if a piece is as long. `whole`: cut nothing."""
+        """Look through a partition from `low` on, up to `high` if a piece is as long. `whole`: cut nothing.
+
+        Records of aborted and open transactions are marked if `wanted` has "marked". Nodes of earlier releases do not get them.
+        """
         replica = self._replica(topic, partition)
         low = max(low, replica.log_start)
         high = min(high, replica.high_watermark)
@@ -101,7 +126,9 @@ class PartitionSearcher:
             replica.damaged(error)
             raise NotHere(f"{topic}-{partition} cannot be read here: {error}") from error
         until = min(high, replica.log.read_to) if chunks else high
-        job = self._job(chunks, TopicPartition(topic, partition), (low, until), RecordFilter.of(wanted), whole)
+        uncommitted = UncommittedRecords(replica.producers.state.transactions, low, until)
+        place, marked = TopicPartition(topic, partition), bool(wanted.get("marked"))
+        job = self._job(chunks, place, (low, until), RecordFilter.of(wanted), whole, uncommitted, marked)
 
         def over(result: SearchedPiece | None, error: BaseException | None) -> None:
             if result is not None:
@@ -119,6 +146,8 @@ class PartitionSearcher:
         span: tuple[Offset, Offset],
         wanted: RecordFilter,
         whole: bool,
+        uncommitted: UncommittedRecords,
+        marked: bool,
     ) -> Generator[None, None, SearchedPiece]:
         """On the thread for searches."""
         if self._decoders is None:
@@ -130,17 +159,23 @@ class PartitionSearcher:
                 nbytes += header.size
                 if header.is_control:
                     continue
-                count += header.count
+                state = uncommitted.state(header)
+                for record in _wanted(chunk, at, header, wanted) if marked or state is None else ():
+                    if span[0] <= record.offset < span[1]:
+                        if len(found) == MOST_FOUND:
+                            count += record.offset - max(span[0], header.base_offset)
+                            return SearchedPiece(
+                                found, record.offset, count, nbytes, min(oldest, header.base_timestamp)
+                            )
+                        found.append(self._row(place, record, whole, state))
+                count += max(0, min(span[1], header.end_offset) - max(span[0], header.base_offset))
                 oldest = min(oldest, header.base_timestamp)
-                for record in _wanted(chunk, at, header, wanted):
-                    if span[0] <= record.offset < span[1] and len(found) < MOST_FOUND:
-                        found.append(self._row(place, record, whole))
                 if time.perf_counter() - began > STEP_S:
                     yield
                     began = time.perf_counter()
         return SearchedPiece(found, span[1], count, nbytes, oldest if count else 0)
 
-    def _row(self, place: TopicPartition, record: Record, whole: bool) -> RecordRow:
+    def _row(self, place: TopicPartition, record: Record, whole: bool, state: Uncommitted | None) -> RecordRow:
         """A record as the API has it."""
 
         def text(data: bytes | None, part: str) -> RecordPart | None:
@@ -151,7 +186,7 @@ class PartitionSearcher:
         return {
             "topic": place.topic, "partition": place.partition, "offset": record.offset, "ts": record.timestamp / 1000,
             "key": text(record.key, "key"), "value": text(record.value, "value"),
-            "headers": [{"name": name, "value": text(value, "header")} for name, value in record.headers],
+            "headers": [{"name": name, "value": text(value, "header")} for name, value in record.headers], "transaction": state,
         }  # fmt: skip
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any, NotRequired, TypedDict
 
+from nebula.http.answers.cluster import Trouble
 from nebula.http.answers.groups import GroupPartition, LagForecast, LagSeries, MemberRow, RebalanceRow
 from nebula.http.source import Event
 from nebula.model import GroupID, NodeName
@@ -40,6 +41,9 @@ class NodeGauges(TypedDict):
     """How many durations there were in each bucket, since the process began."""
     links: dict[NodeName, tuple[bool, str]]
     """For each other node: is there a connection for Raft, and what does gossip believe of it?"""
+    troubles: NotRequired[list[Trouble]]
+    long_turns: NotRequired[tuple[int, str | None]]
+    """How many there were lately, and the longest in words. Nodes of earlier releases tell neither these nor their troubles."""
 
 
 class GroupNumbers(LagForecast):

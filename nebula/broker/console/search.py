@@ -6,7 +6,11 @@ was found is told once no partition can have anything that comes before it.
 
 from __future__ import annotations
 
+import math
+from bisect import bisect_right
 from collections.abc import AsyncIterator, Awaitable, Callable
+from functools import partial
+from heapq import heappop, heappush
 from typing import Any, NamedTuple
 
 from nebula.broker.console.partition_search import PART_BYTES, SearchedPiece
@@ -25,6 +29,8 @@ LIVE_S = 0.5
 """Seconds between two looks for new records."""
 PIECE_BYTES = PART_BYTES // 2
 """A piece should be read at once, and sizes vary."""
+AT_ONCE = 100
+"""Partitions that are asked for their ends in one turn."""
 MOST_SAVED = 1_000_000
 """Records in one download."""
 AskPartition = Callable[[int, str, list[Any]], Awaitable[Any]]
@@ -84,12 +90,14 @@ class SearchRequest(NamedTuple):
     """Cut nothing."""
     offset: Offset | None = None
     """Where to begin in each partition."""
+    uncommitted: bool = False
+    """Records of aborted and open transactions, too."""
 
 
 def asked(query: Query, partitions: int, now_ms: int) -> SearchRequest:
     """What the parameters of a search say. :raises BadQuestion: one of them is not valid."""
     since, until = (moment(query, name, now_ms / 1000) for name in ("from", "to"))
-    download = one(query, "download") not in ("", "0")
+    download = one(query, "download") not in ("", "0")  # `nebula.http.downloads` gives them their form
     chosen = [
         number({"partition": [text]}, "partition", 0, 0, partitions - 1) for text in query.get("partition", []) if text
     ]
@@ -108,6 +116,7 @@ def asked(query: Query, partitions: int, now_ms: int) -> SearchRequest:
         wanted, sorted({*chosen}) or list(range(partitions)), order == "newest" and offset is None and not download,
         number(query, "limit", MOST_SAVED if download else 100, 1, MOST_SAVED if download else 10_000),
         one(query, "live") not in ("", "0") and not download, download, offset,
+        one(query, "uncommitted") not in ("", "0") and not download,
     )  # fmt: skip
 
 
@@ -123,6 +132,8 @@ class Search:
         self._limit = wish.limit
         self._found: list[RecordRow] = []
         """What waits until no partition can have anything that comes before it."""
+        self._open: dict[int, set[Offset]] = {}
+        """For each partition: records that a live search has passed over, because their transactions were open."""
         self._told = self._count = self._bytes = self._all = 0
 
     async def lines(self) -> AsyncIterator[SearchLine]:
@@ -150,10 +161,13 @@ class Search:
         ends = {part.index: part.end for part in parts}
         self._all = sum(part.high - part.low for part in parts)
         began = told = self._clock.seconds()
-        while any(not part.done for part in parts) and self._told < self._limit:
-            part = min((part for part in parts if not part.done), key=self._order)
+        left = [(self._order(part), part.index, part) for part in parts if not part.done]  # a heap
+        while left and self._told < self._limit:
+            part = heappop(left)[2]
             await self._piece(part)
-            for line in self._ready([part.reached for part in parts if not part.done]):
+            if not part.done:
+                heappush(left, (self._order(part), part.index, part))
+            for line in self._ready(left[0][0] if left else math.inf):
                 yield line
             now = self._clock.seconds()
             if now - told >= TELL_S:
@@ -164,11 +178,13 @@ class Search:
         while self._wish.live and self._told < self._limit:
             yield self._state()
             for index, end in ends.items():
+                if index in self._open:
+                    await self._look_again(index)
                 part = await self._part(index, end)
                 while not part.done:
                     await self._piece(part)
                 ends[index] = part.end
-            for line in self._ready([]):
+            for line in self._ready(math.inf):
                 yield line
             await pause(self._clock, LIVE_S)
 
@@ -177,27 +193,50 @@ class Search:
 
     async def _part(self, index: int, since: Offset | None = None) -> SearchedPartition:
         """A partition from the beginning of the time range on, or from an offset on."""
+        if index % AT_ONCE == AT_ONCE - 1:
+            await pause(self._clock)
         first = self._wish.offset if since is None else since
         low, high, each = await self._ask(index, "span", [self._wanted.from_ms, self._wanted.to_ms])
         return SearchedPartition(
             index, (low if first is None else max(low, first), high, each), self._newest and since is None
         )
 
-    async def _piece(self, part: SearchedPartition) -> None:
-        def look(low: Offset, high: Offset) -> Awaitable[SearchedPiece]:
-            return self._ask(part.index, "look", [low, high, self._wanted.said, self._wish.whole])
+    def _look(self, index: int, low: Offset, high: Offset) -> Awaitable[SearchedPiece]:
+        return self._ask(index, "look", [low, high, {**self._wanted.said, "marked": True}, self._wish.whole])
 
-        rows, count, nbytes = await part.piece(look)
-        self._found += rows
+    async def _piece(self, part: SearchedPartition) -> None:
+        rows, count, nbytes = await part.piece(partial(self._look, part.index))
+        self._take(rows)
         self._count += count
         self._bytes += nbytes
 
-    def _ready(self, reached: list[float]) -> list[SearchLine]:
-        """Take out what can be told now. `reached`: how far the partitions are that are not done."""
-        sign = -1 if self._newest else 1
+    async def _look_again(self, index: int) -> None:
+        """Take those records whose transactions have been committed since they were passed over."""
+        waiting = self._open.pop(index)
+        low, high = min(waiting), max(waiting) + 1
+        while low < high:
+            found = SearchedPiece(*await self._look(index, low, high))
+            self._take([row for row in found.records if row["offset"] in waiting])
+            low = max(found.until, low + 1)
+            if index in self._open:  # readers wait here, too
+                self._open[index].update(offset for offset in waiting if offset >= low)
+                return
+
+    def _take(self, rows: list[RecordRow]) -> None:
+        for row in rows:
+            state = row.setdefault("transaction", None)  # nodes of earlier releases do not say it
+            if state is None or self._wish.uncommitted:
+                self._found.append(row)
+            elif state == "open" and self._wish.live:
+                self._open.setdefault(row["partition"], set()).add(row["offset"])
+
+    def _ready(self, edge: float) -> list[SearchLine]:
+        """Take out what can be told now. `edge`: how far the last of the partitions is, in the order of the search."""
+        sign, room = -1 if self._newest else 1, self._limit - self._told
+        if edge == -math.inf and len(self._found) < 2 * room:  # a partition is still to be begun
+            return []
         self._found.sort(key=lambda row: sign * row["ts"])  # stable: within a partition the order of offsets stays
-        edge = min((sign * each for each in reached), default=float("inf"))
-        ready = [row for row in self._found if sign * row["ts"] <= edge][: self._limit - self._told]
-        self._found = self._found[len(ready) :]
-        self._told += len(ready)
+        count = min(room, bisect_right(self._found, edge, key=lambda row: sign * row["ts"]))
+        ready, self._found = self._found[:count], self._found[count:room]
+        self._told += count
         return [{"record": row} for row in ready]

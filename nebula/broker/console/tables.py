@@ -60,7 +60,7 @@ def moment(query: Query, name: str, now: float) -> float | None:
         seconds = float(text) if text else None
     except ValueError:
         seconds = math.nan
-    if seconds is not None and not math.isfinite(seconds):
+    if seconds is not None and not abs(seconds) < 1 << 40:
         raise BadQuestion(f"{name} is {text!r}.", "It is a time in seconds since 1970, or before now: -600.")
     return seconds if seconds is None or seconds >= 0 else seconds + now
 
@@ -122,11 +122,13 @@ def text(body: Mapping[str, Any], name: str) -> str:
     return found
 
 
-def whole(body: Mapping[str, Any], name: str, default: int) -> int:
-    """A parameter that is a whole number. :raises BadQuestion: it is none."""
+def whole(body: Mapping[str, Any], name: str, default: int, most: int = 1 << 63) -> int:
+    """A parameter that is a whole number. :raises BadQuestion: it is none, or too large."""
     found = body.get(name)
     if found is None:
         return default
     if not isinstance(found, int) or isinstance(found, bool) or found < 0:
         raise BadQuestion(f"{name} is {found!r}.", "It is a whole number.")
+    if found > most:
+        raise BadQuestion(f"{name} is {found:,}.", "That is too large.")
     return found

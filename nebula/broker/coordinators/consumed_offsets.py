@@ -109,14 +109,14 @@ class ConsumedRounds:
                 if topic in wanted:
                     rows.append((idle_ms, topic, partition, floor.live, floor.every))
         for shard in states:
-            rows += await self._share_rows(question, shard)
+            rows += await self._share_rows(question, shard, self._clock.doubt_ms())
         covered = [
             *(-1 - shard.index for shard in states if shard.alive),
             *(shard.index for shard in shards if shard.alive),
         ]
         return {"covered": sorted(covered), "rows": rows}
 
-    async def _share_rows(self, question: Question, shard: ShareStateShard) -> list[FloorRow]:
+    async def _share_rows(self, question: Question, shard: ShareStateShard, doubt_ms: int = 0) -> list[FloorRow]:
         """Where share groups are. One that reads a partition has its state written now and then, also if nothing comes."""
         rows: list[FloorRow] = []
         asked = [(idle_ms, set(topics)) for idle_ms, topics in question]
@@ -124,7 +124,7 @@ class ConsumedRounds:
             topic = self._cluster.topic(None, bytes.fromhex(key.topic_id))
             for idle_ms, topics in asked:
                 if topic is not None and topic.name in topics and state.start != UNKNOWN:
-                    live = state.start if state.written_ms >= self._clock.wall_ms() - idle_ms else None
+                    live = state.start if state.written_ms >= self._clock.wall_ms() - doubt_ms - idle_ms else None
                     rows.append((idle_ms, topic.name, key.partition, live, state.start))
             if not number % HANDFUL:
                 await pause(self._clock)
@@ -132,7 +132,7 @@ class ConsumedRounds:
 
     async def _floors(self, idle_ms: int, shards: list[GroupShard]) -> Floors:
         """(topic, partition) → how far the groups of these shards have come, looked at in several turns."""
-        found, since_ms = Floors(), self._clock.wall_ms() - idle_ms
+        found, since_ms = Floors(), self._clock.wall_ms() - self._clock.doubt_ms() - idle_ms
         for shard in shards:
             for some in handfuls(list(shard.groups.values())):
                 floors(some, since_ms, self._cluster.still_meant, found)

@@ -45,7 +45,7 @@ class GroupShards(Shards[GroupShard]):
         self._heard = heard
         self.causes: Counter[Cause] = Counter()
         """How often each ended a generation since this node's start."""
-        self.wall_ms, self.new_id = clock.wall_ms, new_id
+        self.wall_ms, self.doubt_ms, self.new_id = clock.wall_ms, clock.doubt_ms, new_id
         self._alarms: list[tuple[float, int, AnyGroup]] = []
         """One for each change of a group's `wake_at`. An alarm that is out of date does nothing."""
         self._serial = 0
@@ -176,7 +176,8 @@ def _sweep(shard: GroupShard) -> Iterator[int]:
 def _expire(shard: GroupShard, group: AnyGroup) -> Generator[int, None, bool]:
     """Delete one batch of a group's expired offsets. True if there are more, and they can be deleted now."""
     yield 1 + len(group.offsets) // 20
-    old = list(islice(expired(group, shard.wall_ms() - shard.settings.retention_ms), EXPIRED_MAX))
+    before_ms = shard.wall_ms() - shard.doubt_ms() - shard.settings.retention_ms
+    old = list(islice(expired(group, before_ms), EXPIRED_MAX))
     if not old and not group.idle:
         return False
     codes: list[int] = []

@@ -527,7 +527,7 @@ class TransactionShards(Shards[TransactionShard]):
 
     def __init__(self, clock: DatedClock, sender: MarkerSender) -> None:
         super().__init__(lambda index, replica: TransactionShard(index, replica, clock), clock)
-        self._wall_ms = clock.wall_ms
+        self._wall_ms, self._doubt_ms = clock.wall_ms, clock.doubt_ms
         self._sender = sender
         self._late_at = self._expiry_at = 0.0
         self._old: Iterator[None] = iter(())
@@ -560,7 +560,7 @@ class TransactionShards(Shards[TransactionShard]):
             names = iter(list(shard.rows))
             while some := list(islice(names, PORTION)):
                 if shard.alive:
-                    shard.forget(some, self._wall_ms() - EXPIRY_MS)
+                    shard.forget(some, self._wall_ms() - self._doubt_ms() - EXPIRY_MS)
                 yield
 
 

@@ -225,12 +225,13 @@ class Listeners:
             self.trust.use(secrets)
 
     @property
-    def _own_certificates(self) -> list[OwnCertificates]:
+    def own_certificates(self) -> list[OwnCertificates]:
+        """Those that the operator gave to the listeners for clients."""
         return [each.tls for each in self.clients if isinstance(each.tls, OwnCertificates)]
 
     def look(self) -> None:
         """Show new certificates, if files with some were replaced. Called about once a second."""
-        for each in self._own_certificates:
+        for each in self.own_certificates:
             each.look()
         if self.trust is not None:
             self.trust.look()
@@ -297,7 +298,7 @@ class Listeners:
         return self.advertised[number] if number < len(self.advertised) else local
 
     def _warn(self) -> None:
-        for path in [path for each in self._own_certificates for path in each.files.open_to_all()]:
+        for path in [path for each in self.own_certificates for path in each.files.open_to_all()]:
             self.log.warn(
                 "everybody on this machine can read the private key in {path}, and pretend to be this node: chmod 600 {quoted}",
                 path=path,

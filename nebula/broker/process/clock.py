@@ -39,6 +39,9 @@ class DatedClock(Clock, Protocol):
     def wall_ms(self) -> int:
         """Milliseconds since 1970, which somebody may set. Records carry them, and nothing is ordered by them."""
 
+    def doubt_ms(self) -> int:
+        """By how much `wall_ms` may be wrong, because the nodes' clocks disagree. What expires waits so much longer."""
+
 
 class NodeClock:
     """A node's `DatedClock`. Its seconds only go on; those of Twisted's reactors follow the wall clock."""
@@ -52,6 +55,9 @@ class NodeClock:
 
     def wall_ms(self) -> int:
         return int(self.wall_s() * 1000)
+
+    def doubt_ms(self) -> int:
+        return 0
 
 
 def pause(clock: Clock, seconds: float = 0.0) -> Deferred[None]:

@@ -23,8 +23,9 @@ ORDER = 0xFFFFFFFF00000000FFFFFFFFFFFFFFFFBCE6FAADA7179E84F3B9CAC2FC632551
 ALWAYS = datetime(2020, 1, 1, tzinfo=UTC), datetime(9999, 12, 31, 23, 59, 59, tzinfo=UTC)
 """An authority has no end of its own (RFC 5280, 4.1.2.5): it ends with the secret. All nodes compute the same certificate."""
 LIFETIME = timedelta(days=90)
-SKEW = timedelta(hours=1)
-"""A certificate is valid for nodes whose clocks are behind by so much."""
+SKEW = timedelta(days=30)
+"""A certificate is valid for nodes whose clocks differ by so much: it is renewed as long before its end. A node with a wrong clock has to
+get through to the others, or it could not learn their time."""
 
 
 def host_name(node: NodeName) -> str:

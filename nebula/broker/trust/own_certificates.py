@@ -28,7 +28,7 @@ from nebula.text_files import first_line, is_public
 ENDINGS = (".pem", ".crt", ".cer", ".der", ".key", ".p7b", ".p12", ".pfx")
 """Of the files in a directory that are read."""
 SOON = timedelta(days=14)
-"""So long before a certificate ends the log tells of it."""
+"""So long before a certificate ends it is told of."""
 
 
 class CertificateFiles(NamedTuple):
@@ -101,7 +101,12 @@ class OwnCertificates:
         self._by_name = {name: options[id(each)] for name, each in by_name.items()}
         self._default = options[id(found[-1])]
         self.certificates = [each.certificate for each in used.values()]
-        self.end = min(each.not_valid_after_utc for each in self.certificates)
+        self.ends = {
+            each.certificate: min(link.not_valid_after_utc for link in (each.certificate, *each.chain))
+            for each in used.values()
+        }
+        """Until when clients take each certificate: one that leads to it may end earlier."""
+        self.end = min(self.ends.values())
         for text in (*problems, *filter(None, (_untimely(each, now) for each in self.certificates))):
             self.log.warn("certificates of {files}: {text}", files=self.place, text=text)
 
@@ -162,6 +167,11 @@ def names_of(certificate: x509.Certificate) -> list[str]:
     return [*map(str.lower, names.get_values_for_type(x509.DNSName)), *map(str, addresses)]
 
 
+def name_of(certificate: x509.Certificate) -> str:
+    """What a certificate is for, in few words."""
+    return ", ".join(names_of(certificate)[:3]) or certificate.subject.rfc4514_string()
+
+
 def _pairs(contents: Contents) -> Iterator[tuple[Any, x509.Certificate]]:
     """Each key with its certificates. The files of an authority often have the same one twice."""
     keys = {_fingerprint(key.public_key()): key for key in contents.keys}
@@ -209,7 +219,7 @@ def _is_valid(certificate: x509.Certificate, now: datetime) -> bool:
 
 def _untimely(certificate: x509.Certificate, now: datetime) -> str:
     """What is wrong with its time; empty if nothing is."""
-    names = ", ".join(names_of(certificate)[:3]) or certificate.subject.rfc4514_string()
+    names = name_of(certificate)
     if now < certificate.not_valid_before_utc:
         return f"that for {names} is not valid before {certificate.not_valid_before_utc}: clients refuse it until then"
     if now > certificate.not_valid_after_utc:

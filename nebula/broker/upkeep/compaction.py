@@ -156,7 +156,10 @@ class CompactionRounds:
             return
         self._looked_at = now
         self._current = None
-        best, now_ms = (False, 0.0), self._clock.wall_ms()
+        doubt_ms = self._clock.doubt_ms()
+        best, now_ms = (False, 0.0), self._clock.wall_ms() - doubt_ms
+        if now_ms < 0:  # no other node has told its time yet
+            return
         chosen: tuple[Replica, int, CompactionConfig] | None = None
         topics = self._state().topics.topics
         policies = {name: policy for name, t in topics.items() if (policy := CompactionConfig.of(t.configs)).compact}
@@ -170,8 +173,10 @@ class CompactionRounds:
             if isinstance(found, CompactionGain) and is_due(found, policy) and (found.overdue, found.dirty) > best:
                 best, chosen = (found.overdue, found.dirty), (replica, found.segments, policy)
         if chosen is not None:
-            self._current = chosen[0]
-            self._cleaner.guard(chosen[0], CompactionPass, self._cleaner, *chosen[:2], now_ms, chosen[2])
+            self._current, count, policy = chosen
+            # A pass writes down when tombstones go. That has to be late enough by the latest of the clocks, too.
+            policy = policy._replace(tombstone_ms=policy.tombstone_ms + 2 * doubt_ms)
+            self._cleaner.guard(self._current, CompactionPass, self._cleaner, self._current, count, now_ms, policy)
 
     def _backoff_s(self) -> float:
         return float(in_force(CLEANER_BACKOFF, self._state().configs_of(self._me))) / 1000

@@ -87,7 +87,7 @@ class RetentionRounds:
         return sorted(by_idle.items())
 
     def _one(self, place: TopicPartition, replica: Replica, policy: RetentionConfig, consumed: GroupNeeds) -> None:
-        log, now_ms = replica.log, self._clock.wall_ms()
+        log, now_ms = replica.log, self._clock.wall_ms() - self._clock.doubt_ms()
         pieces = pieces_of(replica)
         high = replica.high_watermark
         if wants_roll(pieces[-1], log.ages.active_ms(), log.log_start, high, now_ms, policy):

@@ -1,6 +1,7 @@
 """What a node shows of itself: metrics, health, events.
 
 - `observer`: joins all that is shown. `health`: alive, ready. `events`: what happened lately.
+- `troubles`: what somebody has to see to. `clocks`: the date, by the clocks of a majority.
 
 Each wing gives its own samples for metrics; `nebula/http/metrics.py` says what they mean.
 """

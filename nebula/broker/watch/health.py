@@ -32,9 +32,11 @@ class Health:
     """Answers /healthz, /readyz, and the supervisor."""
 
     def __init__(
-        self, cluster: ClusterView, replicas: Replicas, links: Links, space: Room, clock: Clock, awaited: Callable[[], str]
+        self, cluster: ClusterView, replicas: Replicas, links: Links, space: Room, clock: Clock, awaited: Callable[[], str],
+        refusals: Callable[[], list[str]] = list,
     ) -> None:  # fmt: skip
-        """`awaited` says why an empty node belongs to no cluster yet."""
+        """`awaited` says why an empty node belongs to no cluster yet, and `refusals` why clients do not get through to it."""
+        self._refusals = refusals
         self._cluster = cluster
         self._replicas = replicas
         self._links = links
@@ -95,6 +97,7 @@ class Health:
         if not self._cluster.caught_up:
             return ["it is not registered with the cluster yet"]
         goals, missing = await self._goals()
+        missing += self._refusals()
         behind, unfit = list(goals.items()), self._unfit()
         deadline = self._clock.seconds() + GRACE_S
         while (

@@ -11,6 +11,7 @@ import click
 
 from nebula.cli.command_groups import NearGroup
 from nebula.cli.generate import alert_rules, dashboard, scrape_config, unit
+from nebula.cli.generate.systemd import HOMES
 from nebula.worker_names import MOST
 
 
@@ -38,6 +39,10 @@ def systemd(node: str, user: str | None, data_dir: str | None, workers: int, arg
     except ValueError as bad:
         raise click.UsageError(str(bad)) from bad
     click.echo(text, nl=False)
+    python = os.path.realpath(sys.executable)
+    if python.startswith(HOMES) and "ProtectHome=yes" in text:
+        hint = "Make the virtual environment with a Python outside of them, or set ProtectHome=read-only in the unit."
+        click.echo(f"warning: Python is {python}, and the service does not see home directories. {hint}", err=True)
 
 
 @generate.command("prometheus", short_help="What to scrape, or alerting rules.")
@@ -49,7 +54,10 @@ def systemd(node: str, user: str | None, data_dir: str | None, workers: int, arg
 def prometheus(
     targets: tuple[str, ...], ca: str | None, user: str | None, password_file: str | None, alerts: bool
 ) -> None:
-    """Write what Prometheus scrapes. TARGETS are host:port of the nodes' HTTP (P+3000)."""
+    """Write what Prometheus scrapes. TARGETS are host:port of the nodes' HTTP (P+3000).
+
+    Other machines reach that port only if the node was started with --listen-http.
+    """
     if not targets and not alerts:
         raise click.UsageError("Name at least one target, such as 127.0.0.1:8001.")
     if bool(user) != bool(password_file):

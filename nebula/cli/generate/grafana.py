@@ -54,13 +54,17 @@ WELL = PanelRow("Is it well?", (
           "Nothing can be published to them, or read. `nebula explain TOPIC-PARTITION` says why.", 1),
     Panel("Full or damaged disks", "short", (("sum(nebula_disk_full) + sum(nebula_log_damaged)", ""),),
           "Full disks refuse publishes. Damaged replicas wait for a good copy from another node.", 1),
+    Panel("Other troubles", "short", (("count(max by (kind, about) (nebula_trouble)) or vector(0)", ""),),
+          "Clocks, certificates, disks, restores, groups and transactions that somebody has to see to. `nebula doctor` names them.", 1),
+    Panel("Oldest open transaction", "s", (("max(nebula_transaction_open_seconds_max)", ""),),
+          "Readers of committed records wait for it. `nebula txn list` says whose it is.", 900),
     Panel("Slowest 1 % of publishes", "s", ((_quantile("0.99", "nebula_request_seconds", where=PRODUCE), ""),),
           "Time until a majority has the records on disk.", 0.5),
     Panel("Oldest unread record", "s", ((f"max(nebula_group_lag_seconds{{{GROUP}}}) or vector(0)", ""),),
           "Age of the oldest record that a consumer group has yet to commit.", 300),
     Panel("Longest stall", "s", ((f"max(nebula_reactor_stall_seconds_max{{{NODE}}})", ""),),
           "How long a node stood still in the last two minutes. Above half a second it may lose its leadership.", 0.5),
-), 4, 4)  # fmt: skip
+), 6, 4)  # fmt: skip
 
 ROWS = (WELL, PanelRow("Publish and read", (
     Panel("Records published", "cps", ((_rate("nebula_produce_records_total", "topic", TOPIC), "{{topic}}"),), "By topic."),
@@ -98,6 +102,11 @@ ROWS = (WELL, PanelRow("Publish and read", (
     Panel("Memory", "bytes", ((f'process_resident_memory_bytes{{job="nebula",{NODE}}}', "{{instance}}"),), "Resident."),
     Panel("Stalls", "s", ((f"nebula_reactor_stall_seconds_max{{{NODE}}}", "{{instance}}"),),
           "The longest that a node stood still in the last two minutes."),
+    Panel("Long turns", "short", ((f"increase(nebula_long_turns_total{{{NODE}}}[$__rate_interval])", "{{instance}}"),),
+          "How often a node computed for more than 50 ms at once. Its log says on what."),
+    Panel("Wrong clocks", "s", ((f"abs(nebula_clock_ahead_seconds{{{NODE}}})", "{{instance}}"),), "Beside those of a majority."),
+    Panel("Time left for certificates", "s", (("min(nebula_certificate_left_seconds) or vector(0)", "the first to end"),),
+          "Of your own; 0 if the nodes show only the cluster's, which they renew themselves."),
     Panel("Client connections", "short", ((f"nebula_client_connections{{{NODE}}}", "{{instance}}"),), "Open ones."),
     Panel("Nodes that trust everybody", "short", ((f"nebula_insecure{{{NODE}}}", "{{instance}}"),),
           "Other machines can reach them, and they were started with --insecure."),

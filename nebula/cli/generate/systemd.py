@@ -8,6 +8,8 @@ from collections.abc import Sequence
 from nebula.broker.process.supervisor import STOP_S, WATCHDOG_S
 
 PLAIN = re.compile(r"[A-Za-z0-9_@%+=:,./-]+")
+HOMES = ("/home/", "/root/", "/run/user/")
+"""What ProtectHome hides."""
 
 UNIT = """\
 [Unit]
@@ -80,7 +82,7 @@ def unit(node: str, arguments: Sequence[str], *, twistd: str, user: str, directo
             raise ValueError(f"systemd needs absolute paths, not {path!r}")
     words = [twistd, "-n", "--pidfile=", "nebula", "--id", node, "--data-dir", directory]
     words += [*(("--workers", str(workers)) if workers > 1 else ()), *arguments]
-    homely = any(word.startswith(("/home/", "/root/")) for word in words)
+    homely = any(word.startswith(HOMES) for word in words)
     ours = directory.startswith("/var/lib/") and PLAIN.fullmatch(directory)
     folder = directory.removeprefix("/var/lib/").replace("%", "%%")
     state = f"StateDirectory={folder}\nStateDirectoryMode=0700\n" if ours else ""

@@ -8,6 +8,17 @@ from nebula.model import NodeName
 
 NodeState = Literal["up", "silent", "away"]
 VerdictStatus = Literal["ok", "warn", "bad"]
+TroubleKind = Literal["clock", "certificate", "disk", "restore", "group", "transaction", "turn"]
+
+
+class Trouble(TypedDict):
+    """Something that somebody has to see to."""
+
+    kind: Annotated[TroubleKind, "as in the metric `nebula_trouble`"]
+    about: Annotated[str, "the node, topic, partition or group"]
+    status: Annotated[VerdictStatus, "`bad`: clients fail because of it"]
+    text: Annotated[str, "what is wrong"]
+    todo: Annotated[str, "what to do"]
 
 
 class Verdict(TypedDict):
@@ -34,6 +45,8 @@ class NodeNumbers(TypedDict):
     log_bytes: Annotated[int | None, "the size of its replicas"]
     sync_ms: Annotated[float | None, "99 of 100 syncs of its disk took no longer"]
     stall_ms: Annotated[float | None, "the longest time that its event loop stood still lately"]
+    long_turns: Annotated[int | None, "how often it computed for more than 50 ms at once in the last ten minutes"]
+    longest_turn: Annotated[str | None, "how long the longest of them took, and what it did"]
     clients: Annotated[int | None, "connections of clients"]
     published_per_s: Annotated[float | None, "records that it takes as a leader"]
     read_per_s: Annotated[float | None, "records that are read from it"]
@@ -147,6 +160,7 @@ class ClusterHealth(TypedDict):
     """What the nodes tell together."""
 
     verdict: Annotated[Verdict, "is it well?"]
+    troubles: Annotated[list[Trouble], "the most urgent first; the verdict may say the same as one of them"]
     nodes: Annotated[list[NodeRow], "by their numbers"]
     partitions: Annotated[PartitionCounts, "how many, and how they are"]
     rates: Annotated[ClusterRates, "the traffic of now"]
@@ -160,7 +174,7 @@ class ClusterAnswer(ClusterHealth):
     version: Annotated[str, "its version of Nebula"]
     history: Annotated[TrafficSeries, "the traffic of the last hour"]
     worst_lag: Annotated[WorstLag | None, "null: every group is up to date, as far as is known"]
-    groups_incomplete: Annotated[str | None, "why not all groups are known; null: they are"]
+    groups_incomplete: Annotated[str | None, "why not all groups, or not all their lags, are known; null: they are"]
     lately: Annotated[list[RecentChange], "the newest first"]
     console: Annotated[ConsoleRights, "what you may do here"]
 

@@ -1,4 +1,4 @@
-"""What /api/groups and /api/groups/NAME answer."""
+"""What /api/groups, /api/groups/NAME and /api/transactions answer."""
 
 from __future__ import annotations
 
@@ -110,3 +110,22 @@ class GroupAnswer(GroupSummary):
     waits_for: Annotated[list[str], "members that a rebalance waits for"]
     waits_s: Annotated[float | None, "how long it does at most"]
     history: Annotated[LagSeries, "the lag of the last hour"]
+
+
+class TransactionRow(TypedDict):
+    """An open transaction."""
+
+    transaction: Annotated[str, "its transactional id; its producer's number if no coordinator knows it"]
+    producer: Annotated[int, "its producer's number"]
+    state: Annotated[str, "as Kafka names it; `Hanging`: no coordinator will end it; `Unknown`: none has told of it"]
+    open_s: Annotated[float, "for how long it has been open"]
+    timeout_s: Annotated[float | None, "after how long it is aborted"]
+    holds_up: Annotated[list[str], "up to 20 partitions in which readers of committed records wait for it"]
+    groups: Annotated[list[str], "up to 20 groups that read their topics"]
+
+
+class TransactionsAnswer(PageNumbers):
+    """The open transactions that you may see."""
+
+    rows: Annotated[list[TransactionRow], "the oldest first, unless `sort` says otherwise"]
+    incomplete: Annotated[str | None, "why there may be more than these; null: these are all"]

@@ -9,7 +9,7 @@ from nebula.http.answers.access import MayAnswer, RightsAnswer, UsersAnswer
 from nebula.http.answers.changes import ChaosAnswer
 from nebula.http.answers.cluster import ClusterAnswer, NodesAnswer, ReaderAnswer, StopAnswer, TimelineAnswer
 from nebula.http.answers.events import EventsAnswer
-from nebula.http.answers.groups import GroupAnswer, GroupsAnswer
+from nebula.http.answers.groups import GroupAnswer, GroupsAnswer, TransactionsAnswer
 from nebula.http.answers.partitions import HistoryAnswer, MapAnswer, RaftAnswer
 from nebula.http.answers.topics import TopicAnswer, TopicsAnswer
 from nebula.http.source import Query
@@ -38,6 +38,7 @@ class ApiPages(TypedDict):
     nodes: AnswerPage[NodesAnswer]
     topics: Annotated[AnswerPage[TopicsAnswer], LIST | INTERNAL]
     groups: Annotated[AnswerPage[GroupsAnswer], LIST]
+    transactions: Annotated[AnswerPage[TransactionsAnswer], LIST]
     raft: Annotated[
         AnswerPage[RaftAnswer],
         {"topic": "only its partitions", "partition": "only this one of the topic"} | LIST | INTERNAL,

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-from typing import Annotated, TypedDict
+from typing import Annotated, Literal, TypedDict
 
 from nebula.model import Offset
+
+Uncommitted = Literal["aborted", "open"]
 
 
 class RecordPart(TypedDict):
@@ -33,6 +35,9 @@ class RecordRow(TypedDict):
     key: Annotated[RecordPart | None, "null: it has none"]
     value: Annotated[RecordPart | None, "null: it deletes the key in a compacted topic"]
     headers: Annotated[list[HeaderRow], "in their order"]
+    transaction: Annotated[
+        Uncommitted | None, "why readers of committed records do not get it; only with `uncommitted`"
+    ]
 
 
 class SearchProgress(TypedDict):
@@ -65,6 +70,8 @@ SEARCH = {
     "limit": "end after so many records: 100, at most 10,000",
     "order": "`newest` (first) or `oldest`",
     "live": "`1`: go on with what is published from now on",
-    "download": "`1`: only the records, as a file of JSON lines, at most 1,000,000",
+    "uncommitted": "`1`: records of aborted and open transactions, too. Downloads never have them",
+    "download": "only the records, at most 1,000,000, as a file. `json`: lines for jq and `nebula produce -J`; "
+    "`csv`: a table with a column for each field of JSON values; `1`: lines as in a search",
 }
 """The parameters of a search."""

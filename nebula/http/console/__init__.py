@@ -13,6 +13,7 @@ script but these files.
 
 from __future__ import annotations
 
+import re
 from functools import cache
 from gzip import compress
 from hashlib import sha256
@@ -42,6 +43,8 @@ HEADERS = {
     "x-content-type-options": "nosniff",
 }
 """Sent with every file."""
+ABOUT = re.compile(rb"^ */\*\*.*?\*/", re.MULTILINE | re.DOTALL)
+"""Comments for readers and the type checker, a sixth of the scripts. Browsers get empty lines, so that errors name the right ones."""
 
 
 def names() -> list[str]:
@@ -61,6 +64,8 @@ class EncodedFile(NamedTuple):
 @cache
 def _sent(path: Path, _changed_ns: int) -> EncodedFile:
     body = path.read_bytes()
+    if path.parent == FOLDER and path.suffix == ".js":
+        body = ABOUT.sub(lambda found: b"\n" * found[0].count(b"\n"), body)
     return EncodedFile(f'"{sha256(body).hexdigest()[:16]}"'.encode(), body, compress(body))
 
 

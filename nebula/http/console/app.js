@@ -10,7 +10,7 @@ import { Nodes } from "./nodes.js";
 import { Overview } from "./overview.js";
 import { Raft } from "./raft.js";
 import { Rights } from "./rights.js";
-import { api, to, useRoute } from "./route.js";
+import { api, route, to, useRoute } from "./route.js";
 import { DENIED, get, hold, live, useNews, useWatch } from "./store.js";
 import { Topics } from "./topics.js";
 import { Window, Wrong, learn } from "./ui.js";
@@ -48,18 +48,23 @@ function useTheme() {
   }]);
 }
 
-/** What has this text in its name, of every kind. @param {string} text @param {any[]} nodes @param {AbortSignal} signal */
+/** What has this text in its name, of every kind; if nothing has, where records may have it. @param {string} text @param {any[]} nodes @param {AbortSignal} signal */
 async function find(text, nodes, signal) {
   const [topics, groups, partitions] = await Promise.all([
     get(api("/api/topics", { q: text, rows: 6 }), signal), get(api("/api/groups", { q: text, rows: 6 }), signal),
     nodes.length && /\d$/.test(text) ? get(api("/api/raft", { q: text, rows: 6 }), signal) : { rows: [] },
   ]);
-  return [
+  const named = [
     ...nodes.filter(({ node }) => node.includes(text)).map(({ node }) => ({ name: node, kind: "node", href: to(["nodes", node]) })),
     ...topics.rows.map((row) => ({ name: row.topic, kind: "topic", href: to(["topics", row.topic]) })),
     ...groups.rows.map((row) => ({ name: row.group, kind: "group", href: to(["groups", row.group]) })),
     ...partitions.rows.map((row) => ({ name: row.name, kind: "partition", href: to(["raft"], { open: row.name }) })),
   ];
+  if (named.length) return named;
+  const { page, parts: [here] } = route();
+  const largest = (await get(api("/api/topics", { sort: "-records", rows: 5 }), signal)).rows.map((row) => row.topic);
+  return [...new Set([...(page === "topics" && here ? [here] : []), ...largest])].flatMap((topic) =>
+    ["key", "value"].map((part) => ({ name: `Search ${part}s of ${topic}`, kind: "records", href: to(["topics", topic], { [part]: text }) })));
 }
 
 /** @param {{box: any, nodes: any[]}} props */
@@ -87,8 +92,8 @@ function Search({ box, nodes }) {
   const leave = (event) => /** @type {any} */ (event.currentTarget).contains(event.relatedTarget) || done();
   return html`<div class="find" role="search" onKeyDown=${keys} onFocusOut=${leave}><input ref=${box} type="search" value=${text} aria-label="Search topics, groups, nodes and partitions"
       placeholder="Topic, group, node, orders-3" onInput=${(e) => setText(e.target.value)} autocomplete="off" spellcheck=${false} />${!text && html`<kbd aria-hidden="true">/</kbd>`}
-    ${found && html`<div class="found" ref=${list}>${found.length ? found.map((hit) => html`<a href=${hit.href} onClick=${done}>${hit.name}<small>${hit.kind}</small></a>`)
-      : html`<p class="empty">Nothing has “${text}” in its name.</p>`}</div>`}</div>`;
+    ${found && html`<div class="found" ref=${list}>${found.every(({ kind }) => kind === "records") && html`<p class="soft" style="padding:7px 9px">Nothing has “${text}” in its name.</p>`}
+      ${found.map((hit) => html`<a href=${hit.href} onClick=${done}>${hit.name}<small>${hit.kind}</small></a>`)}</div>`}</div>`;
 }
 
 /** @param {{cluster: any}} props */
@@ -119,7 +124,7 @@ const MARK = html`<svg viewBox="0 0 24 24" aria-hidden="true"><path d="M6.5 16.5
 
 function App() {
   useNews();
-  const { page } = useRoute();
+  const { page, parts: [thing] } = useRoute();
   const [theme, turn] = useTheme();
   const [help, setHelp] = useState(false);
   const box = useRef(null);
@@ -131,10 +136,9 @@ function App() {
   const { value: me } = useWatch(own ? "/api/me" : null);
   const pages = own ? OWN.pages : PAGES.filter((each) => each.page !== "chaos" || cluster?.console?.chaos);
   const shown = pages.find((each) => each.page === page) || pages[0];
-  useEffect(() => {
-    document.title = `${shown.name} – Nebula`;
-    scrollTo(0, 0);
-  }, [shown]);
+  const unknown = cluster && shown.page !== page;
+  useEffect(() => void (document.title = `${thing && !unknown ? `${thing} – ` : ""}${shown.name} – Nebula`), [shown, thing, unknown]);
+  useEffect(() => void scrollTo(0, 0), [shown]);
   useEffect(() => void (own && shown.page !== page && location.replace("#/topics")), [own, page]);
   if (cluster) learn(cluster.nodes);
   const empty = error ? "" : html`<p class="empty">${live.lost && live.heard ? "The node does not answer." : "Asking the nodes…"}</p>`;
@@ -147,6 +151,7 @@ function App() {
     <main class=${live.lost && cluster ? "stale" : ""}>
       ${cluster && live.lost && html`<p class="note bad" role="alert" style="margin-bottom:16px"><b>${cluster.seen_from} does not answer.</b> This is how things were at ${clock(cluster.at)}. <${Others} cluster=${cluster} /></p>`}
       ${own ? html`<p class="soft" style="margin-bottom:16px">${me?.user ? html`Logged in as <b>${me.user}</b>. ` : ""}${error.text}</p>` : error && html`<${Wrong} error=${error} />`}
+      ${unknown && html`<p class="note warn" role="status" style="margin-bottom:16px">There is no page “${page}” here. This is the overview.</p>`}
       ${cluster || own ? html`<${shown.draw} cluster=${cluster || OWN.cluster} />` : empty}</main>
     ${help && html`<${Window} title="Keys" close=${() => setHelp(false)}><table><tbody>${HELP.map(([key, what]) => html`<tr><td><kbd>${key}</kbd></td><td>${what}</td></tr>`)}</tbody></table></${Window}>`}`;
 }

@@ -47,22 +47,24 @@ function Count({ at }) {
       <${Fact} name="Longest silence" value=${span(told.silence_ms / 1000)} more="between two acknowledgements, lately" />` : html`<p class="soft">The count comes in a moment.</p>`}</dl></${Sheet}><div class="gap"></div>`;
 }
 
-/** The page. @param {{cluster: any}} props */
+/** The page. What comes and goes stands below the buttons, so that they stay under the pointer. @param {{cluster: any}} props */
 export function Chaos({ cluster }) {
   const { nodes, at } = cluster;
   const { value: map } = useWatch("/api/map");
   const { value: chaos } = useWatch("/api/chaos");
   const [error, setError] = useState(null);
-  const order = (what, node, other) => () => act("chaos", { do: what, node, other }).then(() => setError(null), setError);
+  // The second press of a double click would meet whichever button has come to stand there.
+  const order = (what, node, other) => (event) => event.detail > 1 || act("chaos", { do: what, node, other }).then(() => setError(null), setError);
   const can = (what) => chaos?.deeds.includes(what) && (what !== "cut" || nodes.length > 1);
   const pairs = nodes.length > 2 ? nodes.flatMap(({ node }, i) => nodes.slice(i + 1).map((other) => [node, other.node])) : [];
   return html`<div class="title"><h1>Chaos</h1><small>Break something, and see what becomes of the records.</small><button type="button" class="main end" onClick=${order("heal")}>Heal everything</button></div>
-    ${error && !live.lost && html`<div style="margin-bottom:10px"><${Wrong} error=${error} /></div>`}
-    ${chaos?.mishaps.map((one) => html`<p class="note warn" style="margin-bottom:10px">For ${span(Math.max(0, Math.round(one.until - at)))} more, <b>${one.text}</b>.</p>`)}
     ${can("kill") && html`<${Count} at=${at} />`}
     <div class="grid over chaos"><div class="stack"><${Sheet} title="Nodes">${nodes.map((node) => html`<div class="row deeds"><span><${Who} node=${node.node} state=${node.state} /></span><span>${nodeState(node)}</span>
         ${(DEEDS[node.state] || []).filter(can).map((what) => html`<button type="button" class=${what === "kill" ? "grave" : ""} onClick=${order(what, node.node)} aria-label=${`${WORDS[what]} ${node.node}`}>${WORDS[what]}</button>`)}</div>`)}
         ${can("cut") && pairs.length > 0 && pairs.length < 11 && html`<div class="row deeds"><span>Cut one link</span>${pairs.map(([a, b]) => html`<button type="button" onClick=${order("cut", a, b)}>${a} – ${b}</button>`)}</div>`}
-        <p class="soft" style="margin-top:10px">Links and disks heal by themselves after a minute. You look through ${cluster.seen_from}. If you break it, this page waits: go on with another node's console.</p></${Sheet}><${Lately} rows=${(cluster.lately || []).slice(0, 6)} /></div>
+        <p class="soft" style="margin-top:10px">${can("cut") ? "Links and disks" : "Disks"} heal by themselves after a minute.${nodes.length > 1 ? ` You look through ${cluster.seen_from}. If you break it, this page waits: go on with another node's console.` : ""}
+          ${chaos && !can("kill") && html` To kill and freeze nodes, start <code>nebula demo --keep</code>.`}</p>
+        ${error && !live.lost && html`<div style="margin-top:10px"><${Wrong} error=${error} /></div>`}
+        ${chaos?.mishaps.map((one) => html`<p class="note warn" role="status" style="margin-top:10px">For ${span(Math.max(0, Math.round(one.until - at)))} more, <b>${one.text}</b>.</p>`)}</${Sheet}><${Lately} rows=${(cluster.lately || []).slice(0, 6)} /></div>
       <${Sheet} title="Who leads">${map && html`<${Map_} data=${map} />`}</${Sheet}></div>`;
 }

@@ -17,6 +17,9 @@ const MAX_LABELLED = 1100;
 /** States with a mark: how it looks in the legend, and what it means. @type {Record<string, string[]>} */
 const MARKS = { ".": ["", "a copy is behind"], "-": ["unheard", "a copy is not heard"], "~": ["moves", "a copy moves"] };
 
+/** Topics in trouble come first. A copy may be behind for a moment, and the map is not to jump for that. @param {{states: string}} topic */
+const urgency = ({ states }) => (/[!x]/.test(states) ? 2 : states.includes("-") ? 1 : 0);
+
 /** With names: topics as lines in columns, in the largest size that leaves room for what is below. @param {[string, any][]} topics @param {number} width @returns {Plan} */
 function lines(topics, width) {
   const plans = (width > 560 ? [40, 34, 30, 26, 22] : [30, 26, 22]).map((size) => sized(topics, width, size));
@@ -25,9 +28,11 @@ function lines(topics, width) {
 
 /** @param {[string, any][]} topics @param {number} width @param {number} size @returns {Plan} */
 function sized(topics, width, size) {
-  const columns = Math.max(1, Math.min(Math.floor((width + 28) / LINE), Math.ceil(topics.length / 4)));
+  const wanted = 12 + 7.2 * Math.max(0, ...topics.map(([topic]) => topic.length));
+  const cells = size * Math.max(0, ...topics.map(([, { leaders }]) => leaders.length));
+  const columns = Math.max(1, Math.min(Math.floor((width + 28) / Math.max(LINE, Math.min(wanted + cells, 1.5 * LINE))), Math.ceil(topics.length / 4)));
   const column = (width - 28 * (columns - 1)) / columns;
-  const name = Math.min(NAME, column * 0.36);
+  const name = Math.min(Math.max(NAME, wanted), Math.max(column * 0.36, column - cells - 1)); // names take the room that cells leave
   const fit = Math.max(1, Math.floor((column - name) / size));
   const heights = topics.map(([, { leaders }]) => Math.ceil(leaders.length / fit) * size + Math.round(size / 3));
   const target = heights.reduce((sum, height) => sum + height, 0) / columns;
@@ -155,9 +160,10 @@ function draw(canvas, nodes, plan, width, chosen) {
 /** @param {CanvasRenderingContext2D} pen @param {string} text @param {number} room */
 function fitted(pen, text, room) {
   if (pen.measureText(text).width <= room) return text;
-  let keep = text.length;
-  while (keep > 1 && pen.measureText(`${text.slice(0, keep)}…`).width > room) keep -= 1;
-  return `${text.slice(0, keep)}…`;
+  const cut = (keep) => `${text.slice(0, keep >> 1)}…${text.slice((keep >> 1) - keep)}`; // names that begin alike end differently
+  let keep = text.length - 1;
+  while (keep > 1 && pen.measureText(cut(keep)).width > room) keep -= 1;
+  return cut(keep);
 }
 
 /** In words, for the label and for hints. @param {MapData} data @param {string} leader @param {string} state */
@@ -202,7 +208,7 @@ export function Map_({ data, chosen, pick }) {
   const theme = document.documentElement.dataset.theme;
   useEffect(() => {
     if (!width) return;
-    const topics = Object.entries(data.topics).sort(([a], [b]) => (a < b ? -1 : 1));
+    const topics = Object.entries(data.topics).sort(([a, one], [b, other]) => urgency(other) - urgency(one) || (a < b ? -1 : 1));
     const total = topics.reduce((sum, [, { leaders }]) => sum + leaders.length, 0);
     plan.current = total > MAX_LABELLED || topics.length > 120 ? run(topics, width, total) : lines(topics, width);
     draw(canvas.current, data.nodes, plan.current, width, chosen);

@@ -8,12 +8,12 @@ import { COLUMNS } from "./nodes.js";
 import { api, ask, to, useRoute } from "./route.js";
 import { get, useWatch } from "./store.js";
 import { Plot } from "./plot.js";
-import { Command, Sheet, Sign, Spark, Table, Who, Window, Wrong, condition, useWide } from "./ui.js";
+import { Command, Sheet, Sign, Spark, Table, Troubles, Who, Window, Wrong, condition, useWide, worded } from "./ui.js";
 
 /** @param {{cluster: any}} props */
 export function Verdict({ cluster: { verdict } }) {
   return html`<div class="verdict"><${Sign} is=${verdict.status} /><div role="status"><h1>${verdict.text}</h1></div>
-    ${(verdict.todo || (verdict.command && verdict.status !== "ok")) && html`<ul>${verdict.todo && html`<li><b>What to do:</b> ${verdict.todo}</li>`}
+    ${(verdict.todo || (verdict.command && verdict.status !== "ok")) && html`<ul>${verdict.todo && html`<li><b>What to do:</b> ${worded(verdict.todo)}</li>`}
       ${verdict.command && verdict.status !== "ok" && html`<li class="row"><${Command} text=${verdict.command} /></li>`}</ul>`}</div>`;
 }
 
@@ -92,7 +92,7 @@ export function Overview({ cluster }) {
   const { value: map } = useWatch("/api/map");
   const { partitions = {} } = cluster;
   const pick = (topic, at) => void (location.hash = to(["raft"], { open: `${topic}-${at}` }));
-  return html`<${Verdict} cluster=${cluster} /><div class="grid over">
+  return html`<${Verdict} cluster=${cluster} /><${Troubles} rows=${(cluster.troubles || []).filter(({ text }) => !cluster.verdict.text.includes(text))} /><div class="grid over">
     <div class="stack"><${Rates} cluster=${cluster} />
       <${Sheet} title="Nodes" more=${`${cluster.nodes.filter((node) => node.state === "up").length} of ${cluster.nodes.length} up`}>
         <${Table} caption="Nodes" columns=${NODES} rows=${cluster.nodes} id=${(row) => row.node} /></${Sheet}><${Lately} rows=${cluster.lately || []} /></div>

@@ -65,14 +65,15 @@ function Row({ record, query, again }) {
   const { key, value } = record;
   return html`<tr data-open=${open ? "" : null} class=${open ? "at" : ""} onClick=${(e) => e.target.closest("button") || ask({ open: open ? null : name })}><td class="nowrap"><button type="button" class="name" data-close=${open ? "" : null} aria-expanded=${open ? "true" : "false"} onClick=${() => ask({ open: open ? null : name })}>${clock(record.ts, true)}</button></td>
       <td class="num wide">${record.partition}</td><td class="num wide">${record.offset}</td><td class="key">${key ? html`<${Marked} text=${key.text} find=${query.key} />` : html`<span class="soft">null</span>`}</td>
-      <td class="value">${value ? html`<${Marked} text=${value.text} find=${query.value} />` : html`<span class="soft">null</span>`}</td></tr>
+      <td class="value">${record.transaction && html`<b class="warn">${record.transaction === "open" ? "not committed yet" : "aborted"}</b> `}${value ? html`<${Marked} text=${value.text} find=${query.value} />` : html`<span class="soft">null</span>`}</td></tr>
     ${open && html`<tr class="at"><td colspan="5"><${Details} record=${record} again=${again} /></td></tr>`}`;
 }
 
-/** @param {{found: number, searched: any, oldest: boolean, busy: boolean, live: boolean, stop: () => void}} props */
-const Progress = ({ found, searched, oldest, busy, live, stop }) => html`<div class="row" style="min-height:40px"><span role="status" class="soft">
+/** @param {{found: number, searched: any, oldest: boolean, busy: boolean, live: boolean, uncommitted: boolean, stop: () => void}} props */
+const Progress = ({ found, searched, oldest, busy, live, uncommitted, stop }) => html`<div class="row" style="min-height:40px"><span role="status" class="soft">
     ${searched ? `Searched ${short(searched.records)} of ${short(searched.of_records)} records, ${bytes(searched.bytes)}: ${busy && !found ? "nothing yet" : searched.why === "limit" ? `the ${oldest ? "oldest" : "newest"} ${count(found)} are here` : `${count(found)} found`}` : busy ? "Searching…" : `${count(found)} found`}${live && busy ? ", waiting for new ones" : ""}</span>
-  ${busy && html`<button type="button" onClick=${stop}>Stop</button>`}</div>`;
+  ${busy && html`<button type="button" onClick=${stop}>Stop</button>`}
+  <label class="row end soft"><input type="checkbox" style="min-height:0" checked=${uncommitted} onChange=${() => ask({ uncommitted: uncommitted ? null : 1 })} />Aborted and open transactions too</label></div>`;
 
 /** Keep what somebody looks at while other things change. @param {{topic: string, partitions: number, again?: (record: Found) => void}} props */
 export function Records({ topic, partitions, again }) {
@@ -87,13 +88,13 @@ export function Records({ topic, partitions, again }) {
       <${When} name="from" label="From" choices=${SINCE} /><${When} name="to" label="To" choices=${[["", "now"]]} />
       <label class="field"><span>Partition</span><select value=${query.partition || ""} onChange=${(e) => ask({ partition: e.target.value, open: null })}><option value="">all</option>${Array.from({ length: partitions }, (_, at) => html`<option value=${at}>${at}</option>`)}</select></label>
       <button type="button" aria-pressed=${query.live ? "true" : "false"} onClick=${() => ask({ live: query.live ? null : 1 })}>Live</button></form>
-    <${Progress} found=${found.length} searched=${searched} oldest=${filter.order === "oldest"} busy=${busy} live=${!!query.live} stop=${stop} />
+    <${Progress} found=${found.length} searched=${searched} oldest=${filter.order === "oldest"} busy=${busy} live=${!!query.live} uncommitted=${!!query.uncommitted} stop=${stop} />
     ${error && html`<${Wrong} error=${error} />`}${searched?.done && searched.why && !["end", "limit"].includes(searched.why) && html`<p class="note warn">${searched.why}</p>`}
     ${found.length > 0 && html`<div class="wrap"><table class="records"><caption class="aside">Records of ${topic}</caption><thead><tr><th scope="col">Time</th><th scope="col" class="num wide">Part.</th><th scope="col" class="num wide">Offset</th><th scope="col">Key</th><th scope="col" class="value">Value</th></tr></thead>
       <tbody>${found.map((record) => html`<${Row} key=${nameOf(record)} record=${record} query=${query} again=${again} />`)}</tbody></table></div>
       <p class="row" style="margin-top:12px">${more && html`<button type="button" onClick=${() => ask({ limit: Math.min(10000, limit * 3) })}>Show more</button>`}
-        <a class="button" download href=${api("/api/records", { topic, ...filter, limit: null, live: null, download: 1 }).slice(1)}>Download as lines of JSON</a></p>`}
-    ${!found.length && !busy && !error && html`<p class="empty">${narrow ? "No record fits. Is the time range long enough?" : "This topic has no records yet."}</p>`}`;
+        ${[["csv", "a table (CSV)"], ["json", "lines of JSON"]].map(([form, said]) => html`<a class="button" download href=${api("/api/records", { topic, ...filter, limit: null, live: null, uncommitted: null, download: form }).slice(1)}>Download as ${said}</a>`)}</p>`}
+    ${!found.length && !busy && !error && html`<p class="empty">${narrow ? "No record fits. Is the time range long enough?" : searched?.records ? "None of its records is committed." : "This topic has no records yet."}</p>`}`;
 }
 
 /** @param {{topic: string, partitions: number, like?: Found | null, close: () => void}} props */

@@ -8,12 +8,12 @@ import { live } from "./store.js";
 /**
  * @typedef {{kind: string, text: string, bytes: number, cut: boolean}} Content
  * @typedef {{topic: string, partition: number, offset: number, ts: number, key: Content | null, value: Content | null,
- *   headers: {name: string, value: Content | null}[]}} Found
+ *   headers: {name: string, value: Content | null}[], transaction?: string | null}} Found
  * @typedef {{records: number, bytes: number, of_records: number, found: number, done: boolean, why: string | null}} Searched
  */
 
 const MOST = 1000;
-const FILTER = ["key", "value", "header", "from", "to", "partition", "offset", "order", "limit", "live"];
+const FILTER = ["key", "value", "header", "from", "to", "partition", "offset", "order", "limit", "live", "uncommitted"];
 
 /** The part of the address that is the filter. @param {Record<string, string>} query */
 export const filterOf = (query) => Object.fromEntries(FILTER.filter((name) => query[name]).map((name) => [name, query[name]]));

@@ -6,7 +6,7 @@ import { bytes, clock, count, plural, quoted, short, span } from "./format.js";
 import { Publish, Records } from "./records.js";
 import { ask, to, useRoute } from "./route.js";
 import { useWatch } from "./store.js";
-import { Ask, Command, List, State, Table, Tabs, Who, Window, Wrong, NoRight } from "./ui.js";
+import { Ask, Command, List, State, Table, Tabs, Troubles, Who, Window, Wrong, NoRight } from "./ui.js";
 
 /** @type {import("./ui.js").Column[]} */
 const COLUMNS = [
@@ -23,14 +23,15 @@ const COLUMNS = [
 
 /** @param {{close: () => void}} props */
 function Create({ close }) {
-  const [topic, setTopic] = useState("");
+  const [typed, setTyped] = useState("");
+  const topic = typed.trim();
   const [partitions, setPartitions] = useState("");
-  const name = (e) => setTopic(e.target.value.trim());
-  const fields = html`<div class="filter"><label class="field big"><span>Name</span><input value=${topic} onInput=${name} spellcheck=${false} autocapitalize="off" autofocus /></label>
+  const fields = html`<div class="filter"><label class="field big"><span>Name</span><input value=${typed} onInput=${(e) => setTyped(e.target.value)} spellcheck=${false} autocapitalize="off" autofocus /></label>
     <label class="field"><span>Partitions</span><input type="number" min="1" value=${partitions} placeholder="as usual" onInput=${(e) => setPartitions(e.target.value)} /></label></div>`;
-  if (!topic) return html`<${Window} title="Create a topic" close=${close}><div class="form">${fields}<p class="soft">A topic's partitions are spread over the nodes. Records with the same key stay in order in one of them.</p></div></${Window}>`;
+  // One window from the first letter on: another one would bring a new field, and what is typed meanwhile would be lost.
   return html`<${Ask} title="Create a topic" name="topic-create" press=${`Create ${topic}`} close=${close} done=${() => (location.hash = to(["topics", topic]))}
-    body=${{ topic, ...(Number(partitions) > 0 ? { partitions: Number(partitions) } : {}) }}>${fields}</${Ask}>`;
+    body=${topic ? { topic, ...(Number(partitions) > 0 ? { partitions: Number(partitions) } : {}) } : null}>${fields}
+    <p class="soft">A topic's partitions are spread over the nodes. Records with the same key stay in order in one of them.</p></${Ask}>`;
 }
 
 /** @param {{topic: any}} props */
@@ -111,6 +112,7 @@ function Topic({ name, tab, cluster }) {
   const count_ = topic.partitions.length;
   return html`<div class="title"><h1>${name}</h1><small>${plural(count_, "partition")} on ${plural(topic.replicas, "node")}, ${sum("records") === 1 ? "1 record" : `${short(sum("records"))} records`}, ${bytes(sum("bytes"))}, ${short(sum("published_per_s"))} published/s</small>
       ${topic.state !== "ok" && html`<${State} is=${topic.state} />`}<span class="row" style="margin-left:auto">${publishes && html`<button type="button" class="main" onClick=${() => (setLike(null), setOpen("publish"))}>Publish</button>`}<button type="button" onClick=${() => setOpen("copy")}>Copy as…</button></span></div>
+    ${cluster.troubles && html`<${Troubles} rows=${cluster.troubles.filter(({ kind, about }) => (kind === "restore" ? about === name : kind === "transaction" && about.replace(/-\d+$/, "") === name))} />`}
     <${Tabs} label=${name} at=${tab} tabs=${TABS.map(([one, said]) => [one, said, to(["topics", name, ...(one === "records" ? [] : [one])])])} />
     ${tab === "partitions" ? html`<${Partitions} topic=${topic} />` : tab === "groups" ? html`<${Groups} topic=${topic} />` : tab === "settings" ? html`<${Settings} topic=${topic} writes=${writes} />`
       : html`<${Records} key=${name} topic=${name} partitions=${count_} again=${publishes ? (record) => (setLike(record), setOpen("publish")) : undefined} />`}

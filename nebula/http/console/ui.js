@@ -56,7 +56,7 @@ export function Sign({ is, word }) {
 /** How a state of the API is shown. @type {Record<string, string>} */
 export const SIGNS = {
   ok: "ok", up: "ok", Stable: "ok", behind: "warn", moving: "warn", silent: "off", away: "bad", leaderless: "bad", disputed: "bad",
-  Empty: "note", Dead: "bad", PreparingRebalance: "warn", CompletingRebalance: "warn", warn: "warn", bad: "bad",
+  Hanging: "bad", Ongoing: "ok", Empty: "note", Dead: "bad", PreparingRebalance: "warn", CompletingRebalance: "warn", warn: "warn", bad: "bad",
 };
 
 /** States of partitions and groups in words, where their names do not say enough. @type {Record<string, string>} */
@@ -136,6 +136,17 @@ export const Command = ({ text }) => html`<div class="command"><code tabindex="0
 export const Wrong = ({ error }) =>
   html`<p class="note bad" role="alert"><b>${error.text}</b> ${error.todo || ""} ${error.code ? html`<span class="soft">${error.code}</span>` : ""}</p>`;
 
+/** A sentence of the node, with what it has in backticks as code. @param {string} text */
+export const worded = (text) => text.split("`").map((part, at) => (at % 2 ? html`<code>${part}</code>` : part));
+
+/** What somebody has to see to. @param {{rows: any[]}} props */
+export function Troubles({ rows }) {
+  const [all, setAll] = useState(false);
+  if (!rows.length) return "";
+  return html`<ul class="troubles" aria-label="Troubles">${rows.slice(0, all ? undefined : 4).map((row) => html`<li class=${`note ${row.status}`}><${Sign} is=${row.status} /> <b>${row.text}</b> ${worded(row.todo)}</li>`)}
+    ${!all && rows.length > 4 && html`<li><button type="button" onClick=${() => setAll(true)}>Show ${count(rows.length - 4)} more</button></li>`}</ul>`;
+}
+
 /** An empty list of somebody who may see nothing that could be in it. @param {{user: string | null, kind: string}} props */
 export const NoRight = ({ user, kind }) => html`<p>${user || "You"} may not see any ${kind}. An administrator can change that:</p><${Command} text=${`nebula acl add ${quoted(user || "USER")} read ${kind} NAME`} />`;
 
@@ -171,7 +182,7 @@ export function Ask({ title, name, body, press, grave, not, close, done, childre
   useEffect(() => {
     let late = false;
     setSeen(null);
-    if (!body) return;
+    if (!body) return void setError(null);
     act(name, { ...body, preview: true }).then((answer) => late || (setSeen(answer), setError(null)), (wrong) => late || setError(wrong));
     return () => void (late = true);
   }, [name, said]);

@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import json
 import time
+from collections import Counter
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
@@ -38,6 +39,7 @@ from nebula.http.answers.records import SearchLine
 from nebula.model import TopicPartition
 from nebula.records.batch import read_header
 from nebula.records.record import build_batch
+from nebula.records.transaction_ends import TransactionEnd, end_batch
 from nebula.storage.background import ImmediateBackground
 from tests.http.answers import misfits, unlike
 from tests.simulator.broker import BrokerInHand
@@ -53,7 +55,7 @@ class ConsoleCase(SynchronousTestCase):
         self.node = node = BrokerInHand(group_initial_delay=0.0, **self.settings)
         self.events = EventLog("n1")
         lag = LagWatch(node.groups, node.shares.states, node.cluster, node.replicas, node, node.clock)
-        group_reports = GroupReports(node.groups, lag)
+        group_reports = GroupReports(node.groups, lag, node.clock.wall_ms)
         self.traffic = TrafficHistory(node.replicas.groups.values, node.server.timings[PRODUCE])
         gauges = {
             "at": 1.0, "ready": True, "clients": 1, "stall_ms": 1.0, "disk_free": 50, "disk_size": 100, "disk_full": False,
@@ -152,7 +154,7 @@ class ConsoleTests(ConsoleCase):
         for path, names in {
             "cluster": {},
             "me": {}, "stop": {"node": "n1"}, "map": {}, "raft": {"topic": "orders"}, "topics": {}, "topics/NAME": {}, "groups": {},
-            "groups/NAME": {}, "nodes": {}, "history": {}, "events": {}, "chaos": {}, "rights": {}, "users": {},
+            "groups/NAME": {}, "transactions": {}, "nodes": {}, "history": {}, "events": {}, "chaos": {}, "rights": {}, "users": {},
             "may": {"user": "a", "name": "b"},
         }.items():  # fmt: skip
             thing = {"topics/NAME": "orders", "groups/NAME": "billing"}.get(path)
@@ -216,6 +218,29 @@ class ConsoleTests(ConsoleCase):
         snapshot.health = {}  # the first round is over, and nobody has told of a replica
         self.assertEqual(answers.incomplete(), "Not all nodes have told of their groups yet.")
 
+    def test_a_lag_that_is_not_measured(self) -> None:
+        """Broken: during a fail-over the overview says that no group is behind."""
+        self.join()
+        with mock.patch.object(LagWatch, "here", lambda _self, asks: [None] * len(asks)):
+            self.assertEqual(self.get("cluster")["groups_incomplete"], "The lag of billing is not measured yet.")
+            self.assertEqual(
+                self.get("topics", "orders")["groups"], [{"group": "billing", "lag": None, "seconds": None}]
+            )
+        for _ in range(12):
+            self.node.step_on(1)
+            answer = self.get("cluster")
+        self.assertEqual((answer["groups_incomplete"], answer["worst_lag"]), (None, None))
+
+    def test_groups_that_are_equally_late(self) -> None:
+        """Broken: the overview names another group each time that one of the coordinators has measured."""
+        for seconds in ((100, 105, 50), (110, 105, 60)):
+            rows = {
+                name: {"group": name, "lag": lag, "seconds": late}
+                for name, lag, late in zip("abc", (7, 5, 9), seconds, strict=True)
+            }
+            answers = GroupAnswers(mock.Mock(heard={"n1"}, news={"n1": mock.Mock(groups=rows)}), mock.Mock())
+            self.assertEqual(answers.worst()["group"], "a")
+
     def test_what_there_is_not(self) -> None:
         """Broken: a misspelt name is a traceback, or an empty page without a hint."""
         for path, hint in ((("xyz",), "lists"), (("topics", "ordres"), "'orders'"), (("groups", "x"), "")):
@@ -236,6 +261,7 @@ class SearchTests(ConsoleCase):
 
     def setUp(self) -> None:
         super().setUp()
+        self.sequences: Counter[int] = Counter()
         for number in range(60):
             value = f'{{"order": {number}, "status": "{"failed" if number % 10 == 3 else "paid"}"}}'
             rows = [(f"k{number % 7}".encode(), value.encode(), [("trace", b"\x00\xff")], 1000 * number)]
@@ -278,6 +304,71 @@ class SearchTests(ConsoleCase):
         self.find(value="order=13")
         self.assertEqual(misfits(SearchLine, {"record": self.rows[0]}, "line"), [])
         self.assertEqual(self.rows[0]["headers"][0]["value"]["kind"], "hex")
+
+    def append(self, second: int, producer_id: int = -1, count: int = 1) -> None:
+        """Records of this time in orders-0; with a producer, in its transaction."""
+        rows = [(b"late", b"v", [], 1000 * second)] * count
+        self.sequences[producer_id] += count
+        more = {
+            "producer_id": producer_id,
+            "producer_epoch": 0,
+            "base_sequence": self.sequences[producer_id] - count,
+            "attributes": 0x10,
+        }
+        self.store(build_batch(rows, **(more if producer_id > 0 else {})))
+
+    def end(self, producer_id: int, committed: bool) -> None:
+        self.store(end_batch(producer_id, 0, TransactionEnd(committed, 0), 0))
+
+    def store(self, batch: bytearray) -> None:
+        self.node.replicas.by_name[TopicPartition("orders", 0)].append(batch, read_header(batch))
+        self.node.step_on(0.001)
+
+    def test_transactions(self) -> None:
+        """Broken: a search or its download shows records as valid that no reader of committed records gets."""
+        for second, producer_id, committed in (
+            (100, 1, True),
+            (101, 1, False),
+            (102, 1, True),
+            (103, 2, None),
+            (104, -1, None),
+        ):
+            self.append(second, producer_id)
+            if committed is not None:
+                self.end(producer_id, committed)
+        self.assertEqual(self.find(key="late")[0], [104, 102, 100])
+        self.assertEqual(self.find(key="late", download="1", uncommitted="1")[0], [100, 102, 104])
+        self.find(key="late", uncommitted="1")
+        self.assertEqual([row["transaction"] for row in self.rows], [None, "open", None, "aborted", None])
+
+    def test_live_with_transactions(self) -> None:
+        """Broken: a live search never shows records whose transaction was open when it passed them."""
+        self.append(100, 1)
+        self.append(101, 2)
+        lines, found = (
+            self.console.records({"topic": ["orders"], "key": ["late"], "live": ["1"], "limit": ["2"]}, self.me),
+            [],
+        )
+
+        async def follow() -> None:
+            found.extend([line["record"]["ts"] async for line in lines if "record" in line])
+
+        following = Deferred.fromCoroutine(follow())
+        for step in (partial(self.append, 102), partial(self.end, 1, False), partial(self.end, 2, True)):
+            step()
+            for _ in range(20):
+                self.node.step_on(0.1)
+        self.wait(following)
+        self.assertEqual(found, [102, 101])
+
+    def test_many_small_records(self) -> None:
+        """Broken: a download lacks records, without a word, where a piece of the log has very many."""
+        for second in range(5):
+            self.append(100 + second, count=700)
+        for query in ({"download": "1"}, {"limit": "10000"}):
+            _found, last = self.find(key="late", partition="0", **query)
+            self.assertEqual(sorted(row["offset"] for row in self.rows), list(range(20, 3520)))
+            self.assertEqual(last["records"], last["of_records"])
 
     def test_bad_questions(self) -> None:
         """Broken: a slip in a filter looks like a topic without such records."""
@@ -353,6 +444,15 @@ class ActionTests(ConsoleCase):
         ):  # fmt: skip
             self.assertTrue(str(self.refused(name, **body)), name)
         self.assertEqual(list(self.events.recent), [])
+
+    def test_parameters_of_the_wrong_kind(self) -> None:
+        """Broken: a slip in a script is answered with a traceback, or with "done" though nothing was."""
+        for to in ({"x": 1}, {"3": 1}, {}, {"0": None}, {"0": "1"}, 1e300, -5, [1]):
+            self.assertEqual(self.refused("group-reset", group="g", topic="orders", to=to).status, 400, to)
+        for more in ({"headers": "a"}, {"headers": ["a"]}, {"headers": 1}, {"partition": 1.0}, {"partition": True}):
+            self.assertEqual(self.refused("publish", topic="orders", value="v", **more).status, 400, more)
+        for more in ({"partitions": 1 << 40}, {"replicas": 1 << 15}):
+            self.assertEqual(self.refused("topic-create", topic="new", **more).status, 400, more)
 
     def test_a_controller_that_moves(self) -> None:
         """Broken: who acts meanwhile is refused, or hears that the topic which this very action has made is there already."""

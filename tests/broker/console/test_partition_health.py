@@ -14,6 +14,7 @@ from nebula.broker.console.cluster import ClusterAnswers, NodeSeen, may_stop, re
 from nebula.broker.console.node_report import ReplicaRow
 from nebula.broker.console.partition_health import ExpectedPartition, PartitionHealth, Totals, judge, letters
 from nebula.broker.console.partition_words import partitions_in_words
+from nebula.broker.watch.troubles import filling
 
 NODES = ("n1", "n2", "n3")
 PLACES = {name: place for place, name in enumerate(NODES)}
@@ -159,7 +160,12 @@ class VerdictTests(SynchronousTestCase):
         """Broken: whoever takes a node off, as the manual says, is told to start it again, and that publishing is in danger."""
         controller = health(HERE._replace(name="controller", topic=None), n1=None)
         snapshot: Any = SimpleNamespace(
-            health={0: controller}, me="n2", news={"n1": None}, heard=("n2", "n3", "n4"), reached=lambda _name: False
+            state=SimpleNamespace(nodes={"n1"}),
+            health={0: controller},
+            me="n2",
+            news={"n1": None},
+            heard=("n2", "n3", "n4"),
+            reached=lambda _name: False,
         )
         links: Any = SimpleNamespace(up=lambda _name: False, ended=lambda _name: True, silence=lambda _name: 1.0)
         answers = ClusterAnswers(snapshot, links, lambda _name: 1766223594.0)
@@ -168,6 +174,8 @@ class VerdictTests(SynchronousTestCase):
         self.assertIn("Or take n1 off, for it has no replicas: nebula members remove n1.", str(todo))
         snapshot.heard = ("n2", "n3")
         self.assertFalse(answers.seen()[0].empty, "nobody else can take its vote")
+        snapshot.state.nodes.clear()
+        self.assertEqual(answers.seen(), [], "it was removed since the latest news")
 
     def test_no_majority(self) -> None:
         """Broken: a cluster that takes no records is said to work."""
@@ -200,7 +208,13 @@ class VerdictTests(SynchronousTestCase):
     def test_since_when(self) -> None:
         """Broken: a node that died a minute ago is said to be away since somebody last looked at the console, which may be days."""
         snapshot: Any = SimpleNamespace(
-            health={}, me="n1", news={"n2": None}, heard=(), reached=lambda _name: False, age=lambda _name: 9999.0
+            state=SimpleNamespace(nodes={"n2"}),
+            health={},
+            me="n1",
+            news={"n2": None},
+            heard=(),
+            reached=lambda _name: False,
+            age=lambda _name: 9999.0,
         )
         links: Any = SimpleNamespace(up=lambda _name: False, ended=lambda _name: True, silence=lambda _name: 60.0)
         answers = ClusterAnswers(snapshot, links, lambda _name: None)
@@ -213,7 +227,13 @@ class VerdictTests(SynchronousTestCase):
     def test_killed_or_cut_off(self) -> None:
         """Broken: right after a node was killed the network is blamed, for another node's news still say that it reaches it."""
         snapshot: Any = SimpleNamespace(
-            health={}, me="n1", news={"n2": None}, heard=(), reached=lambda _name: True, age=lambda _name: 1.0
+            state=SimpleNamespace(nodes={"n2"}),
+            health={},
+            me="n1",
+            news={"n2": None},
+            heard=(),
+            reached=lambda _name: True,
+            age=lambda _name: 1.0,
         )
         for refuses, said in ((True, "Start n2."), (False, "Mend the network between n1 and n2, which runs.")):
             links: Any = SimpleNamespace(
@@ -226,7 +246,8 @@ class VerdictTests(SynchronousTestCase):
         """Broken: publishes are refused for want of room, and nobody is told where."""
         full = [NodeSeen("n1", "up", None, 1.0, True), *UP[1:]]
         self.assertIn("The disk of n1 is full: other nodes lead", self.said(full, health())[1])
-        self.assertIn("n1 (95%)", self.said([NodeSeen("n1", "up", None, 0.95), *UP[1:]], health())[1])
+        said = verdict(UP, [], [], [], [*filling("n1", 5, 100)])
+        self.assertEqual((said["status"], said["text"]), ("warn", "Everything works. The disk of n1 (95%) fills up."))
 
     def test_what_may_be_stopped(self) -> None:
         """Broken: the console allows the stop that takes the majority."""

@@ -58,6 +58,11 @@ class ShardTestCase(SynchronousTestCase):
     def seconds(self) -> float:
         return self.time
 
+    doubt = 0
+
+    def doubt_ms(self) -> int:
+        return self.doubt
+
     def wall_ms(self) -> int:
         return self.wall
 
@@ -411,6 +416,15 @@ class ExpiryTests(ShardTestCase):
             self.later(WEEK_MS // 2 + 1, again)
             self.assertEqual(set(shard.groups), groups)
         self.assertEqual(self.loaded(self.fresh()).groups, {})
+
+    def test_while_clocks_disagree(self) -> None:
+        """If this failed, a coordinator whose clock may be the wrong one would delete offsets by it."""
+        shard = self.loaded()
+        self.commit(shard, "g", 1)
+        for doubt, groups in ((2 * WEEK_MS, {"g"}), (0, set())):
+            self.doubt = doubt
+            self.later(doubt)
+            self.assertEqual(set(shard.groups), groups)
 
     def test_a_commit_at_the_last_moment(self) -> None:
         """If this failed, an offset that was committed while its predecessor expires would go with it."""

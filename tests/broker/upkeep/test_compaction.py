@@ -43,7 +43,7 @@ class RoundsTests(SynchronousTestCase):
         replicas: Any = SimpleNamespace(by_name={TopicPartition("t", n): replica(f"t-{n}") for n in range(2)})
         cleaner: Any = SimpleNamespace(guard=guard, is_busy=lambda _replica: False)
         now = [0.0]
-        clock: Any = SimpleNamespace(seconds=lambda: now[0], wall_ms=lambda: 0)
+        clock: Any = SimpleNamespace(seconds=lambda: now[0], wall_ms=lambda: 0, doubt_ms=lambda: 0)
         rounds = CompactionRounds(1.0, lambda: state, "n1", replicas, cleaner, clock)
         now[0] = 100.0
         rounds.look()

@@ -314,7 +314,8 @@ class SimulatedFiles:
         return SimpleNamespace(st_dev=1, st_ino=id(entry), st_size=size, st_mtime_ns=int(self.wall_s() * 1e9))
 
     def statvfs(self, path: str) -> Any:
-        return SimpleNamespace(f_files=0, f_favail=0, f_bavail=max(0, self._free()) // BLOCK, f_frsize=BLOCK)
+        free, blocks = max(0, self._free()) // BLOCK, self.capacity // BLOCK
+        return SimpleNamespace(f_files=0, f_favail=0, f_bavail=free, f_blocks=blocks, f_frsize=BLOCK)
 
     def _free(self) -> int:
         return self.capacity - self.used() if self.capacity < UNLIMITED else UNLIMITED

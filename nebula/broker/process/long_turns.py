@@ -1,0 +1,126 @@
+"""LongTurns: notes each turn of the reactor that takes more than 50 ms of its thread's processor time, and what it did.
+
+Turns themselves pay nothing for it. The system interrupts the process after each 10 ms of processor time, and so never while it idles.
+The handler then asks the reactor for a call, which comes in its next turn. If the handler runs again before that, the turn still goes on,
+and the stack says with what. Time in which other processes had the processor does not count.
+"""
+
+from __future__ import annotations
+
+import atexit
+import signal
+import time
+from collections import Counter, deque
+from collections.abc import Callable, Iterator
+from types import FrameType
+from typing import NamedTuple
+
+from twisted.logger import Logger
+
+from nebula.broker.process.counters import Sample
+
+LONG_S = 0.05
+STEP_S = 0.01
+"""Processor time between two interruptions. Up to so much of a turn has passed before the first."""
+LATELY_S = 600.0
+LOGGED = 20
+"""Lines in the log within LATELY_S."""
+NAMED = 4
+"""Functions that name a turn."""
+Stack = tuple[str, ...]
+"""Nebula's functions that run, the outermost first."""
+
+
+class LongTurn(NamedTuple):
+    """One turn that took too long."""
+
+    at: float
+    """By the clock that nobody sets."""
+    seconds: float
+    doing: str
+
+
+def stack_of(frame: FrameType | None) -> Stack:
+    """The functions of Nebula that lead to a frame."""
+    names = []
+    while frame is not None:
+        module = frame.f_globals.get("__name__", "")
+        if module.startswith("nebula."):
+            names.append(f"{module.rpartition('.')[2]}.{frame.f_code.co_qualname.partition('.<locals>')[0]}")
+        frame = frame.f_back
+    return tuple(dict.fromkeys(reversed(names)))
+
+
+def doing(stacks: list[Stack]) -> str:
+    """What a turn did: the innermost functions that most of its stacks share."""
+    seen = Counter(stack[:depth] for stack in stacks for depth in range(1, len(stack) + 1))
+    most = max((path for path, count in seen.items() if 2 * count > len(stacks)), key=len, default=())
+    return " > ".join(most[-NAMED:]) or "many small things"
+
+
+def interrupt(handler: Callable[[int, FrameType | None], None] | None) -> None:
+    """Have `handler` called on the main thread after each STEP_S of processor time; with None no more."""
+    signal.setitimer(signal.ITIMER_PROF, 0)
+    signal.signal(signal.SIGPROF, handler or signal.SIG_IGN)
+    signal.siginterrupt(signal.SIGPROF, False)
+    atexit.unregister(interrupt)
+    if handler is not None:
+        atexit.register(interrupt, None)  # Python forgets its handlers at its end, and the signal would end the process
+        signal.setitimer(signal.ITIMER_PROF, STEP_S, STEP_S)
+
+
+class LongTurns:
+    """Those of one node. It notes some only while it is `Attached` to a node that has its process to itself."""
+
+    log = Logger()
+
+    def __init__(self, in_next_turn: Callable[[Callable[[], None]], object], seconds: Callable[[], float]) -> None:
+        """`in_next_turn` may be called from a signal's handler."""
+        self._in_next_turn = in_next_turn
+        self._seconds = seconds
+        self._began: float | None = None
+        """The thread's processor time at the first interruption of the present turn."""
+        self._stacks: list[Stack] = []
+        self._turns: deque[LongTurn] = deque(maxlen=1000)
+        self.count = 0
+
+    def lately(self) -> list[LongTurn]:
+        """Those of the last ten minutes."""
+        since = self._seconds() - LATELY_S
+        return [turn for turn in self._turns if turn.at >= since]
+
+    def samples(self) -> Iterator[Sample]:
+        yield "nebula_long_turns", (), self.count
+
+    def _interrupted(self, _number: int, frame: FrameType | None) -> None:
+        if self._began is None:
+            self._began = time.thread_time()
+            self._in_next_turn(self._over)
+        elif time.thread_time() - self._began >= STEP_S / 2 * (len(self._stacks) + 1):  # else another thread works
+            self._stacks.append(stack_of(frame))
+
+    def _over(self) -> None:
+        took, stacks = time.thread_time() - (self._began or 0.0) + STEP_S, self._stacks
+        self._stacks, self._began = [], None
+        if took > LONG_S:
+            self.count += 1
+            self._turns.append(LongTurn(self._seconds(), took, doing(stacks)))
+            if len(self.lately()) <= LOGGED:
+                self.log.info(
+                    "a long turn: {ms} ms of processor time, seen at work {seen} times, in {doing}",
+                    ms=round(took * 1000), seen=len(stacks) + 1, doing=self._turns[-1].doing,
+                )  # fmt: skip
+
+    # Attached to a node. While it starts and stops it leads nothing, and nobody waits for it.
+
+    def begin(self) -> None:
+        """Nothing yet."""
+
+    def ready(self) -> None:
+        interrupt(self._interrupted)
+
+    def stopping(self) -> None:
+        interrupt(None)
+
+    def end(self) -> None:
+        interrupt(None)

@@ -1,0 +1,124 @@
+"""ClusterClock: the date on a node. A majority of the machines has the right time.
+
+Each node asks the others for their time, and notes how it relates to a clock of its own that nobody sets. So it knows their time from
+then on, also when its own wall clock jumps, and while they are away.
+
+1. A node goes by its own wall clock, unless most machines contradict it in the same direction. Then it goes by the nearest of theirs.
+2. Where no majority agrees, as between two machines, nobody knows who is right. What expires waits for as long as they differ.
+3. The workers of one machine have one clock, and one vote. Nodes of the first release do not tell their time, and have no vote.
+"""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Callable, Collection
+
+from twisted.internet.defer import Deferred
+
+from nebula.broker.control.links import Links
+from nebula.broker.process.clock import Clock, NodeClock
+from nebula.levels import FIRST, FOURTH, level_of
+from nebula.model import NebulaError, NodeName
+from nebula.worker_names import machine_of
+
+ALIKE_S = 5.0
+"""Clocks that differ by no more agree."""
+EVERY_S, ACCOUNT_S = 10.0, 50.0
+"""Seconds between two questions to a node, and so many more where the answer is a whole account."""
+ANSWER_S = 4.0
+"""An answer that takes longer says too little of when it was given."""
+UNKNOWN_MS = 1 << 42
+"""The doubt of a node that has heard nobody yet: more than the time since 1970."""
+
+
+def uptime() -> float:
+    """Seconds that go on while the machine sleeps, as its wall clock does."""
+    return time.clock_gettime(getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC))
+
+
+class ClusterClock(NodeClock):
+    """A node's `DatedClock`. `look` is to be called about once a second."""
+
+    def __init__(self, me: NodeName, reactor: Clock, monotonic: Callable[[], float], wall: Callable[[], float]) -> None:
+        super().__init__(reactor, monotonic, wall)
+        self._machine = machine_of(me)
+        self._steady = uptime if monotonic is time.monotonic else monotonic
+        self._zeros: dict[NodeName, float | None] = {}
+        """For each node that has answered: its time when the steady clock was 0. None if it does not tell."""
+        self._votes: list[float] = []
+        """The same for each other machine, sorted."""
+        self._low, self._high = -math.inf, math.inf
+        """Most machines have a zero of at least `_low`, and most have one of at most `_high`."""
+        self._alone = False
+        self._due: dict[NodeName, float] = {}
+        self._own_zero = wall() - self._steady()
+        self._eager_until = -math.inf
+
+    def wall_ms(self) -> int:
+        own, steady = self.wall_s(), self._steady()
+        if own - steady > self._high + ALIKE_S:
+            own = steady + self._high
+        elif own - steady < self._low - ALIKE_S:
+            own = steady + self._low
+        return int(own * 1000)
+
+    def doubt_ms(self) -> int:
+        if not self._zeros:
+            return 0 if self._alone else UNKNOWN_MS
+        zero = self.wall_ms() / 1000 - self._steady()
+        apart = sorted([0.0, *(abs(vote - zero) for vote in self._votes)])
+        majority = apart[len(apart) // 2]
+        return int(majority * 1000) if majority > ALIKE_S else 0
+
+    def ahead_s(self) -> dict[NodeName, float]:
+        """By how much the clock of each machine is ahead of the time that counts here; this one's first."""
+        now, steady = self.wall_ms() / 1000, self._steady()
+        others = {machine: steady + zero - now for machine, zero in self._by_machine().items()}
+        return {self._machine: self.wall_s() - now, **others}
+
+    def look(self, links: Links, nodes: Collection[NodeName]) -> None:
+        """Ask those of the cluster's `nodes` for their time whose turn it is."""
+        now, zero = self.seconds(), self.wall_s() - self._steady()
+        if abs(zero - self._own_zero) > ALIKE_S:  # the others may be set about now, too
+            self._eager_until = now + EVERY_S
+        self._own_zero = zero
+        others = [name for name in nodes if machine_of(name) != self._machine]
+        self._alone = bool(nodes) and not others
+        if gone := self._zeros.keys() - others:
+            self._zeros = {name: zero for name, zero in self._zeros.items() if name not in gone}
+            self._count()
+        for name in others:
+            if links.up(name) and (now >= self._due.get(name, now) or now < self._eager_until):
+                self._due[name] = now + EVERY_S
+                Deferred.fromCoroutine(self._measure(links, name))
+
+    async def _measure(self, links: Links, name: NodeName) -> None:
+        """Ask what a node's own clock says. Releases without the call "time" have it in their account for the console."""
+        level, asked = level_of(links.hellos().get(name, {})), self._steady()
+        told: float | None = None
+        try:
+            if level >= FOURTH:
+                told = await links.call(name, "time", None)
+            elif level > FIRST:
+                self._due[name] += ACCOUNT_S
+                account = await links.call(name, "account", ["", 0, 0, 0, 0])
+                told = account["now"]["at"] + account["age"]
+        except NebulaError:
+            asked = -math.inf
+        answered = self._steady()
+        if answered - asked > ANSWER_S:
+            self._due[name] = self.seconds()
+        else:
+            self._zeros[name] = None if told is None else told - (asked + answered) / 2
+            self._count()
+
+    def _by_machine(self) -> dict[NodeName, float]:
+        """Of a machine's workers, the one that answered last counts: another may be away since before its clock was set."""
+        newest_last = sorted(self._zeros.items(), key=lambda each: self._due.get(each[0], -math.inf))
+        return {machine_of(name): zero for name, zero in newest_last if zero is not None}
+
+    def _count(self) -> None:
+        self._votes = votes = sorted(self._by_machine().values())
+        most = (len(votes) + 1) // 2 + 1
+        self._low, self._high = (votes[-most], votes[most - 1]) if most <= len(votes) else (-math.inf, math.inf)
