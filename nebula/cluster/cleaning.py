@@ -42,7 +42,7 @@ class SegmentSummary(NamedTuple):
 
 
 class NeededOffsets(NamedTuple):
-    """What consumer groups still need of one partition (`nebula.cluster.groups.offsets.floors`)."""
+    """What consumer groups still need of one partition (`nebula.cluster.groups.offsets`)."""
 
     known: bool
     """Have all coordinators answered?"""

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import replace
 
 from nebula.cluster.configs import BadConfig, Definition
-from nebula.cluster.shares.settings import BY_DURATION, EARLIEST, LATEST, READ_COMMITTED, ShareSettings, duration_ms
+from nebula.cluster.shares.partition import BY_DURATION, EARLIEST, LATEST, READ_COMMITTED, ShareSettings, duration_ms
 from nebula.cluster.topics import validate_name
 from nebula.levels import CONSUMER_PROTOCOL, FOURTH, SHARE_GROUPS
 

@@ -8,9 +8,8 @@ from typing import Any
 from nebula import wire
 from nebula.cluster.groups import GroupError
 from nebula.cluster.groups.assigned import ConsumedTopic, MembershipAnswer
-from nebula.cluster.groups.assigned.commits import committing_member, may_commit
-from nebula.cluster.groups.consumer import ConsumerGroup, ConsumerGroupSettings, ConsumerHeartbeat
-from nebula.cluster.groups.consumer.member import TopicIdPartition
+from nebula.cluster.groups.assigned.group import committing_member, may_commit
+from nebula.cluster.groups.consumer import ConsumerGroup, ConsumerGroupSettings, ConsumerHeartbeat, TopicIdPartition
 from nebula.wire import errors
 from tests.client.coordinator import Coordinator
 from tests.client.world import FakeLink, World

@@ -9,13 +9,14 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.cluster.groups.assigned import ConsumedTopic, MembershipAnswer
 from nebula.cluster.groups.consumer import (
+    CONSUMER_RECORDS,
     ConsumerGroup,
     ConsumerGroupSettings,
     ConsumerHeartbeat,
+    Goals,
+    PartitionAssignment,
+    TopicIdPartition,
 )
-from nebula.cluster.groups.consumer.assignment import Goals, PartitionAssignment
-from nebula.cluster.groups.consumer.group import CONSUMER_RECORDS
-from nebula.cluster.groups.consumer.member import TopicIdPartition
 
 Batch = Sequence[tuple[bytes, bytes | None]]
 

@@ -7,7 +7,7 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.cluster.groups import Cause, Group, GroupSettings, JoinAnswer, JoinRequest, RebalanceLog, SyncAnswer
-from nebula.cluster.groups.classic.image import record
+from nebula.cluster.groups.classic.group import record
 
 
 class World:

@@ -8,8 +8,7 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.cluster.groups.assigned import MembershipAnswer
-from nebula.cluster.groups.consumer import ConsumerGroup, ConsumerGroupSettings, ConsumerHeartbeat
-from nebula.cluster.groups.consumer.member import TopicIdPartition
+from nebula.cluster.groups.consumer import ConsumerGroup, ConsumerGroupSettings, ConsumerHeartbeat, TopicIdPartition
 from nebula.wire import errors
 from tests.cluster.consumer_story import Coordinator
 

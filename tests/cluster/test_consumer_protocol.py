@@ -6,9 +6,8 @@ from typing import Any
 
 from nebula.cluster.groups import GroupError
 from nebula.cluster.groups.assigned import MembershipAnswer
-from nebula.cluster.groups.assigned.commits import check_reader, committing_member, may_commit
-from nebula.cluster.groups.consumer import ConsumerGroupSettings
-from nebula.cluster.groups.consumer.group import CONSUMER_RECORDS, RecordKind
+from nebula.cluster.groups.assigned.group import check_reader, committing_member, may_commit
+from nebula.cluster.groups.consumer import CONSUMER_RECORDS, ConsumerGroupSettings, RecordKind
 from nebula.wire import errors
 from tests.cluster.consumer_story import ConsumerStory, places
 

@@ -5,8 +5,7 @@ from __future__ import annotations
 import struct
 
 from nebula.cluster.groups import Committed
-from nebula.cluster.groups.offsets import PartitionKey
-from nebula.cluster.groups.offsets.expiry import expired
+from nebula.cluster.groups.offsets import PartitionKey, expired
 from tests.cluster.group_story import Story
 
 OLD, NEW = 100, 200

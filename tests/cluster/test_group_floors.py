@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from nebula.cluster.groups import Committed, Group
-from nebula.cluster.groups.offsets.floors import Floor, Floors, floors, handfuls
+from nebula.cluster.groups.offsets import Floor, Floors, floors, handfuls
 from tests.cluster.group_story import Story
 
 

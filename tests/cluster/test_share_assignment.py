@@ -6,8 +6,8 @@ import random
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.cluster.groups.consumer.member import TopicIdPartition
-from nebula.cluster.groups.share.group import ShareAssignment
+from nebula.cluster.groups.consumer import TopicIdPartition
+from nebula.cluster.groups.share import ShareAssignment
 
 
 def places(topic: str, count: int) -> list[TopicIdPartition]:

@@ -11,8 +11,14 @@ from nebula.cluster.groups.assigned import MembershipAnswer
 from nebula.cluster.groups.streams import StreamsGroup, StreamsGroupSettings, StreamsHeartbeat
 from nebula.cluster.groups.streams.group import STREAMS_RECORDS, StreamsRecordKind
 from nebula.cluster.groups.streams.member import StreamsEndpoint, StreamsTask, TaskRole
-from nebula.cluster.groups.streams.topic_check import StreamsStatus, check_topics
-from nebula.cluster.groups.streams.topology import Copartitioned, InternalTopic, StreamsTopology, Subtopology
+from nebula.cluster.groups.streams.topology import (
+    Copartitioned,
+    InternalTopic,
+    StreamsStatus,
+    StreamsTopology,
+    Subtopology,
+    check_topics,
+)
 from nebula.wire import errors
 from tests.cluster.consumer_story import Coordinator
 

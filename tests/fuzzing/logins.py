@@ -22,7 +22,7 @@ from nebula.broker.kafka.login.logins import PlainExchange
 from nebula.broker.kafka.login.passwords import credential
 from nebula.broker.kafka.login.scram import BY_TOKEN, ScramExchange
 from nebula.cluster.access.users import SetCredential
-from nebula.cluster.groups.classic.consumer import topics_of
+from nebula.cluster.groups.classic.member import topics_of
 from nebula.gossip.seal import Seal
 from tests.fuzzing.inputs import Parser
 

@@ -15,9 +15,8 @@ from nebula.broker.coordinators.lag import ROUND_S, LagWatch, PartitionLag
 from nebula.broker.process.turns import Pace
 from nebula.broker.watch.troubles import unread
 from nebula.cluster.groups.assigned import AssignedGroup
-from nebula.cluster.groups.assigned.description import awaited_members
-from nebula.cluster.groups.classic.consumer import reads_of
-from nebula.cluster.groups.classic.group_description import awaited
+from nebula.cluster.groups.classic.member import reads_of
+from nebula.cluster.groups.description import awaited, awaited_members
 from nebula.cluster.groups.share import ShareGroup
 from nebula.http.answers.groups import GroupPartition, LagForecast, LagSeries, MemberReads, MemberRow
 

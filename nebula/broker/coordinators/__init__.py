@@ -4,17 +4,14 @@ what share groups have done in `__share_group_state`.
 Each partition of such a topic is a shard. Whichever node leads the partition loads the shard from its log, answers for it, and lets go of
 it when the leadership goes.
 
-- `shard`, `shards`: that life, whatever the records mean. A state machine's own shard says what a record means
+- `shard`: that life, whatever the records mean, and which keys this node answers for. A state machine's own shard says what a record means
   (`Shard.take_up`) and what happens when the leadership is lost (`Shard.abandon`).
-- `coordinated_topic`: which keys of such a topic this node answers for.
 - `group_shard`, `group_shards`: the state machine of consumer groups. `group_topics`: the topics whose partitions they share.
 - `consumer_groups`: which groups this node coordinates. Kafka's calls about groups begin there.
 - `transaction_coordinators`: the state machine of transactional ids (`nebula.cluster.transactions`). Kafka's calls about transactions
   begin there, and partitions are told from there how transactions have ended.
 - `marker_writer`: writes those ends into the partitions of this node.
-- `share_states`, `share_state_shard`: what share groups have done with partitions, as it outlives the leaders of those.
-  `share_group_states`: groups begin and end with partitions.
-- `led_share_partitions`, `led_share_partition`: partitions that this node leads, as share groups read them (`nebula.cluster.shares`).
-  `share_giving`: members get records of them.
+- `share_states`: what share groups have done with partitions, as it outlives the leaders of those.
+- `led_share_partitions`: partitions that this node leads, as share groups read them (`nebula.cluster.shares`), and what members get.
 - `lag`: how far groups are behind. `consumed_offsets`: what they have read, which retention asks for.
 """

@@ -18,12 +18,11 @@ from nebula.broker.control.links import Links
 from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.consumer_groups import Coordinators
 from nebula.broker.coordinators.group_shard import GroupShard
-from nebula.broker.coordinators.share_state_shard import ShareStateShard
-from nebula.broker.coordinators.share_states import ShareStates
+from nebula.broker.coordinators.share_states import ShareStates, ShareStateShard
 from nebula.broker.process.clock import DatedClock, pause, within
 from nebula.broker.upkeep.retention import Question
 from nebula.cluster.cleaning import NeededOffsets
-from nebula.cluster.groups.offsets.floors import HANDFUL, Floors, floors, handfuls
+from nebula.cluster.groups.offsets import HANDFUL, Floors, floors, handfuls
 from nebula.cluster.groups.records import TOPIC
 from nebula.cluster.shares.records import TOPIC as STATES
 from nebula.cluster.shares.records import UNKNOWN

@@ -6,16 +6,16 @@ from collections.abc import Iterator
 from typing import Any
 
 from nebula.broker.control.view import ClusterView
-from nebula.broker.coordinators.coordinated_topic import CoordinatedTopic
 from nebula.broker.coordinators.group_shard import GroupShard
 from nebula.broker.coordinators.group_shards import GroupShards
+from nebula.broker.coordinators.shard import CoordinatedTopic
 from nebula.broker.process.counters import Sample
 from nebula.broker.replicas.replicas import Replicas
 from nebula.broker.settings import NodeSettings
 from nebula.cluster.groups import Cause, GroupError, GroupSettings, describe_group
 from nebula.cluster.groups.assigned import AssignedGroup
-from nebula.cluster.groups.assigned.description import describe_assigned_group
 from nebula.cluster.groups.consumer import ConsumerGroupSettings
+from nebula.cluster.groups.description import describe_assigned_group
 from nebula.cluster.groups.records import TOPIC
 from nebula.cluster.groups.streams import StreamsGroupSettings
 from nebula.model import TopicPartition

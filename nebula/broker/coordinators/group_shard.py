@@ -8,16 +8,15 @@ from typing import Any, Protocol, TypeVar
 
 from nebula.broker.coordinators.group_topics import GroupTopics
 from nebula.broker.coordinators.shard import KeyedRow, OnCommit, Shard
-from nebula.broker.coordinators.share_group_states import StateKeeper
+from nebula.broker.coordinators.share_states import StateKeeper
 from nebula.broker.replicas.replica import Replica
 from nebula.cluster.groups import Cause, Committed, Group, GroupError, GroupSettings, RebalanceLog, restore
 from nebula.cluster.groups import records as formats
 from nebula.cluster.groups.assigned import AssignedGroup
-from nebula.cluster.groups.assigned.history import EpochHistory
-from nebula.cluster.groups.classic.group import DEAD, EMPTY
-from nebula.cluster.groups.classic.image import record
+from nebula.cluster.groups.classic.group import DEAD, EMPTY, record
 from nebula.cluster.groups.consumer import ConsumerGroup, ConsumerGroupSettings
-from nebula.cluster.groups.consumer.migration import classic_record, upgraded_members
+from nebula.cluster.groups.description import EpochHistory
+from nebula.cluster.groups.migration import classic_record, upgraded_members
 from nebula.cluster.groups.offsets import PartitionKey
 from nebula.cluster.groups.share import ShareGroup, ShareGroupSettings
 from nebula.cluster.groups.streams import StreamsGroup, StreamsGroupSettings

@@ -12,12 +12,12 @@ from twisted.logger import Logger
 
 from nebula.broker.coordinators.group_shard import AnyGroup, GroupShard
 from nebula.broker.coordinators.group_topics import GroupTopics
-from nebula.broker.coordinators.shards import Shards
-from nebula.broker.coordinators.share_group_states import NoStates, StateKeeper
+from nebula.broker.coordinators.shard import Shards
+from nebula.broker.coordinators.share_states import NoStates, StateKeeper
 from nebula.broker.process.clock import DatedClock
 from nebula.cluster.groups import Cause, Committed, GroupSettings, Rebalance, RebalanceLog
 from nebula.cluster.groups.consumer import ConsumerGroupSettings
-from nebula.cluster.groups.offsets.expiry import expired
+from nebula.cluster.groups.offsets import expired
 from nebula.cluster.groups.share import ShareGroup
 from nebula.cluster.groups.streams import StreamsGroupSettings
 

@@ -12,7 +12,7 @@ from nebula.broker.control.view import ClusterView
 from nebula.broker.process.jobs import Job, JobRunner
 from nebula.cluster.group_configs import in_effect
 from nebula.cluster.groups.assigned import ConsumedTopic
-from nebula.cluster.groups.assigned.host import AnySettings, AssignmentTask
+from nebula.cluster.groups.assigned.group import AnySettings, AssignmentTask
 from nebula.cluster.groups.assigned.member import AnyPlace
 
 BESIDE = 5_000

@@ -1,22 +1,42 @@
-"""Shard: one partition of an internal topic, while this node leads it in one term.
+"""Shards: the partitions of an internal topic that this node leads, and which keys it answers for.
 
-It is loaded from its log, then written to, then let go. What its records mean is a state machine's business: consumer groups are one
-(`group_shard.py`), transactions will be another.
+A shard is one partition in one term. It is loaded from its log in slices, then written to, then let go. What its records mean is a state
+machine's business: that of groups, of transactions, or of share groups' states. The clock comes from outside, so the simulator runs this
+very code.
 """
 
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
+from collections import deque
 from collections.abc import Callable, Sequence
-from typing import NamedTuple
+from typing import Generic, NamedTuple, TypeVar
 
 from twisted.logger import Logger
 
+from nebula.broker.control.cluster_listener import ClusterListener
+from nebula.broker.control.view import ClusterView
+from nebula.broker.process.clock import Clock
 from nebula.broker.replicas.appends import ReplicasLost, ReplicasUnreachable
+from nebula.broker.replicas.listener import ReplicaListener
 from nebula.broker.replicas.replica import Replica
+from nebula.broker.replicas.replicas import Replicas
+from nebula.cluster.groups.records import partition_of
 from nebula.cluster.producers import InvalidProducerEpoch, ProducerError
 from nebula.cluster.transactions import ProducerEpoch
-from nebula.model import Buffer, DecodeError, DiskFull, InvalidBatch, NotLeading, Offset
+from nebula.model import (
+    Buffer,
+    DecodeError,
+    DiskFull,
+    GroupID,
+    InvalidBatch,
+    NebulaError,
+    NotLeading,
+    Offset,
+    Term,
+    TopicPartition,
+    Voter,
+)
 from nebula.raft import Overloaded
 from nebula.records.batch import TRANSACTIONAL, Header, crc_ok, read_header, walk
 from nebula.records.record import build_batch, read_records
@@ -246,3 +266,196 @@ class Loading:
 
     def _warn(self, bad: Exception) -> None:
         self.log.warn("{name} holds a record that does not belong there: {bad}", name=self._replica.name, bad=bad)
+
+
+SLICE_BYTES = 64 << 10
+"""Bytes of logs that are loaded in one turn of the reactor: some milliseconds."""
+RETRY_S = 1.0
+"""Seconds between tries to load a log that the disk refused to read."""
+S = TypeVar("S", bound=Shard)
+
+
+class Shards(Generic[S]):
+    """The partitions of one internal topic that this node leads: taken up, loaded in slices, let go.
+
+    Its clock comes from outside, so the simulator runs this very code.
+
+    `follow` is to be called for every partition whose leader may have changed, and `tick` every few tens of milliseconds.
+    """
+
+    log = Logger()
+
+    def __init__(self, make: Callable[[int, Replica], S], clock: Clock) -> None:
+        """`make` begins a shard of (partition, replica)."""
+        self.now = clock.seconds
+        self._make = make
+        self._clock = clock
+        self._shards: dict[int, S] = {}
+        self._queue: deque[S] = deque()
+        self._unread_shards: list[S] = []
+        self._retry_at = 0.0
+
+    # ── finding ─────────────────────────────────────────────────────────────────────────────────────────────────────
+
+    def get(self, index: int) -> S | None:
+        """The shard of a partition, if it is led and loaded here."""
+        shard = self._shards.get(index)
+        return shard if shard is not None and shard.alive and shard.loaded else None
+
+    def all(self) -> list[S]:
+        """All that are led and loaded here."""
+        return [shard for shard in self._shards.values() if shard.alive and shard.loaded]
+
+    @property
+    def loading(self) -> bool:
+        """Is some shard led here not loaded yet?"""
+        return any(shard.alive and not shard.loaded for shard in self._shards.values())
+
+    # ── leadership ──────────────────────────────────────────────────────────────────────────────────────────────────
+
+    def follow(self, index: int, replica: Replica | None) -> bool:
+        """Take up the partition's shard if this node leads it now. Let it go if the leadership went elsewhere.
+
+        False: this node leads and may not answer yet, so ask again.
+        """
+        shard = self._shards.get(index)
+        if shard is not None and not (shard.alive and shard.replica is replica):
+            del self._shards[index]
+            shard.abandon()
+            shard = None
+        if shard is None and replica is not None and replica.serving:
+            shard = self._shards[index] = self._make(index, replica)
+            self._queue.append(shard)
+            if len(self._queue) == 1:
+                self._load()
+        return shard is not None or replica is None or not replica.leads
+
+    def _load(self) -> None:
+        """Load one slice, from as many shards as fit into it."""
+        budget = SLICE_BYTES
+        while self._queue and budget > 0:
+            shard = self._queue[0]
+            try:
+                if shard.alive:
+                    budget -= shard.load(budget)
+            except (DamagedLog, OSError) as error:
+                self._unread(self._queue.popleft(), error)
+                continue
+            if shard.loaded or not shard.alive:
+                self._queue.popleft()
+        if self._queue:
+            self._clock.callLater(0, self._load)
+
+    def _unread(self, shard: S, error: Exception) -> None:
+        """A damaged log has stopped its replica. But if the disk refused to read, it may work another time."""
+        if shard.alive:
+            self.log.warn("{name} cannot be read now, its clients wait: {error}", name=shard.replica.name, error=error)
+            self._unread_shards.append(shard)
+
+    def tick(self) -> None:
+        """Time passes: try again to load what could not be read."""
+        now = self.now()
+        if now >= self._retry_at and self._unread_shards:
+            self._retry_at = now + RETRY_S
+            idle = not self._queue
+            self._queue.extend(self._unread_shards)
+            self._unread_shards = []
+            if idle:
+                self._load()
+
+
+LOOK_S = 1.0
+"""All partitions are looked at at least so often. Fifty of them, fifty times a second, would take more than a quiet node does."""
+
+
+class LeadershipChanges(ReplicaListener):
+    """Notes whether somebody else may lead a partition of one topic than at the last look."""
+
+    def __init__(self, topic: str) -> None:
+        self._topic = topic
+        self.any = True
+
+    def opened(self, replica: Replica) -> None:
+        self.any = self.any or (replica.place is not None and replica.place.topic == self._topic)
+
+    def closing(self, replica: Replica) -> None:
+        self.opened(replica)
+
+    def leader_changed(self, replica: Replica, before: tuple[Term, Voter | None]) -> None:
+        self.opened(replica)
+
+
+class CoordinatedTopic(ClusterListener, Generic[S]):
+    """An internal topic whose partitions are coordinators: which of its keys this node answers for.
+
+    The shards of the topic that are led here. `tick` must be called every few tens of milliseconds.
+    """
+
+    def __init__(
+        self,
+        name: str,
+        refusal: Callable[[int], NebulaError],
+        shards: Shards[S],
+        cluster: ClusterView,
+        replicas: Replicas,
+    ) -> None:
+        """`refusal` makes the error to raise of Kafka's code for it."""
+        self.name = name
+        self._refusal = refusal
+        self._led = shards
+        self._cluster = cluster
+        self._replicas = replicas
+        self._changes = LeadershipChanges(name)
+        self._look_at = 0.0
+        replicas.listen(self._changes)
+
+    def now(self) -> float:
+        """Seconds of a clock that only goes on."""
+        return self._led.now()
+
+    def place_of(self, key: str) -> tuple[int, GroupID] | None:
+        """(partition, its Raft group) that a key belongs to; None while the topic does not exist."""
+        topic = self._cluster.topic(self.name)
+        if topic is None:
+            return None
+        index = partition_of(key, len(topic.partitions))
+        return index, topic.partitions[index].group
+
+    def shard_of(self, key: str) -> S:
+        """The loaded shard of a key.
+
+        :raises NebulaError: the `refusal` for a key that is not this node's, or is not loaded yet.
+        """
+        place = self.place_of(key)
+        if place is None:
+            raise self._refusal(errors.COORDINATOR_NOT_AVAILABLE)
+        replica = self._replicas.by_name.get(TopicPartition(self.name, place[0]))
+        if replica is None or not replica.leads:
+            raise self._refusal(errors.NOT_COORDINATOR)
+        shard = self._led.get(place[0])
+        if shard is None:
+            raise self._refusal(errors.COORDINATOR_LOAD_IN_PROGRESS)
+        return shard
+
+    def shards(self) -> list[S]:
+        """All that are loaded."""
+        return self._led.all()
+
+    @property
+    def loading(self) -> bool:
+        """Is some shard led here not loaded yet?"""
+        return self._led.loading
+
+    def tick(self) -> None:
+        """Take up shards whose leadership came here, let go of those that went, and let time pass for what is in them."""
+        topic = self._cluster.topic(self.name)
+        if topic is None:
+            return
+        now = self._led.now()
+        if self._changes.any or now >= self._look_at:
+            self._changes.any, self._look_at = False, now + LOOK_S
+            for index in range(len(topic.partitions)):
+                replica = self._replicas.by_name.get(TopicPartition(self.name, index))
+                if not self._led.follow(index, replica):
+                    self._changes.any = True
+        self._led.tick()

@@ -13,10 +13,8 @@ from twisted.logger import Logger
 from nebula.broker.control.links import Links
 from nebula.broker.control.producer_ids import ProducerIds
 from nebula.broker.control.view import ClusterView
-from nebula.broker.coordinators.coordinated_topic import CoordinatedTopic
 from nebula.broker.coordinators.marker_writer import MARKER_FORM, MarkerRow, MarkerWriter, TransactionalOffsets
-from nebula.broker.coordinators.shard import Shard
-from nebula.broker.coordinators.shards import Shards
+from nebula.broker.coordinators.shard import CoordinatedTopic, Shard, Shards
 from nebula.broker.process.clock import DatedClock, pause, within
 from nebula.broker.replicas.environment import ServeCall
 from nebula.broker.replicas.replica import Replica

@@ -12,7 +12,7 @@ from twisted.logger import Logger
 
 from nebula.broker.control.creation import TopicCreation
 from nebula.broker.control.view import ClusterView
-from nebula.broker.coordinators.led_share_partition import LedSharePartition
+from nebula.broker.coordinators.led_share_partitions import LedSharePartition
 from nebula.broker.kafka.publish import InProcessPublisher
 from nebula.cluster.config_edits import LETTER_TOPICS, in_force
 from nebula.cluster.configs import effective

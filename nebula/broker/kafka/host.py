@@ -19,8 +19,7 @@ from nebula.broker.coordinators.consumer_groups import Coordinators, consumer_li
 from nebula.broker.coordinators.group_shards import GroupShards
 from nebula.broker.coordinators.group_topics import GroupTopics
 from nebula.broker.coordinators.led_share_partitions import LedSharePartitions
-from nebula.broker.coordinators.share_group_states import ShareGroupStates
-from nebula.broker.coordinators.share_states import ShareStates
+from nebula.broker.coordinators.share_states import ShareGroupStates, ShareStates
 from nebula.broker.coordinators.transaction_coordinators import TransactionCoordinators
 from nebula.broker.kafka.apis.acls import AclApi, QuotaApi
 from nebula.broker.kafka.apis.assigned_groups import AssignedGroupApi, InternalTopics

@@ -184,7 +184,7 @@ class GroupCalls:
         return each
 
     async def portrait(self, name: str, deadline: float) -> dict[str, Any] | None:
-        """What the coordinator knows of the group: `nebula.cluster.groups.classic.group_description` makes it. None from other brokers than
+        """What the coordinator knows of the group: `nebula.cluster.groups.description` makes it. None from other brokers than
         Nebula's."""
         body = {
             "resources": [{"resource_type": GROUP, "resource_name": name, "configuration_keys": [PORTRAIT]}],

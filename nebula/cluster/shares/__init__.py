@@ -3,10 +3,8 @@
 The partition's leader gives records out for a while. A member answers for each of them, and what it does not answer for in time goes to
 another one. What has been answered is kept by the group's state coordinator, on a topic of its own.
 
-- `spans`: records that lie side by side and are in the same state.
 - `partition`: the state machine: what is out, to whom, until when, and what came of it.
 - `records`: the records of the state's topic.
-- `settings`: what can be set for one group.
 
 Rules:
 
@@ -17,9 +15,16 @@ Rules:
 5. A record is given up for failing only after it has failed alone.
 """
 
-from nebula.cluster.shares.partition import SharePartition, ShareRefused
-from nebula.cluster.shares.settings import ShareSettings
-from nebula.cluster.shares.spans import Acquired, Answer, RecordSpan, RecordState, StoredSpan
+from nebula.cluster.shares.partition import (
+    Acquired,
+    Answer,
+    RecordSpan,
+    RecordState,
+    SharePartition,
+    ShareRefused,
+    ShareSettings,
+    StoredSpan,
+)
 
 __all__ = [
     "Acquired",

@@ -1,28 +1,142 @@
-"""SharePartition: which records of a partition are out to members of one share group, and what came of them."""
+"""SharePartition: which records of a partition are out to members of one share group, and what came of them. Its spans, and its limits."""
 
 from __future__ import annotations
 
+import re
 from bisect import bisect_right
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from enum import IntEnum, StrEnum
 from functools import partial
 from itertools import groupby, takewhile
 from typing import NamedTuple
 
-from nebula.cluster.shares.settings import ShareSettings
-from nebula.cluster.shares.spans import (
-    OUTCOMES,
-    Acquired,
-    Answer,
-    OffsetRange,
-    RecordSpan,
-    RecordState,
-    ShareOutcome,
-    StoredSpan,
-    joined,
-)
 from nebula.model import NebulaError, Offset
 from nebula.wire import errors
+
+# Spans: records that lie side by side and are in the same state.
+
+
+class RecordState(IntEnum):
+    """What has become of a record. The numbers stand in the log."""
+
+    AVAILABLE = 0
+    ACQUIRED = 1
+    """Out to a member. This is never stored."""
+    ACKNOWLEDGED = 2
+    ARCHIVING = 3
+    """Given up. Its dead letter is yet to be written."""
+    ARCHIVED = 4
+    """Given up, or no record at all."""
+
+    @property
+    def settled(self) -> bool:
+        """Is nothing more to be done for it?"""
+        return self in (RecordState.ACKNOWLEDGED, RecordState.ARCHIVED)
+
+
+class Answer(IntEnum):
+    """What a member says of a record."""
+
+    GAP = 0
+    """There is no record at this offset."""
+    ACCEPT = 1
+    RELEASE = 2
+    """Somebody else shall have it."""
+    REJECT = 3
+    """Nobody can do anything with it."""
+    RENEW = 4
+    """It needs more time."""
+
+
+class ShareOutcome(StrEnum):
+    """What happens to records of a share group, as metrics count it."""
+
+    ACQUIRED = "acquired"
+    """Given to a member."""
+    ACCEPTED = "accepted"
+    RELEASED = "released"
+    """By their member, or because it has gone."""
+    REJECTED = "rejected"
+    RENEWED = "renewed"
+    EXPIRED = "expired"
+    """Their member did not answer in time."""
+    GIVEN_UP = "given_up"
+    """Rejected, or given out as often as they may be."""
+
+
+OUTCOMES = {
+    Answer.ACCEPT: ShareOutcome.ACCEPTED, Answer.RELEASE: ShareOutcome.RELEASED, Answer.REJECT: ShareOutcome.REJECTED,
+    Answer.RENEW: ShareOutcome.RENEWED,
+}  # fmt: skip
+
+
+class RecordSpan(NamedTuple):
+    """Records from `first` to before `end`."""
+
+    first: Offset
+    end: Offset
+    state: RecordState
+    deliveries: int = 0
+    """How often they were given out. Settled with 0: they do not count against the limit of records that are out."""
+    member: str = ""
+    """Who has them, while they are out."""
+    until: float = 0.0
+    """When they are taken from that member. Of those that were given back with a delay: when they may be given out again."""
+
+    def part(self, first: Offset, end: Offset) -> RecordSpan:
+        """What lies between two offsets."""
+        return self._replace(first=max(first, self.first), end=min(end, self.end))
+
+    @property
+    def size(self) -> int:
+        return self.end - self.first
+
+    @property
+    def delayed(self) -> bool:
+        """Were they given back with a delay that is not over?"""
+        return self.until > 0 and self.state is RecordState.AVAILABLE
+
+
+class OffsetRange(NamedTuple):
+    """The offsets from `first` to before `end`."""
+
+    first: Offset
+    end: Offset
+
+
+class Acquired(NamedTuple):
+    """Records that were just given out, from `first` to before `end`."""
+
+    first: Offset
+    end: Offset
+    deliveries: int
+
+
+class StoredSpan(NamedTuple):
+    """A span as it is stored."""
+
+    first: Offset
+    end: Offset
+    state: int
+    deliveries: int
+    due_ms: int = 0
+    """When their delay is over, in milliseconds since 1970; 0 if they have none."""
+
+
+def joined(spans: Iterable[RecordSpan]) -> Iterator[RecordSpan]:
+    """The same spans, as few as possible."""
+    last: RecordSpan | None = None
+    for span in spans:
+        if last is not None and last.end == span.first and last[2:] == span[2:]:
+            last = last._replace(end=span.end)
+        else:
+            if last is not None:
+                yield last
+            last = span
+    if last is not None:
+        yield last
+
 
 NEVER = float("inf")
 AVAILABLE, ACQUIRED, ACKNOWLEDGED, ARCHIVING, ARCHIVED = RecordState
@@ -374,3 +488,48 @@ def _answered(kind: int, now: float, due: float, settings: ShareSettings, span: 
     if kind == Answer.RENEW:
         return span._replace(until=now + settings.lock_s)
     return RecordSpan(span.first, span.end, ARCHIVED)
+
+
+LATEST, EARLIEST, BY_DURATION = "latest", "earliest", "by_duration:"
+READ_COMMITTED = "read_committed"
+_DURATION = re.compile(r"P(?:(\d+)D)?(?:T(?=\d)(?:(\d+)H)?(?:(\d+)M)?(?:(\d+)(?:\.(\d{1,3})\d*)?S)?)?", re.IGNORECASE)
+"""As Java reads it, without signs."""
+
+
+def duration_ms(text: str) -> int:
+    """An ISO 8601 duration, such as ``PT12H``, in milliseconds. :raises ValueError: it is none."""
+    found = _DURATION.fullmatch(text)
+    if found is None or not any(found.groups()):
+        raise ValueError(f"{text!r} is no duration like PT30M, PT12H or P7D")
+    days, hours, minutes, seconds, fraction = found.groups()
+    whole = ((int(days or 0) * 24 + int(hours or 0)) * 60 + int(minutes or 0)) * 60 + int(seconds or 0)
+    return whole * 1000 + int((fraction or "").ljust(3, "0"))
+
+
+class ShareSettings(NamedTuple):
+    """The limits of one share group.
+
+    The names are Kafka's settings of brokers and configs of groups.
+    """
+
+    lock_s: float = 30.0
+    """share.record.lock.duration.ms: how long a member may take for a record."""
+    deliveries: int = 5
+    """share.delivery.count.limit: a record that came so often is archived in the end."""
+    most_out: int = 2_000
+    """share.partition.max.record.locks: records of one partition that may be out or unsettled behind the first one."""
+    reset: str = LATEST
+    """share.auto.offset.reset: where a group without a state begins: `latest`, `earliest`, or `by_duration:` and an ISO 8601 duration."""
+    isolation: str = "read_uncommitted"
+    """share.isolation.level"""
+    renews: bool = True
+    """share.renew.acknowledge.enable: may members ask for more time?"""
+    letters_to: str = ""
+    """errors.deadletterqueue.topic.name: the topic that gets what is given up; empty: none."""
+    letters_copy: bool = False
+    """errors.deadletterqueue.copy.record.enable: with key, value and headers?"""
+
+    @property
+    def committed_only(self) -> bool:
+        """Are records of open and aborted transactions kept from members?"""
+        return self.isolation == READ_COMMITTED

@@ -10,10 +10,10 @@ from crc32c import crc32c
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.coordinators import group_shard, group_shards
-from nebula.broker.coordinators import shards as shards_module
+from nebula.broker.coordinators import shard as shards_module
 from nebula.broker.coordinators.group_shard import GroupShard
 from nebula.broker.coordinators.group_shards import GroupShards
-from nebula.broker.coordinators.shards import RETRY_S
+from nebula.broker.coordinators.shard import RETRY_S
 from nebula.broker.replicas.appends import ReplicasLost
 from nebula.broker.replicas.replica import Replica
 from nebula.cluster.groups import Cause, Committed, Group, GroupError, GroupSettings, JoinAnswer, JoinRequest, Rebalance

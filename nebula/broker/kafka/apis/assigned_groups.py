@@ -28,17 +28,31 @@ from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
 from nebula.cluster.groups import GroupError
 from nebula.cluster.groups.assigned import AssignedGroup, MembershipAnswer
 from nebula.cluster.groups.assigned.member import JOINS
-from nebula.cluster.groups.consumer import ConsumerGroup, ConsumerHeartbeat
-from nebula.cluster.groups.consumer.heartbeat import check_heartbeat
-from nebula.cluster.groups.consumer.member import ConsumerMember, TopicIdPartition, by_topic
-from nebula.cluster.groups.share import ShareGroup, ShareHeartbeat, ShareMember
-from nebula.cluster.groups.share.group import SIMPLE
-from nebula.cluster.groups.share.member import check_share_heartbeat
+from nebula.cluster.groups.consumer import (
+    ConsumerGroup,
+    ConsumerHeartbeat,
+    ConsumerMember,
+    TopicIdPartition,
+    by_topic,
+    check_heartbeat,
+)
+from nebula.cluster.groups.share import SIMPLE, ShareGroup, ShareHeartbeat, ShareMember, check_share_heartbeat
 from nebula.cluster.groups.streams import StreamsGroup, StreamsHeartbeat
-from nebula.cluster.groups.streams.heartbeat import check_streams_heartbeat
-from nebula.cluster.groups.streams.member import StreamsEndpoint, StreamsMember, StreamsTask, TaskRole, by_subtopology
-from nebula.cluster.groups.streams.topic_check import StreamsStatus
-from nebula.cluster.groups.streams.topology import InternalTopic, StreamsTopology, internal_rows, read_topology
+from nebula.cluster.groups.streams.member import (
+    StreamsEndpoint,
+    StreamsMember,
+    StreamsTask,
+    TaskRole,
+    by_subtopology,
+    check_streams_heartbeat,
+)
+from nebula.cluster.groups.streams.topology import (
+    InternalTopic,
+    StreamsStatus,
+    StreamsTopology,
+    internal_rows,
+    read_topology,
+)
 from nebula.cluster.shares.records import TOPIC
 from nebula.cluster.topics import INTERNAL, BadTopicName, validate_name
 from nebula.levels import CONSUMER_PROTOCOL, SHARE_GROUPS

@@ -21,7 +21,7 @@ from nebula.broker.control.identity import Identity
 from nebula.broker.control.links import Links
 from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.consumer_groups import Coordinators
-from nebula.broker.coordinators.coordinated_topic import CoordinatedTopic
+from nebula.broker.coordinators.shard import CoordinatedTopic
 from nebula.broker.coordinators.transaction_coordinators import TransactionCoordinators
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.partition_servers import PartitionServers

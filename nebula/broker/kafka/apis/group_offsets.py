@@ -25,9 +25,9 @@ from nebula.broker.kafka.rights import Authorizer
 from nebula.cluster.access.acls import Operation, Resource
 from nebula.cluster.groups import Committed, Group, GroupError
 from nebula.cluster.groups.assigned import AssignedGroup
-from nebula.cluster.groups.assigned.commits import check_reader, committing_member, may_commit
+from nebula.cluster.groups.assigned.group import check_reader, committing_member, may_commit
 from nebula.cluster.groups.assigned.member import AssignedMember
-from nebula.cluster.groups.classic.consumer import CONSUMER
+from nebula.cluster.groups.classic.member import CONSUMER
 from nebula.cluster.groups.records import TOPIC as GROUPS_TOPIC
 from nebula.cluster.topics import Topic
 from nebula.cluster.transactions import ProducerEpoch

@@ -15,7 +15,7 @@ from nebula.broker.kafka.rights import NOT_ASKED, Authorizer
 from nebula.cluster.access.acls import Resource
 from nebula.cluster.groups import Group, GroupError, JoinAnswer, JoinRequest, SyncAnswer
 from nebula.cluster.groups.consumer import ConsumerGroup
-from nebula.cluster.groups.consumer.classic_members import beat_classic, join_classic, leave_classic, sync_classic
+from nebula.cluster.groups.migration import beat_classic, join_classic, leave_classic, sync_classic
 from nebula.wire import bodies, errors
 
 

@@ -10,9 +10,14 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from twisted.internet.defer import Deferred, succeed
 
 from nebula.broker.control.view import ClusterView
-from nebula.broker.coordinators.led_share_partition import LedSharePartition
-from nebula.broker.coordinators.led_share_partitions import LedSharePartitions
-from nebula.broker.coordinators.share_giving import Given, Wanted, give, waiting_bytes
+from nebula.broker.coordinators.led_share_partitions import (
+    Given,
+    LedSharePartition,
+    LedSharePartitions,
+    Wanted,
+    give,
+    waiting_bytes,
+)
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.long_poll import MOST_WAIT_MS, LongPoll
 from nebula.broker.kafka.partition_servers import PartitionServers

@@ -23,11 +23,10 @@ from nebula.broker.kafka.rights import Authorizer
 from nebula.broker.replicas.replicas import Replicas
 from nebula.cluster.access.acls import Operation, Resource
 from nebula.cluster.groups import GroupError
-from nebula.cluster.groups.consumer.member import TopicIdPartition
-from nebula.cluster.groups.share import ShareGroup
-from nebula.cluster.groups.share.group import NewState
+from nebula.cluster.groups.consumer import TopicIdPartition
+from nebula.cluster.groups.share import NewState, ShareGroup
+from nebula.cluster.shares.partition import OffsetRange
 from nebula.cluster.shares.records import TOPIC, UNKNOWN, ShareKey, ShareState
-from nebula.cluster.shares.spans import OffsetRange
 from nebula.cluster.topics import Topic
 from nebula.levels import SHARE_GROUPS
 from nebula.model import NebulaError, Offset, TopicPartition

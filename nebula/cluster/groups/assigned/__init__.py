@@ -12,12 +12,8 @@ as their owners give them up.
 
 A *place* is what is assigned: a partition to read, or a task of Kafka Streams.
 
-- `group`: the state machine. `host`: what it needs of its coordinator, and its limits.
-- `member`: what is known of one member. `heartbeat`: what it asks, and what it is answered.
-- `roster`: the members, who has which place, and the next step of a member towards its goal.
-- `consumed_topics`: what groups know of topics.
-- `formats`: the frame of its records.
-- `description`: what people are told of such a group.
+- `group`: the state machine, what it needs of its coordinator, the frame of its records, and who may commit offsets.
+- `member`: what is known of members and who has which place, what they ask, and the next step of one towards its goal.
 
 Rules:
 
@@ -27,8 +23,7 @@ Rules:
 4. Every wait has an end: a session, or the time that a member has to give places up.
 """
 
-from nebula.cluster.groups.assigned.consumed_topics import ConsumedTopic
 from nebula.cluster.groups.assigned.group import AssignedGroup
-from nebula.cluster.groups.assigned.heartbeat import MembershipAnswer
+from nebula.cluster.groups.assigned.member import ConsumedTopic, MembershipAnswer
 
 __all__ = ["AssignedGroup", "ConsumedTopic", "MembershipAnswer"]

@@ -3,19 +3,33 @@
 from __future__ import annotations
 
 from abc import abstractmethod
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass
 from functools import partial
-from typing import Any, ClassVar, Generic
+from typing import Any, ClassVar, Generic, NamedTuple, Protocol, TypeVar
 
-from nebula.cluster.groups.assigned.consumed_topics import hash_topics
-from nebula.cluster.groups.assigned.formats import RecordFormats, RecordKinds, RecordName
-from nebula.cluster.groups.assigned.heartbeat import Ask, MembershipAnswer, MembershipReply, check_names, leaves
-from nebula.cluster.groups.assigned.host import AssignedGroupHost, AssignedGroupSettings, AssignmentTask
-from nebula.cluster.groups.assigned.member import JOINS, NEVER, PAUSES, PLACE_BYTES, AnyPlace, ReconciliationState
-from nebula.cluster.groups.assigned.roster import AnyMember, AssignedRoster
+from nebula.cluster.groups.assigned.member import (
+    JOINS,
+    NEVER,
+    PAUSES,
+    PLACE_BYTES,
+    AnyMember,
+    AnyPlace,
+    Ask,
+    AssignedMember,
+    AssignedRoster,
+    ConsumedTopic,
+    MembershipAnswer,
+    MembershipReply,
+    ReconciliationState,
+    check_names,
+    hash_topics,
+    leaves,
+)
 from nebula.cluster.groups.group_error import GroupError
 from nebula.cluster.groups.offsets import OffsetsOwner
 from nebula.wire import errors
+from nebula.wire.log_records import LogRecords
 
 FIRST_EPOCH = 1
 """An empty group's. Its first member has a goal to go to, an empty one, if the assignment is not computed at once."""
@@ -502,3 +516,216 @@ class Journal:
 
     def _again(self, names: Iterable[RecordName]) -> None:
         self._changed = dict.fromkeys([*names, *self._changed])
+
+
+# What a group gets from a coordinator that assigns: its limits, the topics, and the calls it can make.
+
+
+@dataclass(frozen=True, slots=True)
+class AssignedGroupSettings:
+    """Limits of a kind of group."""
+
+    CONFIGS: ClassVar[Mapping[str, tuple[str, int]]] = {}
+    """Configs of single groups -> what they set here, and what they are divided by for it."""
+    session_s: float = 45.0
+    """How long a member may be silent."""
+    heartbeat_s: float = 5.0
+    interval_s: float = 1.0
+    """How long after an assignment the next one is computed at the earliest."""
+    max_size: int = 2_000
+    """Members. Kafka sets no limit by default; every new member changes the records of all others here too."""
+    member_bytes_max: int = 2 << 20
+    """Characters that a member says of what it wants: enough for 20,000 topics by name."""
+
+
+AnySettings = TypeVar("AnySettings", bound=AssignedGroupSettings)
+
+
+class AssignmentTask(Protocol[AnyPlace]):
+    """One computation of who shall have what. It shares nothing with the group that can change."""
+
+    @property
+    def epoch(self) -> int:
+        """The group's. If that has risen meanwhile, the result is worth nothing."""
+
+    @property
+    def size(self) -> int:
+        """Members and places together; the work grows with them."""
+
+    def run(self) -> dict[str, frozenset[AnyPlace]]:
+        """What each member shall have, by its id."""
+
+
+class AssignedGroupHost(Protocol):
+    """What a group needs of its coordinator."""
+
+    def now(self) -> float:
+        """The time in seconds, by the clock of all `now` arguments."""
+
+    def wall_ms(self) -> int:
+        """The wall clock, for records that people read."""
+
+    def topic(self, name: str) -> ConsumedTopic | None:
+        """The topic of this name, if it exists."""
+
+    def topics_version(self) -> int:
+        """Another number whenever topics were created, deleted or got partitions."""
+
+    def configured(self, group: str, settings: AnySettings) -> AnySettings:
+        """The settings with what was set for this group alone."""
+
+    def assign(self, task: AssignmentTask[AnyPlace], then: Callable[[dict[str, frozenset[AnyPlace]]], None]) -> None:
+        """Call `then` with `task.run()`, now or later."""
+
+    def save(
+        self,
+        group: AssignedGroup[Any, Any, Any],
+        rows: Sequence[tuple[bytes, bytes | None]],
+        then: Callable[[int], None],
+    ) -> None:
+        """Commit records as one batch, then call `then` with an error code, or 0 if they are committed."""
+
+    def alarm(self, group: AssignedGroup[Any, Any, Any], at: float) -> None:
+        """Call `group.tick` at the time `at`. Additional calls do no harm."""
+
+    def grown(self, group: AssignedGroup[Any, Any, Any], nbytes: int, client_host: str = "") -> None:
+        """The group's memory has changed by `nbytes`, for a member at `client_host` or for offsets."""
+
+    def has_room(self, nbytes: int, client_host: str = "") -> bool:
+        """May the groups take `nbytes` more of memory, for a member at `client_host` or for offsets?"""
+
+
+class RecordKinds(NamedTuple):
+    """The numbers of the records that every such group has."""
+
+    group: int
+    """The group's epoch."""
+    member: int
+    """What a member says of itself."""
+    goal: int
+    """The epoch that all goals were computed for."""
+    member_goal: int
+    current: int
+    """What a member has now."""
+
+    @property
+    def of_member(self) -> tuple[int, int, int]:
+        """Those that each member has."""
+        return self.member, self.member_goal, self.current
+
+
+class RecordName(NamedTuple):
+    """One record of a group."""
+
+    kind: int
+    detail: str = ""
+    """The member's id, or the pattern; empty if the group has only one such record."""
+
+
+_KEYS = """
+request 0 AssignedGroupKey 99
+  group string
+request 1 AssignedDetailKey 99
+  group string
+  detail string
+"""
+
+
+class RecordFormats:
+    """The records of groups whose coordinator assigns, in ``__consumer_offsets``, as Kafka has them.
+
+    A key begins with the number of its kind. Then come the group's name and, where a kind has one record for each member or pattern, the
+    member's id or the pattern. Values have version 0. A record without a value deletes its key.
+
+    The formats of one kind of group.
+    """
+
+    def __init__(self, values: str, detailed: Collection[int]) -> None:
+        """`values`: the schema of each kind's value, as responses; `detailed`: the kinds whose keys have a detail."""
+        self._records = LogRecords("__consumer_offsets", _KEYS + values)
+        self._detailed = frozenset(detailed)
+
+    def encode_key(self, group: str, name: RecordName) -> bytes:
+        """The key of a group's record."""
+        form = ("request", int(name.kind in self._detailed))
+        return self._records.pack(form, name.kind, {"group": group, "detail": name.detail})
+
+    def decode_key(self, data: bytes) -> tuple[str, RecordName] | None:
+        """The group and its record; None if this is the key of something else. :raises DecodeError: it is damaged."""
+        kind = self._records.version(data)
+        if ("response", kind) not in self._records.forms:
+            return None
+        body = self._records.unpack({kind: ("request", int(kind in self._detailed))}, data)
+        return body["group"], RecordName(kind, body.get("detail", ""))
+
+    def encode_value(self, kind: int, body: dict[str, Any]) -> bytes:
+        """The value of a record of this kind."""
+        return self._records.pack(("response", kind), 0, body)
+
+    def decode_value(self, kind: int, data: bytes) -> dict[str, Any]:
+        """:raises DecodeError: it is damaged, or has another version."""
+        return self._records.unpack({0: ("response", kind)}, data)
+
+
+# Commits: which members of a group whose coordinator assigns may commit offsets, and read them.
+
+WITH_EPOCHS = 9
+"""First version of OffsetCommit and OffsetFetch whose clients know members' epochs."""
+
+
+def committing_member(
+    group: AssignedGroup[Any, AnyMember, Any],
+    member_id: str,
+    instance_id: str | None,
+    epoch: int,
+    version: int,
+    *,
+    in_transaction: bool,
+) -> AnyMember | None:
+    """The member that commits; None for a tool or a simple consumer, which may while the group has no members. `version` is that of
+    OffsetCommit. Producers that commit in a transaction do not always know a member: they are fenced by their epochs (KIP-447).
+
+    :raises GroupError: it may not.
+    """
+    unnamed = not member_id and instance_id is None
+    if epoch < 0 and (not group.live or (unnamed and in_transaction)):
+        return None
+    member = _member(group, member_id)
+    if member.speaks_classic:
+        if not 0 <= epoch <= member.epoch:
+            raise GroupError(errors.ILLEGAL_GENERATION, f"The member has generation {member.epoch}, not {epoch}.")
+        return member
+    if version < WITH_EPOCHS and not in_transaction:
+        text = f"OffsetCommit {version} knows no epochs of members. Version {WITH_EPOCHS} or newer is needed."
+        raise GroupError(errors.UNSUPPORTED_VERSION, text)
+    if epoch < 0 or epoch > member.epoch:
+        raise GroupError(errors.STALE_MEMBER_EPOCH, f"The member has epoch {member.epoch}, not {epoch}.")
+    return member
+
+
+def may_commit(member: AssignedMember[AnyPlace], place: AnyPlace | None, epoch: int) -> bool:
+    """May the member commit an offset of this place, by the epoch that it names? With its present one it may commit any, as in Kafka.
+    With an old one it may if it has had the place since then: a commit that crosses a rebalance is not lost."""
+    if epoch == member.epoch:
+        return True
+    since = member.held_since(place) if place is not None else None
+    return since is not None and since <= epoch
+
+
+def check_reader(group: AssignedGroup[Any, AnyMember, Any], member_id: str | None, epoch: int) -> None:
+    """Check who asks for the group's offsets. Tools name no member.
+
+    :raises GroupError: this member is unknown, or has another epoch.
+    """
+    if not member_id and epoch < 0:
+        return
+    member = _member(group, member_id or "")
+    if epoch != member.epoch:
+        raise GroupError(errors.STALE_MEMBER_EPOCH, f"The member has epoch {member.epoch}, not {epoch}.")
+
+
+def _member(group: AssignedGroup[Any, AnyMember, Any], member_id: str) -> AnyMember:
+    member = group.roster.get(member_id)
+    if member is None:
+        raise GroupError(errors.UNKNOWN_MEMBER_ID, f"Member {member_id} is not a member of group {group.name}.")
+    return member

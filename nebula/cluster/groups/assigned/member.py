@@ -1,11 +1,18 @@
-"""AssignedMember: what the coordinator knows of one member of a group to which it assigns."""
+"""The members of a group whose coordinator assigns: what is known of each, what it asks, and its next step towards its goal."""
 
 from __future__ import annotations
 
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterable, Iterator
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, field
 from enum import IntEnum
-from typing import Any, Generic, TypeVar
+from functools import partial
+from hashlib import blake2b
+from typing import Any, Generic, NamedTuple, Protocol, TypeVar
+
+from nebula.cluster.groups.group_error import GroupError
+from nebula.wire import errors
 
 NEVER = float("inf")
 JOINS, LEAVES, PAUSES = 0, -1, -2
@@ -91,3 +98,214 @@ class AssignedMember(Generic[AnyPlace]):
     def held(self) -> AbstractSet[AnyPlace]:
         """All that it has, and all that it has to give up."""
         return self.assigned.keys() | self.revoking.keys()
+
+
+AnyMember = TypeVar("AnyMember", bound=AssignedMember)  # type: ignore[type-arg]
+
+
+class AssignedRoster(ABC, Generic[AnyMember, AnyPlace]):
+    """The members of a group whose coordinator assigns, and who has which place.
+
+    Members by id. What a member has to give up is still its own.
+    """
+
+    def __init__(self) -> None:
+        self.members: dict[str, AnyMember] = {}
+        self._static: dict[str, str] = {}
+        """Member ids by instance id."""
+
+    def __len__(self) -> int:
+        return len(self.members)
+
+    def __iter__(self) -> Iterator[AnyMember]:
+        return iter(self.members.values())
+
+    def get(self, member_id: str) -> AnyMember | None:
+        return self.members.get(member_id)
+
+    def of_instance(self, instance_id: str | None) -> AnyMember | None:
+        """The static member with this instance id."""
+        return self.members.get(self._static.get(instance_id, "")) if instance_id is not None else None
+
+    def add(self, member: AnyMember) -> None:
+        """Add a member, or take note of its instance id and places, which were read from the log."""
+        self.members[member.member_id] = member
+        if member.instance_id is not None:
+            self._static[member.instance_id] = member.member_id
+        self._take(member, member.held())
+
+    def remove(self, member: AnyMember) -> None:
+        """Remove a member. Others may have its places now."""
+        del self.members[member.member_id]
+        if member.instance_id is not None and self._static.get(member.instance_id) == member.member_id:
+            del self._static[member.instance_id]
+        self._release(member, member.held())
+
+    def rename(self, member: AnyMember, member_id: str) -> None:
+        """Give a static member a new id. It keeps its places."""
+        self.remove(member)
+        member.member_id = member_id
+        self.add(member)
+
+    def free_revoked(self, member: AnyMember) -> None:
+        """Others may have what the member had to give up."""
+        self._release(member, member.revoking)
+        member.revoking = {}
+
+    def lead(self, member: AnyMember, epoch: int, goal: frozenset[AnyPlace], owned: frozenset[AnyPlace] | None) -> bool:
+        """Lead a member one step towards its goal (`reconcile`). Returns whether anything about it has changed."""
+        before = member.held()
+        if not reconcile(member, epoch, goal, owned, partial(self.free, member)):
+            return False
+        after = member.held()
+        self._release(member, before - after)
+        self._take(member, after)
+        return True
+
+    @abstractmethod
+    def free(self, member: AnyMember, place: AnyPlace) -> bool:
+        """May the member have this place, as far as others have it?"""
+
+    @abstractmethod
+    def _take(self, member: AnyMember, places: Iterable[AnyPlace]) -> None:
+        """The member has these places now. It may have had some of them before."""
+
+    @abstractmethod
+    def _release(self, member: AnyMember, places: Iterable[AnyPlace]) -> None:
+        """The member does not have these places any more."""
+
+
+# Reconciliation: the next step of a member from what it has to what it shall have.
+
+
+def reconcile(
+    member: AssignedMember[AnyPlace],
+    epoch: int,
+    goal: AbstractSet[AnyPlace],
+    owned: AbstractSet[AnyPlace] | None,
+    free: Callable[[AnyPlace], bool],
+) -> bool:
+    """Lead a member one step on. Returns whether anything about it has changed.
+
+    :param epoch: the one that `goal` was computed for.
+    :param owned: the places that the member has by its own account; None if it did not say.
+    :param free: says whether the member may have a place now.
+    """
+    if member.state is ReconciliationState.STABLE and member.epoch == epoch and member.assigned.keys() <= goal:
+        return False
+    before = member.epoch, member.state, member.assigned, member.revoking
+    given_up = {place: since for place, since in member.assigned.items() if place not in goal}
+    revoking = {
+        place: since for place, since in (member.revoking | given_up).items() if owned is None or place in owned
+    }
+    member.assigned = {place: since for place, since in member.assigned.items() if place in goal}
+    member.revoking = revoking
+    if revoking:
+        member.state = ReconciliationState.UNREVOKED
+    else:
+        wanted = sorted(goal - member.assigned.keys())
+        released = [place for place in wanted if free(place)]
+        member.assigned |= dict.fromkeys(released, epoch)
+        waits = len(released) < len(wanted)
+        member.state = ReconciliationState.UNRELEASED if waits else ReconciliationState.STABLE
+        member.reach(epoch)
+    return before != (member.epoch, member.state, member.assigned, member.revoking)
+
+
+# Heartbeats: the one request with which members join, stay and leave; and its answer.
+
+Owned = TypeVar("Owned", covariant=True)
+Telling = TypeVar("Telling", bound=AssignedMember, contravariant=True)  # type: ignore[type-arg]
+
+
+class MemberHeartbeat(Protocol[Telling, Owned]):
+    """What groups of every kind need of a heartbeat. What is None has not changed."""
+
+    @property
+    def member_id(self) -> str: ...
+
+    @property
+    def epoch(self) -> int:
+        """The member's, or `JOINS`, `LEAVES` or `PAUSES`."""
+
+    @property
+    def instance_id(self) -> str | None: ...
+
+    @property
+    def rack(self) -> str | None: ...
+
+    @property
+    def owned(self) -> frozenset[Owned] | None:
+        """The places that the member has now."""
+
+    @property
+    def client_id(self) -> str: ...
+
+    @property
+    def client_host(self) -> str: ...
+
+    @property
+    def full(self) -> bool:
+        """Does it say everything? Then the member may have missed an answer, and is told everything."""
+
+    @property
+    def nbytes(self) -> int:
+        """How many characters of it the coordinator has to keep."""
+
+    def tell(self, member: Telling) -> None:
+        """Write into a member's entry what it says of itself."""
+
+
+Ask = TypeVar("Ask", bound=MemberHeartbeat[Any, Any])
+
+
+class MembershipAnswer(NamedTuple, Generic[AnyPlace]):
+    """The answer to it."""
+
+    error: int
+    text: str = ""
+    """What is wrong, in a sentence."""
+    member_id: str | None = None
+    epoch: int = 0
+    assigned: tuple[AnyPlace, ...] | None = None
+    """What the member shall have; None if that has not changed."""
+
+
+MembershipReply = Callable[[MembershipAnswer[AnyPlace]], None]
+
+
+def check_names(ask: MemberHeartbeat[Any, Any]) -> None:
+    """Check who asks, and its epoch. :raises GroupError: the request is not valid; the text says what is wrong."""
+    for name, value in (("MemberId", ask.member_id), ("InstanceId", ask.instance_id), ("RackId", ask.rack)):
+        if value is not None and not value.strip():
+            raise GroupError(errors.INVALID_REQUEST, f"{name} can't be empty.")
+    if ask.epoch < PAUSES:
+        raise GroupError(errors.INVALID_REQUEST, f"MemberEpoch is {ask.epoch}; it must be -2 or more.")
+    if ask.epoch == PAUSES and ask.instance_id is None:
+        raise GroupError(errors.INVALID_REQUEST, "MemberEpoch -2 is for static members; InstanceId is missing.")
+
+
+def leaves(ask: MemberHeartbeat[Any, Any]) -> bool:
+    """Is it the member's last heartbeat, for now at least?"""
+    return ask.epoch in (LEAVES, PAUSES)
+
+
+class ConsumedTopic(NamedTuple):
+    """A topic as groups see it; and a hash of many, which changes when a group needs a new assignment.
+
+    What assignments depend on.
+    """
+
+    topic_id: bytes
+    partitions: int
+
+
+def hash_topics(names: Iterable[str], find: Callable[[str], ConsumedTopic | None]) -> int:
+    """A number of 64 bits for those of the topics that exist; 0 if there are none. It stands in the log, so it is the same on all nodes."""
+    digest, found = blake2b(digest_size=8), False
+    for name in sorted(names):
+        topic = find(name)
+        if topic is not None:
+            digest.update(topic.topic_id + topic.partitions.to_bytes(4, "big"))
+            found = True
+    return int.from_bytes(digest.digest(), "big", signed=True) if found else 0

@@ -6,10 +6,10 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from functools import partial
-from typing import Protocol
+from typing import Any, Protocol
 
-from nebula.cluster.groups.classic.consumer import CONSUMER, topics_of
 from nebula.cluster.groups.classic.member import (
+    CONSUMER,
     GroupMember,
     JoinAnswer,
     JoinReply,
@@ -17,10 +17,12 @@ from nebula.cluster.groups.classic.member import (
     Protocols,
     SyncAnswer,
     called,
+    topics_of,
 )
 from nebula.cluster.groups.classic.rebalances import Cause, Rebalance, RebalanceLog
 from nebula.cluster.groups.group_error import GroupError
 from nebula.cluster.groups.offsets import OffsetLimits, OffsetsOwner
+from nebula.cluster.groups.records import group_value
 from nebula.wire import errors
 
 EMPTY, PREPARING, COMPLETING, STABLE, DEAD = "Empty", "PreparingRebalance", "CompletingRebalance", "Stable", "Dead"
@@ -545,7 +547,7 @@ class Host(Protocol):
         """A unique part for a member's id."""
 
     def persist(self, group: Group, then: Callable[[int], None]) -> None:
-        """Commit the group's present record (`image.record`), then call `then` with an error code, or 0 if it is committed."""
+        """Commit the group's present record (`record`), then call `then` with an error code, or 0 if it is committed."""
 
     def alarm(self, group: Group, at: float) -> None:
         """Call `group.tick` at the time `at`. Additional calls do no harm."""
@@ -677,3 +679,38 @@ class Roster:
         common = {name for name, count in self._knowing.items() if count == len(self.members)}
         votes = Counter(next(name for name, _ in member.protocols if name in common) for member in self)
         return max(sorted(votes), key=votes.__getitem__)
+
+
+# A group as a record of the log: written when a generation is settled, and read by the next coordinator.
+
+
+def record(group: Group, now_ms: int) -> bytes:
+    """The group as its record's value. `now_ms` is the wall clock, which people and tools that read the topic will see."""
+    rows = [
+        {
+            "member_id": m.member_id, "group_instance_id": m.instance_id, "client_id": m.client_id,
+            "client_host": m.client_host, "rebalance_timeout": m.rebalance_ms, "session_timeout": m.session_ms,
+            "subscription": m.metadata(group.protocol), "assignment": m.assignment,
+        }
+        for m in group.roster
+    ]  # fmt: skip
+    return group_value({
+        "protocol_type": group.protocol_type, "generation": group.generation, "protocol": group.protocol,
+        "leader": group.leader, "current_state_timestamp": now_ms, "members": rows,
+    })  # fmt: skip
+
+
+def restore(group: Group, body: dict[str, Any], now: float) -> None:
+    """Fill the group from its record (`nebula.cluster.groups.records.read_group`)."""
+    group.protocol_type, group.generation = body["protocol_type"], body["generation"]
+    group.protocol, group.leader = body["protocol"], body["leader"]
+    group.since_ms = body["current_state_timestamp"]
+    group.roster.clear()
+    for row in body["members"]:
+        member = GroupMember(
+            row["member_id"], row["group_instance_id"], row["client_id"], row["client_host"],
+            row["session_timeout"], row["rebalance_timeout"],
+            ((group.protocol or "", bytes(row["subscription"])),), bytes(row["assignment"]), now,
+        )  # fmt: skip
+        group.roster.add(member)
+    group.restored(now)

@@ -4,11 +4,11 @@
 follow from that and from the topics that it reads, and they run when all its own topics are there, which the coordinator has created.
 
 - `group`: the state machine, who shall have which task, and the records of such a group.
-- `topology`: what an application is made of. `topic_check`: does it fit the topics that there are, and which are missing?
-- `member`: what is known of one member, and what a task is. `heartbeat`: what it asks.
+- `topology`: what an application is made of. Does it fit the topics that there are, and which are missing?
+- `member`: what is known of one member, what a task is, and what a member asks.
 """
 
 from nebula.cluster.groups.streams.group import StreamsGroup, StreamsGroupSettings
-from nebula.cluster.groups.streams.heartbeat import StreamsHeartbeat
+from nebula.cluster.groups.streams.member import StreamsHeartbeat
 
 __all__ = ["StreamsGroup", "StreamsGroupSettings", "StreamsHeartbeat"]

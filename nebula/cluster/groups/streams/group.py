@@ -9,15 +9,34 @@ from heapq import heappop, heappush
 from typing import Any, ClassVar, NamedTuple
 
 from nebula.cluster.groups.assigned import AssignedGroup, MembershipAnswer
-from nebula.cluster.groups.assigned.formats import RecordFormats, RecordKinds, RecordName
-from nebula.cluster.groups.assigned.host import AssignedGroupHost, AssignedGroupSettings, AssignmentTask
-from nebula.cluster.groups.assigned.member import ReconciliationState
-from nebula.cluster.groups.assigned.roster import AssignedRoster
+from nebula.cluster.groups.assigned.group import (
+    AssignedGroupHost,
+    AssignedGroupSettings,
+    AssignmentTask,
+    RecordFormats,
+    RecordKinds,
+    RecordName,
+)
+from nebula.cluster.groups.assigned.member import AssignedRoster, ReconciliationState
 from nebula.cluster.groups.group_error import GroupError
-from nebula.cluster.groups.streams.heartbeat import StreamsHeartbeat, check_streams_heartbeat
-from nebula.cluster.groups.streams.member import StreamsEndpoint, StreamsMember, StreamsTask, TaskRole, by_subtopology
-from nebula.cluster.groups.streams.topic_check import StatusRow, StreamsStatus, TopicCheck, check_topics
-from nebula.cluster.groups.streams.topology import StreamsTopology, read_topology, topology_body
+from nebula.cluster.groups.streams.member import (
+    StreamsEndpoint,
+    StreamsHeartbeat,
+    StreamsMember,
+    StreamsTask,
+    TaskRole,
+    by_subtopology,
+    check_streams_heartbeat,
+)
+from nebula.cluster.groups.streams.topology import (
+    StatusRow,
+    StreamsStatus,
+    StreamsTopology,
+    TopicCheck,
+    check_topics,
+    read_topology,
+    topology_body,
+)
 from nebula.model import DecodeError
 from nebula.wire import errors
 

@@ -1,4 +1,10 @@
-"""ShareGroup: the state machine of a group whose members read partitions together."""
+"""Share groups (KIP-932): their members read partitions together, like a queue. The coordinator says who reads where.
+
+Several members may read one partition, and nobody has to give one up for others. So a member is led to its goal in one step.
+
+The group begins with a partition before members hear of it: only then has it a state there, and the partition's leader may give records
+out (`nebula.cluster.shares`). `nebula.cluster.groups.assigned` explains what this kind shares with others.
+"""
 
 from __future__ import annotations
 
@@ -9,16 +15,94 @@ from functools import cached_property
 from typing import Any, ClassVar, NamedTuple, Protocol
 
 from nebula.cluster.groups.assigned import AssignedGroup
-from nebula.cluster.groups.assigned.formats import RecordFormats, RecordKinds, RecordName
-from nebula.cluster.groups.assigned.heartbeat import MembershipReply, leaves
-from nebula.cluster.groups.assigned.host import AssignedGroupHost, AssignedGroupSettings
-from nebula.cluster.groups.assigned.member import PLACE_BYTES
-from nebula.cluster.groups.assigned.roster import AssignedRoster
-from nebula.cluster.groups.consumer.assignment import Goal
-from nebula.cluster.groups.consumer.member import TopicIdPartition, by_topic
-from nebula.cluster.groups.share.member import ShareHeartbeat, ShareMember, check_share_heartbeat
+from nebula.cluster.groups.assigned.group import (
+    AssignedGroupHost,
+    AssignedGroupSettings,
+    RecordFormats,
+    RecordKinds,
+    RecordName,
+)
+from nebula.cluster.groups.assigned.member import (
+    JOINS,
+    LEAVES,
+    PLACE_BYTES,
+    AssignedMember,
+    AssignedRoster,
+    MembershipReply,
+    check_names,
+    leaves,
+)
+from nebula.cluster.groups.consumer import Goal, TopicIdPartition, by_topic
+from nebula.cluster.groups.group_error import GroupError
 from nebula.cluster.shares.records import UNKNOWN
 from nebula.model import Offset
+from nebula.wire import errors
+
+NOTHING: frozenset[TopicIdPartition] = frozenset()
+
+
+@dataclass(slots=True, eq=False)
+class ShareMember(AssignedMember[TopicIdPartition]):
+    """What the coordinator knows of a member of a share group. ShareHeartbeat: what the member asks.
+
+    A member that reads partitions, perhaps together with others.
+    """
+
+    topics: frozenset[str] = frozenset()
+
+    @property
+    def wants(self) -> tuple[object, ...]:
+        """What it wants to read."""
+        return (self.topics,)
+
+    @property
+    def wants_nbytes(self) -> int:
+        """How much `wants` takes, about."""
+        return 60 * len(self.topics) + sum(map(len, self.topics))
+
+
+class ShareHeartbeat(NamedTuple):
+    """A ShareGroupHeartbeat request. What is None has not changed."""
+
+    member_id: str
+    epoch: int
+    """The member's, or `JOINS` or `LEAVES`."""
+    rack: str | None = None
+    topics: frozenset[str] | None = None
+    client_id: str = ""
+    client_host: str = ""
+    from_start: bool = False
+    """The group reads topics that are new to it from their start."""
+    instance_id: str | None = None
+    """Share groups have no static members."""
+    owned: frozenset[TopicIdPartition] = NOTHING
+    """Nobody waits for what a member reads."""
+
+    @property
+    def full(self) -> bool:
+        """Does it say everything? Then the member is told everything."""
+        return self.epoch == JOINS or self.topics is not None
+
+    @property
+    def nbytes(self) -> int:
+        """How many characters of it the coordinator has to keep."""
+        return sum(map(len, self.topics or ()))
+
+    def tell(self, member: ShareMember) -> None:
+        """Write into a member's entry what it says of itself."""
+        member.client_id, member.client_host = self.client_id, self.client_host
+        member.rack = self.rack if self.rack is not None else member.rack
+        member.topics = self.topics if self.topics is not None else member.topics
+
+
+def check_share_heartbeat(ask: ShareHeartbeat) -> None:
+    """Check what can be checked without the group. :raises GroupError: the request is not valid; the text says what is wrong."""
+    check_names(ask)
+    if ask.epoch < LEAVES:
+        raise GroupError(errors.INVALID_REQUEST, f"MemberEpoch is {ask.epoch}; it must be -1 or more.")
+    if ask.epoch == JOINS and not ask.topics:
+        raise GroupError(errors.INVALID_REQUEST, "SubscribedTopicNames must be set in first request.")
+
 
 # The records of a share group, in the formats of Kafka 4.3: what each holds now, and the group that they make together.
 

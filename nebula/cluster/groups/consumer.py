@@ -1,23 +1,158 @@
-"""ConsumerGroup: the state machine of a group whose members speak the consumer protocol."""
+"""The consumer protocol of groups (KIP-848): the coordinator decides who reads which partitions.
+
+`nebula.cluster.groups.assigned` explains how such groups live. Here are this kind's members, state machine, assignments and records.
+"""
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from enum import IntEnum
-from typing import Any, ClassVar, Protocol
+from typing import Any, ClassVar, NamedTuple, Protocol
 
-from nebula.assignors import SERVER_ASSIGNORS
+from nebula.assignors import SERVER_ASSIGNORS, AssignedPartitions, TopicSubscription
 from nebula.cluster.groups.assigned import AssignedGroup
-from nebula.cluster.groups.assigned.formats import RecordFormats, RecordKinds, RecordName
-from nebula.cluster.groups.assigned.host import AssignedGroupHost, AssignedGroupSettings
-from nebula.cluster.groups.assigned.member import PAUSES, ReconciliationState
-from nebula.cluster.groups.assigned.roster import AssignedRoster
-from nebula.cluster.groups.classic.consumer import CONSUMER
-from nebula.cluster.groups.consumer.assignment import Goal, PartitionAssignment, preferred
-from nebula.cluster.groups.consumer.heartbeat import ConsumerHeartbeat, check_heartbeat
-from nebula.cluster.groups.consumer.member import ClassicPart, ConsumerMember, TopicIdPartition, by_topic
+from nebula.cluster.groups.assigned.group import (
+    AssignedGroupHost,
+    AssignedGroupSettings,
+    RecordFormats,
+    RecordKinds,
+    RecordName,
+)
+from nebula.cluster.groups.assigned.member import (
+    JOINS,
+    PAUSES,
+    AssignedMember,
+    AssignedRoster,
+    ConsumedTopic,
+    ReconciliationState,
+    check_names,
+)
+from nebula.cluster.groups.classic.member import CONSUMER
+from nebula.cluster.groups.group_error import GroupError
 from nebula.model import DecodeError, TopicPartition
+from nebula.wire import errors
+
+
+class ConsumerHeartbeat(NamedTuple):
+    """What members of the consumer protocol ask. What is None has not changed.
+
+    A ConsumerGroupHeartbeat request.
+    """
+
+    member_id: str
+    epoch: int
+    """The member's, or `JOINS`, `LEAVES` or `PAUSES`."""
+    instance_id: str | None = None
+    rack: str | None = None
+    rebalance_ms: int = -1
+    topics: frozenset[str] | None = None
+    pattern: str | None = None
+    """Empty: the member has none any more."""
+    assignor: str | None = None
+    owned: frozenset[TopicIdPartition] | None = None
+    """The partitions that it reads now."""
+    client_id: str = ""
+    client_host: str = ""
+    classic: ClassicPart | None = None
+    """Set where a JoinGroup stands for a heartbeat."""
+
+    @property
+    def full(self) -> bool:
+        """Does it say everything? Then the member may have missed an answer, and is told everything."""
+        subscribes = self.topics is not None or self.pattern is not None
+        return self.epoch == JOINS or (self.rebalance_ms >= 0 and subscribes and self.owned is not None)
+
+    @property
+    def nbytes(self) -> int:
+        """How many characters of it the coordinator has to keep."""
+        return len(self.pattern or "") + sum(map(len, self.topics or ()))
+
+    def tell(self, member: ConsumerMember) -> None:
+        """Write into a member's entry what it says of itself."""
+        member.client_id, member.client_host, member.classic = self.client_id, self.client_host, self.classic
+        member.rack = self.rack if self.rack is not None else member.rack
+        member.topics = self.topics if self.topics is not None else member.topics
+        member.pattern = self.pattern if self.pattern is not None else member.pattern
+        member.assignor = self.assignor if self.assignor is not None else member.assignor
+        member.rebalance_ms = self.rebalance_ms if self.rebalance_ms >= 0 else member.rebalance_ms
+
+
+def check_heartbeat(ask: ConsumerHeartbeat, assignors: Iterable[str]) -> None:
+    """Check what can be checked without the group. :raises GroupError: the request is not valid; the text says what is wrong."""
+    check_names(ask)
+    if ask.epoch == JOINS:
+        _check_join(ask)
+    known = tuple(assignors)
+    if ask.assignor is not None and ask.assignor not in known:
+        text = f"ServerAssignor {ask.assignor} is not supported. Supported assignors: {', '.join(known)}."
+        raise GroupError(errors.UNSUPPORTED_ASSIGNOR, text)
+
+
+def _check_join(ask: ConsumerHeartbeat) -> None:
+    if ask.rebalance_ms < 0:
+        raise GroupError(errors.INVALID_REQUEST, "RebalanceTimeoutMs must be provided in first request.")
+    if ask.owned is None or ask.owned:
+        raise GroupError(errors.INVALID_REQUEST, "TopicPartitions must be empty when (re-)joining.")
+    if ask.topics is None and ask.pattern is None:
+        text = "Either SubscribedTopicNames or SubscribedTopicRegex must be non-null when (re-)joining."
+        raise GroupError(errors.INVALID_REQUEST, text)
+
+
+class TopicIdPartition(NamedTuple):
+    """A partition by its topic's id. A later topic of the same name has another one."""
+
+    topic_id: bytes
+    partition: int
+
+
+class ClassicPart(NamedTuple):
+    """What a member has said in JoinGroup that speaks the classic protocol, in a group whose other members speak this one."""
+
+    session_ms: int
+    protocols: tuple[tuple[str, bytes], ...]
+    """(name, metadata) of each assignor that it knows. They count when the group becomes a classic one."""
+
+
+@dataclass(slots=True, eq=False)
+class ConsumerMember(AssignedMember[TopicIdPartition]):
+    """What the coordinator knows of one member of a group that speaks the consumer protocol.
+
+    A member that reads partitions.
+    """
+
+    topics: frozenset[str] = frozenset()
+    """The topics that it subscribes to by name."""
+    pattern: str = ""
+    """The regular expression for the names of more topics; empty if there is none."""
+    assignor: str | None = None
+    classic: ClassicPart | None = None
+    """None: it speaks the consumer protocol."""
+
+    @property
+    def wants(self) -> tuple[object, ...]:
+        """What it wants to read, and how."""
+        return self.topics, self.pattern, self.assignor, self.classic
+
+    @property
+    def speaks_classic(self) -> bool:
+        """Does it speak the classic protocol, in a group that is being upgraded?"""
+        return self.classic is not None
+
+    @property
+    def wants_nbytes(self) -> int:
+        """How much `wants` takes, about."""
+        metadata = sum(len(data) for _name, data in self.classic.protocols) if self.classic is not None else 0
+        return len(self.pattern) + 60 * len(self.topics) + sum(map(len, self.topics)) + metadata
+
+
+def by_topic(places: Iterable[TopicIdPartition]) -> dict[bytes, list[int]]:
+    """Partitions by the ids of their topics, in order."""
+    found: dict[bytes, list[int]] = {}
+    for topic_id, number in sorted(places):
+        found.setdefault(topic_id, []).append(number)
+    return found
 
 
 class RecordKind(IntEnum):
@@ -395,3 +530,54 @@ class ConsumerRoster(AssignedRoster[ConsumerMember, TopicIdPartition]):
         for place in places:
             if self._owners.get(place) == member.member_id:
                 del self._owners[place]
+
+
+# Assignment: who shall read what, computed from a copy of the group, so that this can happen beside the reactor.
+
+Goal = frozenset[TopicIdPartition]
+Goals = dict[str, Goal]
+"""What each member shall read, by its id."""
+
+
+@dataclass(frozen=True, slots=True)
+class PartitionAssignment:
+    """One computation. It shares nothing with the group that can change."""
+
+    epoch: int
+    """The group's. If that has risen meanwhile, the result is worth nothing."""
+    assignor: str
+    topics: Mapping[str, ConsumedTopic]
+    """The topics that members subscribe to, by name."""
+    members: Mapping[str, tuple[str | None, frozenset[str], Goal]]
+    """Instance id, topics and present goal of each member, by its id."""
+
+    @property
+    def size(self) -> int:
+        """Members and partitions together, and a tenth of the names in different subscriptions; the work grows with them."""
+        names = sum(map(len, {topics for _instance, topics, _goal in self.members.values()}))
+        return len(self.members) + sum(topic.partitions for topic in self.topics.values()) + names // 10
+
+    def run(self) -> Goals:
+        """Compute who shall read what. Members keep what they have as far as the assignor lets them."""
+        names = {topic.topic_id: name for name, topic in self.topics.items()}
+        subscriptions = {}
+        for member_id, (instance_id, topics, goal) in self.members.items():
+            owned = [place for place in _by_name(goal, names) if place[0] in topics]
+            subscriptions[member_id] = TopicSubscription(topics, owned, instance=instance_id)
+        partitions = {name: topic.partitions for name, topic in self.topics.items()}
+        found = SERVER_ASSIGNORS[self.assignor](partitions, subscriptions)
+        return {
+            member_id: frozenset(TopicIdPartition(self.topics[topic].topic_id, number) for topic, number in places)
+            for member_id, places in found.items()
+        }
+
+
+def _by_name(goal: Goal, names: Mapping[bytes, str]) -> AssignedPartitions:
+    return sorted(TopicPartition(names[place.topic_id], place.partition) for place in goal if place.topic_id in names)
+
+
+def preferred(choices: Iterable[str | None]) -> str:
+    """The assignor that most members ask for. If none asks for one, the first that the coordinator has."""
+    votes = Counter(choice for choice in choices if choice is not None)
+    order = list(SERVER_ASSIGNORS)
+    return min(order, key=lambda name: (-votes[name], order.index(name)))

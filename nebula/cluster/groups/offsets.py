@@ -1,0 +1,278 @@
+"""Committed offsets: how far each group has come. Groups of all kinds share them, so they know no protocol of members.
+
+`OffsetsOwner` is all that they ask of a group. `WaitingOffsets` belong to transactions that are still open. `expired` says which are
+deleted because nobody needs them, and `floors` which records of a topic all groups have read.
+"""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections import Counter
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from dataclasses import dataclass
+from functools import partial
+from typing import NamedTuple
+
+from nebula.cluster.groups.records import Committed
+
+PartitionKey = tuple[str, int]
+"""Topic and partition."""
+ROW = 400
+"""Bytes of memory that an offset takes beside its metadata, as measured."""
+
+
+def size_of(row: Committed | None) -> int:
+    return ROW + len(row.metadata) if row is not None else 0
+
+
+class WaitingOffsets:
+    """Offsets that were committed in transactions, until those have ended (KIP-98).
+
+    By partition and producer, in the order in which the log has them.
+
+    The latest one counts, also if its transaction ends first. So what is behind another one in the log keeps only its place: readers
+    that want stable offsets still have to wait.
+    """
+
+    def __init__(self) -> None:
+        self._rows: dict[PartitionKey, dict[int, Committed | None]] = {}
+        self._places: dict[int, set[PartitionKey]] = {}
+        """Where each producer has rows."""
+        self.nbytes = 0
+        """What all take that may still count."""
+
+    def __bool__(self) -> bool:
+        return bool(self._rows)
+
+    def __contains__(self, place: object) -> bool:
+        return place in self._rows
+
+    def add(self, producer_id: int, rows: Mapping[PartitionKey, Committed | None]) -> None:
+        """Offsets of an open transaction were committed to the log. None: a later offset has replaced it already."""
+        self._places.setdefault(producer_id, set()).update(rows)
+        for place, row in rows.items():
+            waiting = self._rows.setdefault(place, {})
+            self.nbytes += size_of(row) - size_of(waiting.pop(producer_id, None))
+            waiting[producer_id] = row
+
+    def replaced(self, places: Iterable[PartitionKey]) -> None:
+        """Offsets outside of transactions were committed after these."""
+        for place in places:
+            waiting = self._rows.get(place)
+            if waiting is not None:
+                self.nbytes -= sum(map(size_of, waiting.values()))
+                self._rows[place] = dict.fromkeys(waiting)
+
+    def end(self, producer_id: int, committed: bool) -> dict[PartitionKey, Committed]:
+        """A producer's transaction has ended. Returns the offsets that count from now on."""
+        found = {}
+        for place in sorted(self._places.pop(producer_id, ())):
+            waiting = self._rows[place]
+            row = waiting[producer_id]
+            if committed and row is not None:
+                found[place] = row
+                for earlier in list(waiting):
+                    if earlier == producer_id:
+                        break
+                    self.nbytes -= size_of(waiting[earlier])
+                    waiting[earlier] = None
+            self.nbytes -= size_of(waiting.pop(producer_id))
+            if not waiting:
+                del self._rows[place]
+        return found
+
+
+class GroupOffsets(dict[PartitionKey, Committed]):
+    """A group's offsets, by topic and partition. `keep` and `drop` report by how many bytes the group grows or shrinks."""
+
+    def __init__(self, grown: Callable[[int], None]) -> None:
+        super().__init__()
+        self._grown = grown
+        self.flying: Counter[PartitionKey] = Counter()
+        """Offsets that are being committed or deleted right now. Deleting a group or a topic must consider them too."""
+
+        self.waiting = WaitingOffsets()
+        """Those that belong to open transactions. Nobody reads them, and they do not expire."""
+
+    @property
+    def nbytes(self) -> int:
+        """What they take, about."""
+        return sum(map(size_of, self.values())) + self.waiting.nbytes
+
+    def move(self, grown: Callable[[int], None]) -> None:
+        """Another group has them from now on, and `grown` hears of its memory."""
+        self._grown(-self.nbytes)
+        self._grown = grown
+        self._grown(self.nbytes)
+
+    def growth(self, rows: Mapping[PartitionKey, Committed]) -> int:
+        """By how many bytes `rows` would make the group grow."""
+        return sum(size_of(row) - size_of(self.get(place)) for place, row in rows.items())
+
+    def keep(self, rows: Mapping[PartitionKey, Committed]) -> None:
+        """Keep offsets that were committed."""
+        self._grown(self.growth(rows))
+        self.update(rows)
+        if self.waiting:
+            self._change_waiting(partial(self.waiting.replaced, rows))
+
+    def wait(self, producer_id: int, rows: Mapping[PartitionKey, Committed | None]) -> None:
+        """Keep offsets that belong to an open transaction."""
+        self._change_waiting(partial(self.waiting.add, producer_id, rows))
+
+    def end_transaction(self, producer_id: int, committed: bool) -> None:
+        """A producer's transaction has ended: its offsets count, or are forgotten."""
+        found: dict[PartitionKey, Committed] = {}
+        self._change_waiting(lambda: found.update(self.waiting.end(producer_id, committed)))
+        self._grown(self.growth(found))
+        self.update(found)
+
+    def _change_waiting(self, change: Callable[[], None]) -> None:
+        before = self.waiting.nbytes
+        change()
+        self._grown(self.waiting.nbytes - before)
+
+    def drop(self, places: Iterable[PartitionKey]) -> None:
+        """Forget offsets that were deleted from the log."""
+        for place in places:
+            self._grown(-size_of(self.pop(place, None)))
+
+    def in_use(self, place: PartitionKey) -> bool:
+        """Is it being committed or deleted right now, or may an open transaction replace it?"""
+        return self.flying[place] > 0 or place in self.waiting
+
+    def land(self, places: Collection[PartitionKey]) -> None:
+        """These are no longer in flight: the log has them, or never will."""
+        self.flying.subtract(places)
+        for place in places:
+            if self.flying[place] <= 0:
+                del self.flying[place]
+
+
+class OffsetsOwner(ABC):
+    """What groups of every kind are, whatever protocol their members speak: a name, offsets, and memory that both take.
+
+    A group, as its offsets see it.
+    """
+
+    commits = True
+    """Do its members commit offsets?"""
+
+    def __init__(self, name: str, grown: Callable[[int, str], None]) -> None:
+        """`grown` is told by how many bytes its memory has changed, and for a member at which address, if it is for one."""
+        self.name = name
+        self.nbytes = 0
+        """Roughly how many bytes of memory its members and offsets take."""
+        self._heard_growth = grown
+        self.offsets = GroupOffsets(self._grown)
+        self.since_ms = 0
+        """Wall clock of its last record, 0 if it has none. If the group has no members, it has had none since then at least."""
+
+    def _grown(self, nbytes: int, client_host: str = "") -> None:
+        self.nbytes += nbytes
+        self._heard_growth(nbytes, client_host)
+
+    def inherit(self, before: OffsetsOwner) -> None:
+        """Take over the offsets of the group of the same name that this one replaces. Commits that are on their way go on."""
+        self.offsets, self.since_ms = before.offsets, before.since_ms
+        self.offsets.move(self._grown)
+
+    @property
+    @abstractmethod
+    def live(self) -> bool:
+        """Has it members?"""
+
+    @abstractmethod
+    def read_since(self, since_ms: int) -> frozenset[str] | None:
+        """The topics that it may have read since a time (wall clock), whether it committed or not; None: it may be any."""
+
+
+@dataclass(frozen=True, slots=True)
+class OffsetLimits:
+    """How long offsets are kept, and how much may be stored with one.
+
+    Limits of offsets in groups of every kind; the names are Kafka's broker settings.
+    """
+
+    metadata_max: int = 4096
+    """offset.metadata.max.bytes: characters stored with an offset."""
+    retention_ms: int = 7 * 24 * 3_600_000
+    """offsets.retention.minutes: how long offsets are kept after the last member left and the last commit."""
+    sweep_s: float = 600.0
+    """offsets.retention.check.interval.ms."""
+
+
+# Expiry: which of a group's offsets are deleted because nobody has needed them for long (Kafka's offsets.retention.minutes).
+#
+# Frameworks make a new group for each start of a process. Without expiry every limit on groups would be reached one day. All times
+# come from records in the groups' log, so that each coordinator decides the same.
+
+
+def expired(group: OffsetsOwner, before_ms: int) -> Iterator[PartitionKey]:
+    """The offsets that were not committed since `before_ms` (wall clock), of topics that the group has not read since then either.
+
+    An offset that is being committed now never expires, nor one that an open transaction may replace.
+    """
+    read = group.read_since(before_ms)
+    if read is not None:
+        for place, row in group.offsets.items():
+            if row.time_ms <= before_ms and place[0] not in read and not group.offsets.in_use(place):
+                yield place
+
+
+# Floors: the offsets below which consumer groups have read everything. Retention needs them.
+
+
+class Floor(NamedTuple):
+    """The smallest committed offsets of one partition. Groups that never committed there do not count."""
+
+    live: int | None
+    """The smallest offset of a live group; None if no live group committed here, and so nothing is kept for groups."""
+    every: int
+    """The smallest offset of any group, however long it has been idle."""
+
+
+Floors = dict[PartitionKey, Floor]
+HANDFUL = 5_000
+"""How many groups and offsets are read in one reactor turn. They take some 10 ms."""
+
+
+def handfuls(groups: Iterable[OffsetsOwner], most: int = HANDFUL) -> Iterator[list[OffsetsOwner]]:
+    """The groups in portions, each small enough for one reactor turn."""
+    some: list[OffsetsOwner] = []
+    size = 0
+    for group in groups:
+        some.append(group)
+        size += 1 + len(group.offsets)
+        if size >= most:
+            yield some
+            some, size = [], 0
+    if some:
+        yield some
+
+
+def floors(
+    groups: Iterable[OffsetsOwner],
+    since_ms: int,
+    meant: Callable[[str, Committed], bool] = lambda _topic, _row: True,
+    before: Floors | None = None,
+) -> Floors:
+    """The floor of each partition, by (topic, partition).
+
+    :param since_ms: a group is live if it has members, or a commit at or after this time (wall clock).
+    :param meant: says of a topic's name and an offset whether the offset is for the present topic, not an earlier one.
+    :param before: the floors of other groups, to which these are added.
+    """
+    found = before if before is not None else {}
+    for group in groups:
+        live = group.live or any(row.time_ms >= since_ms for row in group.offsets.values())
+        for place, row in group.offsets.items():
+            if not meant(place[0], row):
+                continue
+            known = found.get(place)
+            every = row.offset if known is None else min(known.every, row.offset)
+            lowest = known.live if known is not None else None
+            if live:
+                lowest = row.offset if lowest is None else min(lowest, row.offset)
+            found[place] = Floor(lowest, every)
+    return found
