@@ -1,0 +1,246 @@
+"""SchemaStore: what the records of the topic `_schemas` say. Keys and values are JSON, in the form of Confluent's registry.
+
+A subject in another context than the default one is named `:.context:subject`. Each context has ids of its own.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from hashlib import md5
+from typing import Any, NamedTuple
+from uuid import UUID
+
+from nebula.schemas import KINDS, RegistryRefusal, SchemaText, compact_json, read_json
+
+SCHEMAS_TOPIC = "_schemas"
+DEFAULT = "."
+"""The context of subjects that name none."""
+LAST_ID = "__last_id"
+"""The subject of a record that other registries pass over. It keeps the highest id when its schema is deleted for good."""
+MOST_IMPORTS, MOST_IMPORTED = 200, 8 << 20
+"""Schemas that one refers to, directly or not, and their letters."""
+SchemaRecord = tuple[bytes, bytes | None]
+"""Key and value."""
+
+
+def context_of(subject: str) -> tuple[str, str]:
+    """A subject's context, and its name in there."""
+    if not subject.startswith((":.", ":*:")):
+        return DEFAULT, subject
+    context, _, name = subject[1:].partition(":")
+    return context, name
+
+
+def qualified(context: str, name: str) -> str:
+    """The subject of this name in a context."""
+    return name if context == DEFAULT else f":{context}:{name}"
+
+
+class SchemaVersion(NamedTuple):
+    """One version of a subject."""
+
+    subject: str
+    version: int
+    id: int
+    guid: str
+    """A digest of the schema, by which records may name it in a header."""
+    deleted: bool
+    """Softly: its id still finds it."""
+    content: dict[str, Any]
+    """What makes the schema: its `schema`, and `schemaType`, `references`, `metadata` and `ruleSet` where it has them."""
+
+    @property
+    def kind(self) -> str:
+        return str(self.content.get("schemaType", "AVRO"))
+
+    def value(self) -> dict[str, Any]:
+        """As its record has it."""
+        head = {"subject": self.subject, "version": self.version, "id": self.id, "guid": self.guid}
+        return head | self.content | {"deleted": self.deleted}
+
+
+def content_of(said: dict[str, Any]) -> dict[str, Any]:
+    """What a request or a record says of a schema. :raises ValueError: it is not of the right form."""
+    content = {name: said[name] for name in ("schemaType", "references", "metadata", "ruleSet") if said.get(name)}
+    kind, references = content.get("schemaType", "AVRO"), content.get("references", [])
+    if not isinstance(said.get("schema"), str) or not said["schema"].strip():
+        raise ValueError("`schema` is empty, or no string")
+    if not isinstance(kind, str) or kind not in KINDS:
+        raise ValueError(f"`schemaType` is one of {', '.join(KINDS)}")
+    form = {"name": str, "subject": str, "version": int}
+    if not isinstance(references, list) or not all(
+        isinstance(each, dict) and all(type(each.get(name)) is wanted for name, wanted in form.items())
+        for each in references
+    ):
+        raise ValueError("each of `references` has a name, a subject and a version")
+    if not all(isinstance(content.get(name, {}), dict) for name in ("metadata", "ruleSet")):
+        raise ValueError("`metadata` and `ruleSet` are objects")
+    if not isinstance(content.get("metadata", {}).get("properties") or {}, dict):
+        raise ValueError("the `properties` of `metadata` are an object")
+    if references:
+        content["references"] = [{name: each[name] for name in form} for each in references]
+    return {name: each for name, each in content.items() if each != "AVRO"} | {"schema": said["schema"]}
+
+
+def guid_of(content: dict[str, Any]) -> str:
+    """The digest that Confluent's registry computes too, unless there are metadata or rules."""
+    digest = md5(content["schema"].encode(), usedforsecurity=False)
+    for each in content.get("references", ()):
+        digest.update(f"{each['name']}{each['subject']}".encode() + (each["version"] & 0xFFFFFFFF).to_bytes(4))
+    for name in ("metadata", "ruleSet"):
+        digest.update(compact_json(content[name], True).encode() if name in content else b"")
+    return str(UUID(bytes=digest.digest()))
+
+
+class SchemaStore:
+    """Give it the topic's records in their order."""
+
+    def __init__(self) -> None:
+        self.subjects: dict[str, dict[int, SchemaVersion]] = {}
+        self.settings: dict[tuple[str, str], dict[str, Any]] = {}
+        """By CONFIG or MODE and the subject, which is empty for the whole registry; and by CONTEXT and its name."""
+        self.last_ids: dict[str, int] = {}
+        """The highest that each context ever had."""
+        self.size = 0
+        """Letters of all versions."""
+        self._places: dict[tuple[str, int | str], dict[tuple[str, int], None]] = {}
+        """Subjects and versions, by context and id, and by context and guid."""
+        self._keys: dict[tuple[str, str, int], bytes] = {}
+        """How other registries have spelt keys. Compaction compares bytes, so a tombstone must spell its key alike."""
+
+    def apply(self, key: bytes | None, value: bytes | None) -> bool:
+        """Take the next record. False: it is not of this form, and was passed over."""
+        try:
+            named, said = read_json(key or b""), None if value is None else dict(read_json(value))
+            kind, version = named["keytype"], named.get("version", 0)
+            subject = named.get("context" if kind == "CONTEXT" else "subject") or ""
+            if not isinstance(subject, str) or type(version) is not int:
+                return False
+            compact_json([named, said]).encode()
+            self._apply(kind, subject, version, said)
+        except (ValueError, TypeError, KeyError, AttributeError):
+            return False
+        if said is None:
+            self._keys.pop((kind, subject, version), None)
+        elif kind in ("SCHEMA", "CONFIG", "MODE", "CONTEXT"):
+            self._keys[kind, subject, version] = key or b""
+        return True
+
+    def _apply(self, kind: str, subject: str, version: int, said: dict[str, Any] | None) -> None:
+        context = context_of(subject)[0]
+        if kind == "SCHEMA" and said is not None:
+            content, number = content_of(said), int(said["id"])
+            guid = str(UUID(said["guid"])) if said.get("guid") else guid_of(content)
+            self._put(SchemaVersion(subject, version, number, guid, said.get("deleted") is True, content))
+        elif kind == "SCHEMA":
+            self._remove(subject, version)
+        elif kind in ("CONFIG", "MODE", "CONTEXT"):
+            self.settings.pop((kind, subject), None)
+            if said is not None:
+                self.settings[kind, subject] = said
+        elif said is None:
+            return
+        elif kind == "DELETE_SUBJECT":
+            for each in [each for each in self.versions(subject) if each.version <= said["version"]]:
+                self._put(each._replace(deleted=True))
+        elif kind == "CLEAR_SUBJECT":
+            for each in [each for each in self.everything() if each.deleted and subject in ("", each.subject)]:
+                self._remove(each.subject, each.version)
+        elif kind == "NOOP" and subject == qualified(context, LAST_ID):
+            self.last_ids[context] = max(self.last_ids.get(context, 0), int(said["id"]))
+
+    def _put(self, new: SchemaVersion) -> None:
+        self._remove(new.subject, new.version)
+        context = context_of(new.subject)[0]
+        self.subjects.setdefault(new.subject, {})[new.version] = new
+        self.last_ids[context] = max(self.last_ids.get(context, 0), new.id)
+        self.size += len(new.content["schema"])
+        for name in (new.id, new.guid):
+            self._places.setdefault((context, name), {})[new.subject, new.version] = None
+
+    def _remove(self, subject: str, version: int) -> None:
+        old = self.subjects.get(subject, {}).pop(version, None)
+        if old is None:
+            return
+        self.size -= len(old.content["schema"])
+        if not self.subjects[subject]:
+            del self.subjects[subject]
+        for key in ((context_of(subject)[0], name) for name in (old.id, old.guid)):
+            del self._places[key][subject, version]
+            if not self._places[key]:
+                del self._places[key]
+
+    def record(self, kind: str, subject: str, value: dict[str, Any] | None, version: int = 0) -> SchemaRecord:
+        """The record that sets something, or removes it."""
+        named: dict[str, Any] = (
+            {"tenant": "default", "context": subject} if kind == "CONTEXT" else {"subject": subject or None}
+        )
+        key = {"keytype": kind} | named | ({"version": version, "magic": 1} if kind == "SCHEMA" else {"magic": 0})
+        spelt = self._keys.get((kind, subject, version)) or compact_json(key).encode()
+        return spelt, None if value is None else compact_json(value).encode()
+
+    # ── questions ───────────────────────────────────────────────────────────────────────────────────────────────────
+
+    def versions(self, subject: str, deleted: bool = False) -> list[SchemaVersion]:
+        """Oldest first. `deleted`: with those that are softly deleted."""
+        return [each for _, each in sorted(self.subjects.get(subject, {}).items()) if deleted or not each.deleted]
+
+    def everything(self) -> Iterator[SchemaVersion]:
+        """All versions of all subjects."""
+        return (each for versions in self.subjects.values() for each in versions.values())
+
+    def having(self, name: int | str, context: str = DEFAULT) -> list[SchemaVersion]:
+        """The versions in a context that have this id or guid."""
+        found = (
+            self.subjects.get(subject, {}).get(version)
+            for subject, version in list(self._places.get((context, name), ()))
+        )
+        return [each for each in found if each is not None]
+
+    def named(self, name: int | str, subject: str = "") -> list[SchemaVersion]:
+        """The versions that a record means by an id or guid. Its subject says in which context, unless another context has both."""
+        context, bare = context_of(subject)
+        here = self.having(name, context)
+        if context == DEFAULT and not any(each.subject == subject for each in here):
+            for other in sorted(self.last_ids.keys() - {DEFAULT}):
+                there = self.having(name, other)
+                if any(isinstance(name, str) or each.subject == qualified(other, bare) for each in there):
+                    return here + there if isinstance(name, str) else there
+        return here
+
+    def referred(self, subject: str, content: dict[str, Any]) -> Iterator[tuple[str, str, int]]:
+        """Name, subject and version of a schema's references. They stand in its own context unless they name one."""
+        for each in content.get("references", ()):
+            context, name = context_of(each["subject"])
+            within = context if each["subject"].startswith(":.") else context_of(subject)[0]
+            yield each["name"], qualified(within, name), each["version"]
+
+    def referring(self, targets: Iterable[SchemaVersion]) -> list[SchemaVersion]:
+        """The versions that refer to one of these."""
+        places = {(each.subject, each.version) for each in targets}
+        some = (each for each in self.everything() if "references" in each.content)
+        return [each for each in some if any(row[1:] in places for row in self.referred(each.subject, each.content))]
+
+    def text(self, subject: str, content: dict[str, Any]) -> SchemaText:
+        """A schema with all that it refers to. :raises RegistryRefusal: something of that is not there, or it is too much."""
+        imports: dict[str, str] = {}
+        entered: set[str] = set()
+
+        def gather(subject: str, content: dict[str, Any]) -> None:
+            for name, there, version in self.referred(subject, content):
+                found = self.subjects.get(there, {}).get(version)
+                if found is None:
+                    raise RegistryRefusal(
+                        42201, f"Invalid schema: no version {version} of subject '{there}' to refer to"
+                    )
+                if name not in entered:
+                    entered.add(name)
+                    if len(entered) > MOST_IMPORTS or sum(map(len, imports.values())) > MOST_IMPORTED:
+                        raise RegistryRefusal(
+                            42201, f"Invalid schema: it refers to more than {MOST_IMPORTS} others, or 8 MiB"
+                        )
+                    gather(there, found.content)
+                    imports[name] = found.content["schema"]
+
+        gather(subject, content)
+        return SchemaText(content.get("schemaType", "AVRO"), content["schema"], tuple(imports.items()))
