@@ -9,42 +9,32 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable
 from typing import Any
 
-from twisted.internet.defer import Deferred
-
 from nebula.broker.kafka.apis.acls import ALLOW
 from nebula.broker.kafka.connection import Caller
+from nebula.broker.kafka.rows import Rows
 from nebula.broker.process.audit import Audit
 from nebula.cluster.access.acls import Operation, Resource
 from nebula.wire import errors
 
 Change = tuple[str, int]
 """What was to be changed, and Kafka's code for the outcome."""
-Changes = Callable[[Any, Any], Iterable[Change]]
+Changes = Callable[[Rows, Any, Any], Iterable[Change]]
 """Finds the changes in the request's body and the answer's."""
 NAMES = {code: name for name, code in vars(errors).items() if isinstance(code, int)}
 
 
-def changed_rows(field: str, *named: str) -> Changes:
-    """Changes that are rows of the answer, in its field `field`. The fields `named` of a row make its name."""
-    return lambda _asked, answer: [
-        (":".join(str(row[name]) for name in named), row["error_code"]) for row in answer[field]
-    ]
+def changed_rows(rows: Rows, _asked: Any, answer: Any) -> Iterable[Change]:
+    """What the rows of the answer name; ids of topics are left out."""
+    names = [name for name in rows.named if name != "topic_id"]
+    return [(":".join(str(row[name]) for name in names), row["error_code"]) for row in answer[rows.answered]]
 
 
-def moved_partitions(_asked: Any, answer: Any) -> Iterable[Change]:
-    """Partitions whose replicas are to be elsewhere."""
-    return [
-        (f"{topic['name']}:{row['partition_index']}", answer["error_code"] or row["error_code"])
-        for topic in answer["responses"]
-        for row in topic["partitions"]
-    ]
-
-
-def trimmed_partitions(_asked: Any, answer: Any) -> Iterable[Change]:
-    """Partitions whose oldest records are to go."""
+def changed_partitions(rows: Rows, _asked: Any, answer: Any) -> Iterable[Change]:
+    """The partitions below the rows of the answer."""
+    topics = answer[rows.answered]
     return [
         (f"{topic['name']}:{row['partition_index']}", row["error_code"])
-        for topic in answer["topics"]
+        for topic in topics
         for row in topic["partitions"]
     ]
 
@@ -59,7 +49,7 @@ def _rule(asked: Any) -> str:
     return f"{asked['principal']} {permission} {deed} {thing}:{asked['resource_name']}"
 
 
-def changed_quotas(_asked: Any, answer: Any) -> Iterable[Change]:
+def changed_quotas(_rows: Rows, _asked: Any, answer: Any) -> Iterable[Change]:
     """Whom a quota is for."""
     return [
         (
@@ -70,44 +60,35 @@ def changed_quotas(_asked: Any, answer: Any) -> Iterable[Change]:
     ]
 
 
-def added_rules(asked: Any, answer: Any) -> Iterable[Change]:
+def added_rules(_rows: Rows, asked: Any, answer: Any) -> Iterable[Change]:
     """ACLs, in words."""
     return [(_rule(rule), row["error_code"]) for rule, row in zip(asked["creations"], answer["results"], strict=True)]
 
 
-def removed_rules(_asked: Any, answer: Any) -> Iterable[Change]:
+def removed_rules(_rows: Rows, _asked: Any, answer: Any) -> Iterable[Change]:
     """ACLs, in words."""
     return [(_rule(rule), row["error_code"]) for row in answer["filter_results"] for rule in row["matching_acls"]]
 
 
-def made_token(_asked: Any, answer: Any) -> Iterable[Change]:
+def made_token(_rows: Rows, _asked: Any, answer: Any) -> Iterable[Change]:
     """A delegation token, and whose it is."""
     return [(f"{answer['principal_name']}:{answer.get('token_id', '')}", answer["error_code"])]
 
 
-def changed_token(_asked: Any, answer: Any) -> Iterable[Change]:
+def changed_token(_rows: Rows, _asked: Any, answer: Any) -> Iterable[Change]:
     """A delegation token."""
     return [(answer["token_id"], answer["error_code"])]
 
 
-def removed_node(asked: Any, answer: Any) -> Iterable[Change]:
+def removed_node(_rows: Rows, asked: Any, answer: Any) -> Iterable[Change]:
     """A node's id."""
     return [(str(asked["broker_id"]), answer["error_code"])]
 
 
-def audited(audit: Audit, name: str, changes: Changes, caller: Caller, asked: Any, outcome: Any) -> Any:
-    """Tell the audit log what the call `name` has changed, once it is known. Returns `outcome` as it is."""
-    if asked.get("validate_only"):
-        return outcome
-    if isinstance(outcome, Deferred):
-        return outcome.addCallback(lambda answer: _tell(audit, name, changes, caller, asked, answer))
-    return _tell(audit, name, changes, caller, asked, outcome)
-
-
-def _tell(audit: Audit, name: str, changes: Changes, caller: Caller, asked: Any, answer: Any) -> Any:
+def tell_changes(audit: Audit, caller: Caller, call: str, changes: Iterable[Change]) -> None:
+    """Tell the audit log what a call has changed: one line for each outcome."""
     outcomes: dict[int, list[str]] = defaultdict(list)
-    for changed, code in changes(asked, answer):
+    for changed, code in changes:
         outcomes[code].append(changed)
     for code, names in outcomes.items():
-        audit.changed(caller, name, names, NAMES.get(code, str(code)) if code else "")
-    return answer
+        audit.changed(caller, call, names, NAMES.get(code, str(code)) if code else "")

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from enum import Enum
 from functools import partial
 from inspect import iscoroutinefunction
@@ -35,20 +36,20 @@ from nebula.broker.kafka.apis.users import TokenApi, UserApi
 from nebula.broker.kafka.audited import (
     Changes,
     added_rules,
-    audited,
+    changed_partitions,
     changed_quotas,
     changed_rows,
     changed_token,
     made_token,
-    moved_partitions,
     removed_node,
     removed_rules,
-    trimmed_partitions,
+    tell_changes,
 )
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.quotas import ClientQuotas
 from nebula.broker.kafka.rights import (
     ADMINISTER,
+    ADMINISTER_ROWS,
     ALTER,
     ALTER_CONFIGS,
     CLUSTER,
@@ -58,6 +59,7 @@ from nebula.broker.kafka.rights import (
     DESCRIBE_CONFIGS,
     FREE,
     GROUP,
+    IN_ROWS,
     LOOK,
     MEMBER,
     READ,
@@ -66,6 +68,7 @@ from nebula.broker.kafka.rights import (
     WRITE,
     Authorizer,
     CheckedByCall,
+    CheckedRequest,
     CoordinatorLookup,
     EachRow,
     Idempotence,
@@ -73,25 +76,16 @@ from nebula.broker.kafka.rights import (
     ShownRows,
     TransactionTopics,
     WholeRequest,
-    batch_rows,
-    config_rows,
     configured,
     coordinated,
-    election_rows,
-    group_of,
     judge,
-    named_topic,
     no_markers,
     no_moves,
     no_offsets,
     no_users,
-    parts,
-    rows,
-    same,
-    transactional,
-    unaltered,
+    unadded,
 )
-from nebula.broker.kafka.slices import Sliced, in_slices
+from nebula.broker.kafka.rows import NO_ROWS, Rows, parts
 from nebula.broker.process.clock import Clock
 from nebula.broker.replicas.replicas import Replicas
 from nebula.cluster.access.acls import Operation, Resource
@@ -121,9 +115,8 @@ class Call(NamedTuple):
     method: CallMethod
     needs: tuple[Right, ...]
     """The rights that its caller must have."""
+    rows: Rows = NO_ROWS
     catch_up: CatchUp = CatchUp.NEVER
-    slices: tuple[Sliced, ...] = ()
-    """How a long request is taken apart (see `slices.py`)."""
     changes: Changes | None = None
     """What it has changed, for the audit log. None: it changes no topics, configs, rights, users or quotas."""
     told: str = ""
@@ -140,241 +133,169 @@ class Call(NamedTuple):
         return re.sub(r"(?<!^)(?=[A-Z])", "_", self.kafka_name).lower()
 
 
+TO_READ, TO_CHANGE = CatchUp.TO_READ, CatchUp.TO_CHANGE
+PRODUCER = WholeRequest(WRITE, TRANSACTIONAL_ID, "transactional_id")
+DESCRIBED_GROUPS = Rows("group_ids", "groups", "group_id", in_slices=100)
+OFFSETS = Rows("topics", "topics", "name", refuse=parts())
+BATCHES = parts("partition_data", "index", called="partition_responses", numbered="index", base_offset=-1)
+CONFIGS_TOLD = "{}_CONFIGS on the topic or group; for a broker, on the cluster"
+TOKEN_TOLD = "none, for its owner and its renewers"
+
 CALLS: dict[int, Call] = {
     wire.NUMBERS[call.kafka_name]: call
     for call in (
         # Records.
         Call(
-            "Produce", ProduceApi.produce,
-            (
-                WholeRequest(WRITE, TRANSACTIONAL_ID, "transactional_id", rows("topic_data", "responses", batch_rows)),
-                EachRow(WRITE, TOPIC, "topic_data", "responses", batch_rows),
-            ),
+            "Produce", ProduceApi.produce, (replace(PRODUCER, refuse=IN_ROWS), EachRow(WRITE, TOPIC)),
+            Rows("topic_data", "responses", "name", refuse=BATCHES),
             told="WRITE on the topic; in a transaction also WRITE on the transactional id",
         ),
         Call("Fetch", FetchApi.fetch, (CheckedByCall(READ, TOPIC),)),
         Call(
-            "ListOffsets", LogApi.list_offsets, (EachRow(DESCRIBE, TOPIC, "topics", "topics", parts()),),
-            slices=(Sliced("topics", "topics", 100),),
+            "ListOffsets", LogApi.list_offsets, (EachRow(DESCRIBE, TOPIC),),
+            Rows("topics", "topics", "name", refuse=parts(), in_slices=100),
         ),
         Call(
-            "OffsetForLeaderEpoch", LogApi.offset_for_leader_epoch,
-            (EachRow(DESCRIBE, TOPIC, "topics", "topics", parts(number="partition", name="topic", numbered="partition")),),
-            slices=(Sliced("topics", "topics", 200),),
+            "OffsetForLeaderEpoch", LogApi.offset_for_leader_epoch, (EachRow(DESCRIBE, TOPIC),),
+            Rows("topics", "topics", "topic", refuse=parts(number="partition", name="topic", numbered="partition"), in_slices=200),
         ),
-        Call(
-            "DeleteRecords", LogApi.delete_records, (EachRow(DELETE, TOPIC, "topics", "topics", parts(low_watermark=-1)),),
-            changes=trimmed_partitions,
-        ),
+        Call("DeleteRecords", LogApi.delete_records, (EachRow(DELETE, TOPIC),), LogApi.TRIMMED, changes=changed_partitions),
         Call(
             "InitProducerId", TransactionApi.init_producer_id, (Idempotence(Operation.IDEMPOTENT_WRITE, CLUSTER),),
             told="WRITE on any topic, or IDEMPOTENT_WRITE on the cluster; with a transactional id WRITE on that",
         ),
         Call(
-            "DescribeProducers", LogApi.describe_producers, (EachRow(READ, TOPIC, "topics", "topics", parts("partition_indexes")),),
-            slices=(Sliced("topics", "topics", 200),),
+            "DescribeProducers", LogApi.describe_producers, (EachRow(READ, TOPIC),),
+            Rows("topics", "topics", "name", refuse=parts("partition_indexes"), in_slices=200),
         ),
         # Groups.
         Call(
-            "FindCoordinator", CoordinatorApi.find_coordinator,
-            (CoordinatorLookup(DESCRIBE, GROUP, "coordinator_keys", "coordinators", same("key"), coordinated),),
-            slices=(Sliced("coordinator_keys", "coordinators", 200, 4),), told="DESCRIBE on the group or transactional id",
+            "FindCoordinator", CoordinatorApi.find_coordinator, (CoordinatorLookup(DESCRIBE, GROUP, coordinated),),
+            Rows("coordinator_keys", "coordinators", "key", in_slices=200), told="DESCRIBE on the group or transactional id",
         ),
         Call("JoinGroup", GroupApi.join_group, MEMBER),
         Call("SyncGroup", GroupApi.sync_group, MEMBER),
         Call("Heartbeat", GroupApi.heartbeat, MEMBER),
         Call("LeaveGroup", GroupApi.leave_group, MEMBER),
         Call("ConsumerGroupHeartbeat", AssignedGroupApi.consumer_group_heartbeat, (*MEMBER, CheckedByCall(DESCRIBE, TOPIC))),
-        Call(
-            "ConsumerGroupDescribe", AssignedGroupApi.consumer_group_describe,
-            (EachRow(DESCRIBE, GROUP, "group_ids", "groups", same("group_id"), group_of),), slices=(Sliced("group_ids", "groups", 100),),
-        ),
+        Call("ConsumerGroupDescribe", AssignedGroupApi.consumer_group_describe, (EachRow(DESCRIBE, GROUP),), DESCRIBED_GROUPS),
         Call(
             "StreamsGroupHeartbeat", AssignedGroupApi.streams_group_heartbeat,
             (*MEMBER, CheckedByCall(DESCRIBE, TOPIC), CheckedByCall(CREATE, TOPIC)),
             told="READ on the group, DESCRIBE on the topics; CREATE on the application's own topics, or on the cluster",
         ),
         Call(
-            "StreamsGroupDescribe", AssignedGroupApi.streams_group_describe,
-            (EachRow(DESCRIBE, GROUP, "group_ids", "groups", same("group_id"), group_of), CheckedByCall(DESCRIBE, TOPIC)),
-            slices=(Sliced("group_ids", "groups", 100),),
+            "StreamsGroupDescribe", AssignedGroupApi.streams_group_describe, (EachRow(DESCRIBE, GROUP), CheckedByCall(DESCRIBE, TOPIC)),
+            DESCRIBED_GROUPS,
         ),
-        Call("ListGroups", GroupApi.list_groups, (ShownRows(DESCRIBE, GROUP, "groups", "group_id", or_cluster=True),)),
-        Call(
-            "DescribeGroups", GroupApi.describe_groups, (EachRow(DESCRIBE, GROUP, "groups", "groups", same("group_id"), group_of),),
-            slices=(Sliced("groups", "groups", 100),),
-        ),
-        Call(
-            "DeleteGroups", GroupApi.delete_groups, (EachRow(DELETE, GROUP, "groups_names", "results", same("group_id"), group_of),),
-            slices=(Sliced("groups_names", "results", 100),), changes=changed_rows("results", "group_id"),
-        ),
-        Call(
-            "OffsetCommit", OffsetApi.offset_commit,
-            (
-                WholeRequest(READ, GROUP, "group_id", rows("topics", "topics", parts())),
-                EachRow(READ, TOPIC, "topics", "topics", parts()),
-            ),
-        ),
+        Call("ListGroups", GroupApi.list_groups, (ShownRows(DESCRIBE, GROUP, or_cluster=True),), Rows("", "groups", "group_id")),
+        Call("DescribeGroups", GroupApi.describe_groups, (EachRow(DESCRIBE, GROUP),), Rows("groups", "groups", "group_id", in_slices=100)),
+        Call("DeleteGroups", GroupApi.delete_groups, (EachRow(DELETE, GROUP),), GroupApi.DELETED, changes=changed_rows),
+        Call("OffsetCommit", OffsetApi.offset_commit, (WholeRequest(READ, GROUP, "group_id", IN_ROWS), EachRow(READ, TOPIC)), OFFSETS),
         Call(
             "OffsetFetch", OffsetApi.offset_fetch,
-            (
-                WholeRequest(DESCRIBE, GROUP, "group_id", no_offsets),
-                EachRow(DESCRIBE, GROUP, "groups", "groups", same("group_id"), group_of),
-                CheckedByCall(DESCRIBE, TOPIC),
-            ),
-            slices=(Sliced("groups", "groups", 100, 8),),
+            (WholeRequest(DESCRIBE, GROUP, "group_id", no_offsets), EachRow(DESCRIBE, GROUP), CheckedByCall(DESCRIBE, TOPIC)),
+            Rows("groups", "groups", "group_id", in_slices=100),
         ),
-        Call(
-            "OffsetDelete", OffsetApi.offset_delete,
-            (WholeRequest(DELETE, GROUP, "group_id"), EachRow(READ, TOPIC, "topics", "topics", parts())),
-        ),
+        Call("OffsetDelete", OffsetApi.offset_delete, (WholeRequest(DELETE, GROUP, "group_id"), EachRow(READ, TOPIC)), OFFSETS),
         # Share groups.
         Call("ShareGroupHeartbeat", AssignedGroupApi.share_group_heartbeat, (*MEMBER, CheckedByCall(DESCRIBE, TOPIC))),
-        Call(
-            "ShareGroupDescribe", AssignedGroupApi.share_group_describe,
-            (EachRow(DESCRIBE, GROUP, "group_ids", "groups", same("group_id"), group_of),), slices=(Sliced("group_ids", "groups", 100),),
-        ),
+        Call("ShareGroupDescribe", AssignedGroupApi.share_group_describe, (EachRow(DESCRIBE, GROUP),), DESCRIBED_GROUPS),
         Call("ShareFetch", ShareApi.share_fetch, (*MEMBER, CheckedByCall(READ, TOPIC))),
         Call("ShareAcknowledge", ShareApi.share_acknowledge, (*MEMBER, CheckedByCall(READ, TOPIC))),
         Call(
             "DescribeShareGroupOffsets", ShareOffsetApi.describe_share_group_offsets,
-            (EachRow(DESCRIBE, GROUP, "groups", "groups", same("group_id"), group_of), CheckedByCall(DESCRIBE, TOPIC)),
+            (EachRow(DESCRIBE, GROUP), CheckedByCall(DESCRIBE, TOPIC)), Rows("groups", "groups", "group_id"),
         ),
         Call(
-            "AlterShareGroupOffsets", ShareOffsetApi.alter_share_group_offsets,
-            (*MEMBER, EachRow(READ, TOPIC, "topics", "responses", unaltered, named_topic)),
+            "AlterShareGroupOffsets", ShareOffsetApi.alter_share_group_offsets, (*MEMBER, EachRow(READ, TOPIC)),
+            Rows("topics", "responses", "topic_name", refuse=parts(name="topic_name")),
         ),
         Call(
             "DeleteShareGroupOffsets", ShareOffsetApi.delete_share_group_offsets,
-            (WholeRequest(DELETE, GROUP, "group_id"), EachRow(READ, TOPIC, "topics", "responses", same("topic_name"), named_topic)),
+            (WholeRequest(DELETE, GROUP, "group_id"), EachRow(READ, TOPIC)), Rows("topics", "responses", "topic_name"),
         ),
         # Topics and where they lie.
         Call("Metadata", MetadataApi.metadata, (CheckedByCall(DESCRIBE, TOPIC),)),
         Call("DescribeTopicPartitions", MetadataApi.describe_topic_partitions, (CheckedByCall(DESCRIBE, TOPIC),)),
+        Call("CreateTopics", TopicApi.create_topics, (EachRow(CREATE, TOPIC, or_cluster=True),), TopicApi.CREATED, TO_CHANGE, changed_rows),
+        Call("DeleteTopics", TopicApi.delete_topics, (EachRow(DELETE, TOPIC),), TopicApi.DELETED, TO_CHANGE, changed_rows),
+        Call("CreatePartitions", TopicApi.create_partitions, (EachRow(ALTER, TOPIC),), TopicApi.GROWN, TO_CHANGE, changed_rows),
+        Call("ElectLeaders", PlacementApi.elect_leaders, ADMINISTER_ROWS, PlacementApi.ELECTED, TO_CHANGE),
         Call(
-            "CreateTopics", TopicApi.create_topics, (EachRow(CREATE, TOPIC, "topics", "topics", same("name"), or_cluster=True),),
-            catch_up=CatchUp.TO_CHANGE, changes=changed_rows("topics", "name"),
+            "AlterPartitionReassignments", PlacementApi.alter_partition_reassignments, ADMINISTER, PlacementApi.MOVED, TO_CHANGE,
+            changed_partitions,
         ),
-        Call(
-            "DeleteTopics", TopicApi.delete_topics,
-            (
-                EachRow(DELETE, TOPIC, "topics", "responses", same("name", "topic_id")),
-                EachRow(DELETE, TOPIC, "topic_names", "responses", same("name")),
-            ),
-            catch_up=CatchUp.TO_CHANGE, slices=(Sliced("topic_names", "responses", 100), Sliced("topics", "responses", 100, 6)),
-            changes=changed_rows("responses", "name"),
-        ),
-        Call(
-            "CreatePartitions", TopicApi.create_partitions, (EachRow(ALTER, TOPIC, "topics", "results", same("name")),),
-            catch_up=CatchUp.TO_CHANGE, changes=changed_rows("results", "name"),
-        ),
-        Call(
-            "ElectLeaders", PlacementApi.elect_leaders,
-            (WholeRequest(ALTER, CLUSTER, refuse=rows("topic_partitions", "replica_election_results", election_rows)),),
-            catch_up=CatchUp.TO_CHANGE,
-        ),
-        Call(
-            "AlterPartitionReassignments", PlacementApi.alter_partition_reassignments, ADMINISTER, catch_up=CatchUp.TO_CHANGE,
-            changes=moved_partitions,
-        ),
-        Call("ListPartitionReassignments", PlacementApi.list_partition_reassignments, LOOK, catch_up=CatchUp.TO_READ),
+        Call("ListPartitionReassignments", PlacementApi.list_partition_reassignments, LOOK, catch_up=TO_READ),
         Call("DescribeLogDirs", LogApi.describe_log_dirs, LOOK),
         Call("AlterReplicaLogDirs", LogApi.alter_replica_log_dirs, (WholeRequest(ALTER, CLUSTER, refuse=no_moves),)),
         # Configs.
         Call(
-            "DescribeConfigs", ConfigApi.describe_configs,
-            (EachRow(DESCRIBE_CONFIGS, TOPIC, "resources", "results", config_rows, configured),), catch_up=CatchUp.TO_READ,
-            slices=(Sliced("resources", "results", 10),), told="DESCRIBE_CONFIGS on the topic; for a broker, on the cluster",
+            "DescribeConfigs", ConfigApi.describe_configs, (EachRow(DESCRIBE_CONFIGS, TOPIC, configured),), ConfigApi.DESCRIBED, TO_READ,
+            told=CONFIGS_TOLD.format("DESCRIBE"),
         ),
         Call(
-            "AlterConfigs", ConfigApi.alter_configs,
-            (EachRow(ALTER_CONFIGS, TOPIC, "resources", "responses", config_rows, configured),), catch_up=CatchUp.TO_CHANGE,
-            changes=changed_rows("responses", "resource_type", "resource_name"),
-            told="ALTER_CONFIGS on the topic; for a broker, on the cluster",
+            "AlterConfigs", ConfigApi.alter_configs, (EachRow(ALTER_CONFIGS, TOPIC, configured),), ConfigApi.ALTERED, TO_CHANGE,
+            changed_rows, CONFIGS_TOLD.format("ALTER"),
         ),
         Call(
-            "IncrementalAlterConfigs", ConfigApi.incremental_alter_configs,
-            (EachRow(ALTER_CONFIGS, TOPIC, "resources", "responses", config_rows, configured),), catch_up=CatchUp.TO_CHANGE,
-            changes=changed_rows("responses", "resource_type", "resource_name"),
-            told="ALTER_CONFIGS on the topic; for a broker, on the cluster",
+            "IncrementalAlterConfigs", ConfigApi.incremental_alter_configs, (EachRow(ALTER_CONFIGS, TOPIC, configured),), ConfigApi.ALTERED,
+            TO_CHANGE, changed_rows, CONFIGS_TOLD.format("ALTER"),
         ),
         Call("ListConfigResources", ConfigApi.list_config_resources, (WholeRequest(DESCRIBE_CONFIGS, CLUSTER),)),
         # The cluster.
         Call("ApiVersions", ClusterApi.api_versions, FREE),
         Call("UpdateFeatures", ClusterApi.update_features, ADMINISTER),
         Call("DescribeCluster", ClusterApi.describe_cluster, FREE),
-        Call("DescribeQuorum", QuorumApi.describe_quorum, LOOK),
+        Call("DescribeQuorum", QuorumApi.describe_quorum, LOOK, QuorumApi.DESCRIBED),
         Call("UnregisterBroker", ClusterApi.unregister_broker, ADMINISTER, changes=removed_node),
         # Who clients are.
         Call("SaslHandshake", UserApi.handshake, FREE),
         Call("SaslAuthenticate", UserApi.authenticate, FREE),
-        Call("DescribeUserScramCredentials", UserApi.describe_user_scram_credentials, LOOK, catch_up=CatchUp.TO_READ),
+        Call("DescribeUserScramCredentials", UserApi.describe_user_scram_credentials, LOOK, catch_up=TO_READ),
         Call(
             "AlterUserScramCredentials", UserApi.alter_user_scram_credentials, (WholeRequest(ALTER, CLUSTER, refuse=no_users),),
-            catch_up=CatchUp.TO_CHANGE, changes=changed_rows("results", "user"),
+            UserApi.ALTERED, TO_CHANGE, changed_rows,
         ),
         # Who may do what, and how much.
-        Call("DescribeAcls", AclApi.describe_acls, LOOK, catch_up=CatchUp.TO_READ),
-        Call(
-            "CreateAcls", AclApi.create_acls, (WholeRequest(ALTER, CLUSTER, refuse=rows("creations", "results")),),
-            catch_up=CatchUp.TO_CHANGE, changes=added_rules,
-        ),
-        Call(
-            "DeleteAcls", AclApi.delete_acls, (WholeRequest(ALTER, CLUSTER, refuse=rows("filters", "filter_results")),),
-            catch_up=CatchUp.TO_CHANGE, changes=removed_rules,
-        ),
+        Call("DescribeAcls", AclApi.describe_acls, LOOK, catch_up=TO_READ),
+        Call("CreateAcls", AclApi.create_acls, ADMINISTER_ROWS, AclApi.CREATED, TO_CHANGE, added_rules),
+        Call("DeleteAcls", AclApi.delete_acls, ADMINISTER_ROWS, AclApi.DELETED, TO_CHANGE, removed_rules),
         Call(
             "CreateDelegationToken", TokenApi.create_delegation_token, (CheckedByCall(Operation.CREATE_TOKENS, Resource.USER),),
-            catch_up=CatchUp.TO_CHANGE, changes=made_token, told="CREATE_TOKENS on the user, to make one for somebody else",
+            catch_up=TO_CHANGE, changes=made_token, told="CREATE_TOKENS on the user, to make one for somebody else",
         ),
-        Call(
-            "RenewDelegationToken", TokenApi.renew_delegation_token, FREE, catch_up=CatchUp.TO_CHANGE, changes=changed_token,
-            told="none, for its owner and its renewers",
-        ),
-        Call(
-            "ExpireDelegationToken", TokenApi.expire_delegation_token, FREE, catch_up=CatchUp.TO_CHANGE, changes=changed_token,
-            told="none, for its owner and its renewers",
-        ),
+        Call("RenewDelegationToken", TokenApi.renew_delegation_token, FREE, catch_up=TO_CHANGE, changes=changed_token, told=TOKEN_TOLD),
+        Call("ExpireDelegationToken", TokenApi.expire_delegation_token, FREE, catch_up=TO_CHANGE, changes=changed_token, told=TOKEN_TOLD),
         Call(
             "DescribeDelegationToken", TokenApi.describe_delegation_token, (CheckedByCall(DESCRIBE, Resource.DELEGATION_TOKEN),),
-            catch_up=CatchUp.TO_READ, told="DESCRIBE on the token; none for one's own",
+            catch_up=TO_READ, told="DESCRIBE on the token; none for one's own",
         ),
+        Call("DescribeClientQuotas", QuotaApi.describe_client_quotas, (WholeRequest(DESCRIBE_CONFIGS, CLUSTER),), catch_up=TO_READ),
         Call(
-            "DescribeClientQuotas", QuotaApi.describe_client_quotas, (WholeRequest(DESCRIBE_CONFIGS, CLUSTER),), catch_up=CatchUp.TO_READ,
-        ),
-        Call(
-            "AlterClientQuotas", QuotaApi.alter_client_quotas,
-            (WholeRequest(ALTER_CONFIGS, CLUSTER, refuse=rows("entries", "entries", same("entity"))),), catch_up=CatchUp.TO_CHANGE,
-            changes=changed_quotas,
+            "AlterClientQuotas", QuotaApi.alter_client_quotas, (WholeRequest(ALTER_CONFIGS, CLUSTER, refuse=IN_ROWS),), QuotaApi.ALTERED,
+            TO_CHANGE, changed_quotas,
         ),
         # Transactions.
         Call(
             "AddPartitionsToTxn", TransactionApi.add_partitions_to_txn, (TransactionTopics(WRITE, TOPIC),),
+            Rows("v3_and_below_topics", "results_by_topic_v3_and_below", "name", refuse=unadded),
             told="WRITE on the transactional id and on the topic; for several transactions, CLUSTER_ACTION on the cluster",
         ),
-        Call(
-            "AddOffsetsToTxn", TransactionApi.add_offsets_to_txn,
-            (WholeRequest(WRITE, TRANSACTIONAL_ID, "transactional_id"), WholeRequest(READ, GROUP, "group_id")),
-        ),
-        Call("EndTxn", TransactionApi.end_txn, (WholeRequest(WRITE, TRANSACTIONAL_ID, "transactional_id"),)),
+        Call("AddOffsetsToTxn", TransactionApi.add_offsets_to_txn, (PRODUCER, *MEMBER)),
+        Call("EndTxn", TransactionApi.end_txn, (PRODUCER,)),
         Call(
             "TxnOffsetCommit", OffsetApi.txn_offset_commit,
-            (
-                WholeRequest(WRITE, TRANSACTIONAL_ID, "transactional_id", rows("topics", "topics", parts())),
-                WholeRequest(READ, GROUP, "group_id", rows("topics", "topics", parts())),
-                EachRow(READ, TOPIC, "topics", "topics", parts()),
-            ),
+            (replace(PRODUCER, refuse=IN_ROWS), WholeRequest(READ, GROUP, "group_id", IN_ROWS), EachRow(READ, TOPIC)), OFFSETS,
+        ),
+        Call("WriteTxnMarkers", TransactionApi.write_txn_markers, (WholeRequest(ALTER, CLUSTER, refuse=no_markers),)),
+        Call(
+            "DescribeTransactions", TransactionApi.describe_transactions, (EachRow(DESCRIBE, TRANSACTIONAL_ID),),
+            Rows("transactional_ids", "transaction_states", "transactional_id"),
         ),
         Call(
-            "WriteTxnMarkers", TransactionApi.write_txn_markers, (WholeRequest(ALTER, CLUSTER, refuse=no_markers),),
-        ),
-        Call(
-            "DescribeTransactions", TransactionApi.describe_transactions,
-            (EachRow(DESCRIBE, TRANSACTIONAL_ID, "transactional_ids", "transaction_states", same("transactional_id"), transactional),),
-        ),
-        Call(
-            "ListTransactions", TransactionApi.list_transactions,
-            (ShownRows(DESCRIBE, TRANSACTIONAL_ID, "transaction_states", "transactional_id"),),
+            "ListTransactions", TransactionApi.list_transactions, (ShownRows(DESCRIBE, TRANSACTIONAL_ID),),
+            Rows("", "transaction_states", "transactional_id"),
         ),
     )
 }  # fmt: skip
@@ -417,15 +338,19 @@ class Calls:
 
         def answered(body: Any) -> Any:
             outcome = self._methods[request.api_key](body, version, caller)
-            if call.changes is None:
+            if call.changes is None or body.get("validate_only"):
                 return outcome
-            return audited(rights.audit, call.kafka_name, call.changes, caller, body, outcome)
+            return outcome.addCallback(audited, call.changes, body)  # who changes something is a coroutine
+
+        def audited(answer: Any, changes: Changes, body: Any) -> Any:
+            tell_changes(rights.audit, caller, call.kafka_name, changes(call.rows, body, answer))
+            return answer
 
         def judged(body: Any) -> Any:
-            return judge(call.needs, answered, rights, body, version, caller)
+            return judge(call.needs, answered, CheckedRequest(rights, caller, version, body, call.rows))
 
         answer = judged if call.needs and rights.guarded else answered
-        return in_slices(self._reactor, call.slices, request, answer) if call.slices else answer(request.body)
+        return call.rows.in_slices(self._reactor, request, answer) if call.rows.slice else answer(request.body)
 
 
 def bound(method: CallMethod, owners: Sequence[object]) -> Callable[[Any, int, Caller], Any]:

@@ -13,7 +13,7 @@ Rules:
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
@@ -23,7 +23,8 @@ from nebula.addresses import plain_if_address
 from nebula.broker.control.identity import Identity
 from nebula.broker.control.view import ClusterView
 from nebula.broker.kafka.connection import Caller
-from nebula.broker.kafka.refusals import CloseConnection
+from nebula.broker.kafka.refusals import CallRefused, CloseConnection
+from nebula.broker.kafka.rows import Refuse, Rows, parts, plain
 from nebula.broker.process.audit import Audit
 from nebula.broker.settings import NodeSettings, principals
 from nebula.cluster.access.acls import (
@@ -50,8 +51,7 @@ CODES = {
 }
 RightTarget = tuple[Resource, str]
 """What is asked for."""
-Refuse = Callable[[Any, int, str], Any]
-"""Makes what is answered from what was asked, an error code, and a text for people."""
+IN_ROWS = None
 Finish = Callable[[Any], Any]
 """Adds to an answer, or takes from it."""
 
@@ -72,60 +72,13 @@ class CheckedRequest:
     caller: Caller
     version: int
     body: Any
+    rows: Rows
 
     def may(self, operation: Operation, resource: Resource, name: str) -> bool:
         return self.authorizer.may(self.caller, operation, resource, name)
 
     def denied(self, operation: Operation, resource: Resource, name: str) -> str:
         return self.authorizer.denied(self.caller, operation, resource, name)
-
-
-# ── what is answered for a refused part ─────────────────────────────────────────────────────────────────────────────
-
-
-def plain(_asked: Any, code: int, text: str) -> Any:
-    """An answer, or a row, that has nothing beside its error."""
-    return {"error_code": code, "error_message": text}
-
-
-def same(*fields: str) -> Refuse:
-    """A row that repeats some fields of the one that was asked for. A row that is a mere name becomes the first field."""
-
-    def refuse(row: Any, code: int, text: str) -> Any:
-        said = {fields[0]: row} if isinstance(row, str) else {name: row.get(name) for name in fields}
-        return {**said, "error_code": code, "error_message": text}
-
-    return refuse
-
-
-def parts(
-    asked: str = "partitions", number: str = "partition_index", *, name: str = "name", called: str = "partitions",
-    numbered: str = "partition_index", **more: Any,
-) -> Refuse:  # fmt: skip
-    """A row about a topic, whose partitions have the error. The first two are the request's fields, `called` and `numbered` the answer's.
-
-    :param more: what else stands in the row of a partition.
-    """
-
-    def refuse(row: Any, code: int, text: str) -> Any:
-        error = {**more, "error_code": code, "error_message": text}
-        numbers = [part if isinstance(part, int) else part[number] for part in row[asked]]
-        rows = [{numbered: index, **error} for index in numbers]
-        return {name: row.get(name), "topic_id": row.get("topic_id"), called: rows}
-
-    return refuse
-
-
-def rows(asked: str, answered: str, refuse: Refuse = plain) -> Refuse:
-    """An answer that has its error in each row, for a request that is refused as a whole."""
-
-    def refuse_all(body: Any, code: int, text: str) -> Any:
-        return {"error_code": code, answered: [refuse(row, code, text) for row in body[asked] or ()]}
-
-    return refuse_all
-
-
-# ── rights ──────────────────────────────────────────────────────────────────────────────────────────────────────────
 
 
 @dataclass(frozen=True, slots=True)
@@ -156,68 +109,58 @@ class WholeRequest(Right):
     """The request is about one thing: the cluster, or what a field names."""
 
     field: str = ""
-    refuse: Refuse = plain
+    refuse: Refuse | None = plain
+    """IN_ROWS: each row has the error."""
 
     def judge(self, asked: CheckedRequest) -> Finish | None:
         name = asked.body.get(self.field) if self.field else CLUSTER_NAME
         if name is not None and not asked.may(self.operation, self.resource, name):
             text = asked.denied(self.operation, self.resource, name)
-            raise RequestRefused(self.refuse(asked.body, CODES[self.resource], text))
+            raise RequestRefused((self.refuse or asked.rows.refuse_all)(asked.body, CODES[self.resource], text))
         return None
-
-
-def topic_of(asked: CheckedRequest, row: Any) -> RightTarget | None:
-    """The topic that a row is about. None: an id that no topic has, which the call refuses."""
-    if isinstance(row, str):
-        return Resource.TOPIC, row
-    name = row.get("name") or row.get("topic")
-    if not name:
-        topic = asked.authorizer.cluster.topic(None, row.get("topic_id"))
-        name = topic.name if topic is not None else None
-    return (Resource.TOPIC, name) if name else None
-
-
-def group_of(_asked: CheckedRequest, row: Any) -> RightTarget:
-    """The group that a row is about."""
-    return Resource.GROUP, row if isinstance(row, str) else row["group_id"]
 
 
 @dataclass(frozen=True, slots=True)
 class EachRow(Right):
-    """Each row of a list is about something of its own."""
+    """Each of the call's rows is about something of its own."""
 
-    asked: str
-    """The list's field in the request."""
-    answered: str
-    """The field of the answer that has its rows."""
-    refuse: Refuse
-    about: Callable[[CheckedRequest, Any], RightTarget | None] = topic_of
+    about: Callable[[CheckedRequest, Any], RightTarget] | None = None
+    """Says what that is, if it need not be of the right's kind."""
     or_cluster: bool = False
     """Whoever may do it to the cluster may do it to each."""
 
     def judge(self, asked: CheckedRequest) -> Finish | None:
-        listed = asked.body.get(self.asked)
+        rows = asked.rows
+        field, listed = rows.listed(asked.body)
         if not listed or (self.or_cluster and asked.may(self.operation, Resource.CLUSTER, CLUSTER_NAME)):
             return None
         left, refused = [], []
         for row in listed:
-            thing = self.about(asked, row)
+            thing = (self.about or self._named)(asked, row)
             if thing is None or asked.may(self.operation, *thing):
                 left.append(row)
             else:
-                refused.append(self.refuse(row, CODES[thing[0]], asked.denied(self.operation, *thing)))
+                refused.append(rows.refuse(row, CODES[thing[0]], asked.denied(self.operation, *thing)))
         if not refused:
             return None
-        asked.body = {**asked.body, self.asked: left}
-        return lambda answer: {**answer, self.answered: [*answer[self.answered], *refused]}
+        asked.body = {**asked.body, field: left}
+        return lambda answer: {**answer, rows.answered: [*answer[rows.answered], *refused]}
+
+    def _named(self, asked: CheckedRequest, row: Any) -> RightTarget | None:
+        """What a row names. None: an id that no topic has, which the call refuses."""
+        if isinstance(row, str):
+            return self.resource, row
+        name = row.get(asked.rows.named[0])
+        if name or self.resource is not Resource.TOPIC:
+            return self.resource, name
+        topic = asked.authorizer.cluster.topic(None, row.get("topic_id"))
+        return (Resource.TOPIC, topic.name) if topic is not None else None
 
 
 @dataclass(frozen=True, slots=True)
 class ShownRows(Right):
     """A list of all that there is shows what the caller may see."""
 
-    answered: str
-    field: str
     or_cluster: bool = False
 
     def judge(self, asked: CheckedRequest) -> Finish | None:
@@ -225,26 +168,21 @@ class ShownRows(Right):
             return None
 
         def seen(answer: Any) -> Any:
-            listed = [row for row in answer[self.answered] if asked.may(self.operation, self.resource, row[self.field])]
-            return {**answer, self.answered: listed}
+            field, (name,) = asked.rows.answered, asked.rows.named
+            return {
+                **answer,
+                field: [row for row in answer[field] if asked.may(self.operation, self.resource, row[name])],
+            }
 
         return seen
 
 
-def judge(
-    rights: tuple[Right, ...],
-    call: Callable[[Any], Any],
-    authorizer: Authorizer,
-    body: Any,
-    version: int,
-    caller: Caller,
-) -> Any:
+def judge(rights: tuple[Right, ...], call: Callable[[Any], Any], asked: CheckedRequest) -> Any:
     """What `call` answers to as much of a request as its caller has the rights for, and the refusals of the rest."""
-    asked = CheckedRequest(authorizer, caller, version, body)
     try:
-        finishes = [finish for finish in _finishes(rights, asked) if finish is not None]
+        finishes = [finish for right in rights if (finish := right.judge(asked)) is not None]
     except RequestRefused as refused:
-        return _unless_silent(body, refused.answer)
+        return _unless_silent(asked.body, refused.answer)
     outcome = call(asked.body)
     if not finishes:
         return outcome
@@ -256,12 +194,7 @@ def judge(
 
     if isinstance(outcome, Deferred):
         return outcome.addCallback(finished)
-    return finished(_unless_silent(body, outcome))
-
-
-def _finishes(rights: tuple[Right, ...], asked: CheckedRequest) -> Iterator[Finish | None]:
-    for right in rights:
-        yield right.judge(asked)
+    return finished(_unless_silent(asked.body, outcome))
 
 
 def _unless_silent(body: Any, answer: Any) -> Any:
@@ -358,6 +291,12 @@ class Authorizer:
         self.audit.denied(caller, operation.name, f"{resource.name}:{name}")
         return missing(caller.principal, operation.name, resource.name, name)
 
+    def require(self, caller: Caller, operation: Operation, resource: Resource, *names: str) -> None:
+        """:raises CallRefused: the caller lacks this right for one of them. That is written down."""
+        for name in names:
+            if not self.may(caller, operation, resource, name):
+                raise CallRefused(CODES[resource], self.denied(caller, operation, resource, name))
+
     def allowed(self, caller: Caller, resource: Resource, name: str = CLUSTER_NAME) -> int:
         """What the caller may do to one resource, a bit for each operation (KIP-430). In an open cluster that is everything that exists for
         it."""
@@ -370,9 +309,7 @@ class Authorizer:
         return may(self.cluster.state.access.acls, self.super_users, asked, operation, resource, name)
 
 
-# Required rights: what the rows of the table of calls (`calls.py`) are written with.
-#
-# `rights.py` has the general forms of rights, and the gate that asks for them. Here are those that only some calls need, and short names.
+# Short names for the table of calls, and the rights that only some calls need.
 
 READ, WRITE, CREATE, DELETE = Operation.READ, Operation.WRITE, Operation.CREATE, Operation.DELETE
 ALTER, DESCRIBE = Operation.ALTER, Operation.DESCRIBE
@@ -381,8 +318,6 @@ TOPIC, GROUP, CLUSTER, TRANSACTIONAL_ID = Resource.TOPIC, Resource.GROUP, Resour
 
 CONFIGURED = {2: TOPIC, 32: GROUP}
 """Resources of configs that are no part of the cluster itself, as the calls about configs number them."""
-V3 = "v3_and_below_"
-"""How the fields of AddPartitionsToTxn begin that producers send."""
 TRANSACTIONS = 1
 """The kind of key under which FindCoordinator takes transactional ids."""
 
@@ -398,11 +333,6 @@ def coordinated(asked: CheckedRequest, key: Any) -> RightTarget:
     return (TRANSACTIONAL_ID if asked.body.get("key_type") == TRANSACTIONS else GROUP), key
 
 
-def transactional(_asked: CheckedRequest, name: str) -> RightTarget:
-    """A row that is a transactional id."""
-    return TRANSACTIONAL_ID, name
-
-
 class TransactionTopics(Right):
     """AddPartitionsToTxn is for producers before version 4, and for brokers since."""
 
@@ -411,19 +341,17 @@ class TransactionTopics(Right):
     def judge(self, asked: CheckedRequest) -> Finish | None:
         if asked.version >= 4:
             return WholeRequest(Operation.CLUSTER_ACTION, CLUSTER).judge(asked)
-        refuse = rows(V3 + "topics", "results_by_topic_v3_and_below", _unadded)
-        WholeRequest(WRITE, TRANSACTIONAL_ID, V3 + "transactional_id", refuse).judge(asked)
-        answered = "results_by_topic_v3_and_below"
-        return EachRow(self.operation, self.resource, V3 + "topics", answered, _unadded).judge(asked)
+        WholeRequest(WRITE, TRANSACTIONAL_ID, "v3_and_below_transactional_id", IN_ROWS).judge(asked)
+        return EachRow(self.operation, self.resource).judge(asked)
 
 
-def _unadded(topic: Any, code: int, _text: str) -> Any:
+def unadded(topic: Any, code: int, _text: str | None) -> Any:
     """A topic that is not added to a transaction."""
     partitions = [{"partition_index": index, "partition_error_code": code} for index in topic["partitions"]]
     return {"name": topic["name"], "results_by_partition": partitions}
 
 
-def no_markers(body: Any, code: int, text: str) -> Any:
+def no_markers(body: Any, code: int, text: str | None) -> Any:
     """WriteTxnMarkers has topics below each transaction."""
     refuse = parts("partition_indexes")
     return {
@@ -463,47 +391,32 @@ class Idempotence(Right):
         return None
 
 
-def _no_producer(_body: Any, code: int, _text: str) -> Any:
+def _no_producer(_body: Any, code: int, _text: str | None) -> Any:
     return {"error_code": code, "producer_id": -1, "producer_epoch": -1}
 
 
-def no_offsets(body: Any, code: int, text: str) -> Any:
+def no_offsets(body: Any, code: int, text: str | None) -> Any:
     """OffsetFetch has the error of a group in its partitions before version 2."""
     refuse = parts("partition_indexes", committed_offset=-1)
     return {"error_code": code, "topics": [refuse(row, code, text) for row in body["topics"] or ()]}
 
 
-def no_moves(body: Any, code: int, text: str) -> Any:
+def no_moves(body: Any, code: int, text: str | None) -> Any:
     """AlterReplicaLogDirs has topics below each directory, and is answered with a list of topics."""
     refuse = parts(name="topic_name")
     topics = [{**topic, "topic_name": topic["name"]} for where in body["dirs"] for topic in where["topics"]]
     return {"results": [refuse(topic, code, text) for topic in topics]}
 
 
-def no_users(body: Any, code: int, text: str) -> Any:
+def no_users(body: Any, code: int, text: str | None) -> Any:
     """AlterUserScramCredentials is answered once for each user."""
     users = dict.fromkeys(row["name"] for row in (*body["deletions"], *body["upsertions"]))
     return {"results": [{"user": name, "error_code": code, "error_message": text} for name in users]}
 
 
-def named_topic(_asked: CheckedRequest, row: Any) -> RightTarget:
-    """The topic of a row in the calls about offsets of share groups."""
-    return TOPIC, row["topic_name"]
-
-
-def unaltered(topic: Any, code: int, text: str) -> Any:
-    """A topic in which a share group does not begin elsewhere."""
-    refused = {"error_code": code, "error_message": text}
-    partitions = [{"partition_index": row["partition_index"], **refused} for row in topic["partitions"]]
-    return {"topic_name": topic["topic_name"], "partitions": partitions}
-
-
-batch_rows = parts("partition_data", "index", called="partition_responses", numbered="index", base_offset=-1)
-election_rows = parts(name="topic", called="partition_result", numbered="partition_id")
-config_rows = same("resource_name", "resource_type")
-
 FREE: tuple[Right, ...] = ()
 """For everybody: how to talk to a broker, and who one is."""
 ADMINISTER = (WholeRequest(ALTER, CLUSTER),)
+ADMINISTER_ROWS = (WholeRequest(ALTER, CLUSTER, refuse=IN_ROWS),)
 LOOK = (WholeRequest(DESCRIBE, CLUSTER),)
 MEMBER = (WholeRequest(READ, GROUP, "group_id"),)

@@ -47,10 +47,12 @@ class ProducerIdsTests(SynchronousTestCase):
         """If this failed, idempotent producers that start during a cut would look for a transaction coordinator, or would hear no
         answer. kafka-python's then never publishes anything, however healthy the cluster is again."""
         body = {"transactional_id": None, "transaction_timeout_ms": 0, "producer_id": -1, "producer_epoch": -1}
-        answers: list[Any] = [TransactionApi.init_producer_id(self, body, 4, None) for _ in range(2)]  # type: ignore[arg-type]
+        answers: list[Any] = [
+            Deferred.fromCoroutine(TransactionApi.init_producer_id(self, body, 4, None)) for _ in range(2)
+        ]  # type: ignore[arg-type]
         self.asked[0].errback(ControllerUnreachable("an election"))
         codes = [self.successResultOf(answer)["error_code"] for answer in answers]
         self.assertEqual(codes, [errors.COORDINATOR_LOAD_IN_PROGRESS] * 2)
-        again: Any = TransactionApi.init_producer_id(self, body, 4, None)  # type: ignore[arg-type]
+        again: Any = Deferred.fromCoroutine(TransactionApi.init_producer_id(self, body, 4, None))  # type: ignore[arg-type]
         self.grant()
         self.assertEqual(self.successResultOf(again)["producer_id"], 1)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from inspect import iscoroutinefunction
 from typing import Any
 
 import scramp.core
@@ -10,6 +11,9 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import wire
 from nebula.broker.kafka.calls import CALLS
+from nebula.broker.kafka.refusals import CallRefused
+from nebula.broker.kafka.rights import EachRow
+from nebula.broker.kafka.rows import AT_ONCE, Rows
 from nebula.cluster.configs import DEFINITIONS
 from nebula.levels import FOURTH, SECOND, THIRD
 from nebula.wire import errors
@@ -31,14 +35,18 @@ class TableTests(SynchronousTestCase):
         self.assertEqual(len(names), len(set(names)))
         self.assertEqual(CALLS[74].name, "list_config_resources")
 
-    def test_slices_name_lists(self) -> None:
-        """If this failed, a call's answer would lack all rows but the first slice's, or the call would never be taken apart."""
+    def test_rows_are_where_the_table_says(self) -> None:
+        """If this failed, rows would pass the gate unjudged, or an answer would lack all but those of the first slice."""
         for number, call in CALLS.items():
-            asked = {field.name for field in wire.SCHEMAS["request", number].fields if field.type.endswith("[]")}
+            asked = {field.name: field for field in wire.SCHEMAS["request", number].fields if field.type.endswith("[]")}
             answered = {field.name for field in wire.SCHEMAS["response", number].fields if field.type == "[]"}
-            for sliced in call.slices:
-                self.assertIn(sliced.asked, asked)
-                self.assertIn(sliced.answered, answered)
+            self.assertLessEqual(set(call.rows.asked), set(asked), call.kafka_name)
+            self.assertIn(call.rows.answered, answered | {""}, call.kafka_name)
+            if any(isinstance(right, EachRow) for right in call.needs):
+                self.assertTrue(call.rows.asked and call.rows.named, call.kafka_name)
+                for inner in (asked[name].fields for name in call.rows.asked if asked[name].type == "[]"):
+                    self.assertIn(call.rows.named[0], [field.name for field in inner], call.kafka_name)
+            self.assertTrue(call.changes is None or iscoroutinefunction(call.method), call.kafka_name)
 
 
 class AnswerTests(SynchronousTestCase):
@@ -126,3 +134,31 @@ class AnswerTests(SynchronousTestCase):
         self.patch(scramp.core.Salt, "MIN_LENGTH", 1)  # the test's client
         first = LoginClient(guarded)
         self.assertEqual(first.log_in()["error_code"], 0)
+
+
+class RowTests(SynchronousTestCase):
+    """Each row by itself."""
+
+    def test_many_rows(self) -> None:
+        """If this failed, one row's error would spoil others, rows would change places, or a long request would flood the controller."""
+        waits: list[Deferred[Any]] = []
+
+        async def act(row: str) -> Any:
+            if int(row) >= 2 * AT_ONCE:
+                raise CallRefused(errors.POLICY_VIOLATION, "too late")
+            waits.append(Deferred())
+            return await waits[-1]
+
+        names = [str(number) for number in range(5000)]
+        done = Deferred.fromCoroutine(Rows("names", "rows", "name").each({"names": [*names, "0"]}, act, twice="twice"))
+        self.assertEqual(len(waits), AT_ONCE)
+        waits.pop().errback(ZeroDivisionError())
+        while waits:
+            waits.pop().callback({"more": 1})
+        rows = self.successResultOf(done)["rows"]
+        self.assertEqual([row["name"] for row in rows], names)
+        self.assertEqual(
+            [rows[at]["error_code"] for at in (0, 1, AT_ONCE, -1)],
+            [errors.INVALID_REQUEST, 0, errors.UNKNOWN_SERVER_ERROR, errors.POLICY_VIOLATION],
+        )
+        self.assertEqual((rows[1]["more"], len(self.flushLoggedErrors(ZeroDivisionError))), (1, 1))

@@ -5,17 +5,17 @@ from __future__ import annotations
 from dataclasses import dataclass
 from enum import IntEnum
 from itertools import groupby
+from operator import itemgetter
 from typing import Any, TypeVar
-
-from twisted.internet.defer import Deferred, gatherResults, succeed
 
 from nebula.addresses import plain_address, plain_if_address
 from nebula.broker.control.change_refusals import ClusterChangeRefused, judged
 from nebula.broker.control.view import ClusterView
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.quotas import ClientQuotas
-from nebula.broker.kafka.refusals import CallRefused, refusal
+from nebula.broker.kafka.refusals import CallRefused, code_of, refusal
 from nebula.broker.kafka.rights import Authorizer
+from nebula.broker.kafka.rows import Rows, same
 from nebula.cluster.access.acls import (
     ANYWHERE,
     CLUSTER_NAME,
@@ -29,12 +29,10 @@ from nebula.cluster.access.acls import (
     removed,
 )
 from nebula.cluster.access.quotas import CLIENT, IP, USER, AlterQuotas, Entity, plain_entity, wrong
+from nebula.model import NebulaError
 from nebula.wire import bodies, errors
 
-NO_AUTHORIZER: bodies.CreateAclsAnswerResults = {
-    "error_code": errors.SECURITY_DISABLED,
-    "error_message": "no authorizer is configured: every client may do everything",
-}
+NO_AUTHORIZER = errors.SECURITY_DISABLED, "no authorizer is configured: every client may do everything"
 DENY, ALLOW = 2, 3
 PERMISSIONS = {1: None, DENY: False, ALLOW: True}
 """What a filter's number says about `Rule.allow`."""
@@ -56,16 +54,19 @@ class AclApi:
     cluster: ClusterView
     rights: Authorizer
 
+    CREATED = Rows("creations", "results")
+    DELETED = Rows("filters", "filter_results", refuse=same(matching_acls=[]))
+
     def describe_acls(
         self, body: bodies.DescribeAclsRequest, version: int, caller: Caller
     ) -> bodies.DescribeAclsAnswer:
         """DescribeAcls: the rules that a filter fits, by what they are about."""
-        if not self.rights.guarded:
-            return {"throttle_time_ms": 0, **NO_AUTHORIZER, "resources": []}
         try:
+            if not self.rights.guarded:
+                raise CallRefused(*NO_AUTHORIZER)
             wanted = _filter(body)
         except CallRefused as wrong:
-            return {"throttle_time_ms": 0, **refusal(wrong), "resources": []}
+            return {"error_code": wrong.kafka_code, "error_message": str(wrong), "resources": []}
         found = [
             rule
             for rule in self.cluster.state.access.acls.listed(wanted)
@@ -75,61 +76,42 @@ class AclApi:
             {"resource_type": kind, "resource_name": name, "pattern_type": pattern, "acls": [_entry(r) for r in same]}
             for (kind, pattern, name), same in groupby(sorted(found, key=_place), _place)
         ]
-        return {"throttle_time_ms": 0, "error_code": 0, "error_message": None, "resources": resources}
+        return {"error_code": 0, "error_message": None, "resources": resources}
 
-    def create_acls(
-        self, body: bodies.CreateAclsRequest, version: int, caller: Caller
-    ) -> bodies.CreateAclsAnswer | Deferred[bodies.CreateAclsAnswer]:
+    async def create_acls(self, body: bodies.CreateAclsRequest, version: int, caller: Caller) -> Any:
         """Rules that cannot be are refused by themselves, the others are added together."""
         if not self.rights.guarded:
-            return {"results": [NO_AUTHORIZER for _ in body["creations"]]}
+            return self.CREATED.refuse_all(body, *NO_AUTHORIZER)
         rules: list[Rule] = []
-        results: list[bodies.CreateAclsAnswerResults] = []
-        for asked in body["creations"]:
-            try:
-                if len(rules) >= MOST:
-                    raise CallRefused(errors.POLICY_VIOLATION, f"At most {MOST} ACLs are created by one request.")
-                rules.append(_rule(asked))
-                results.append({"error_code": 0, "error_message": None})
-            except CallRefused as wrong:
-                results.append({**refusal(wrong)})
-        if not rules:
-            return {"results": results}
 
-        def refused(failure: Any) -> bodies.CreateAclsAnswer:
-            return {"results": [row if row["error_code"] else {**refusal(failure.value)} for row in results]}
+        async def take(asked: bodies.CreateAclsRequestCreations) -> None:
+            if len(rules) >= MOST:
+                raise CallRefused(errors.POLICY_VIOLATION, f"At most {MOST} ACLs are created by one request.")
+            rules.append(_rule(asked))
 
-        answer: bodies.CreateAclsAnswer = {"results": results}
-        added = self.cluster.submit(AddRules(tuple(rules))).addCallback(judged)
-        return added.addCallbacks(lambda _none: answer, refused)
-
-    def delete_acls(
-        self, body: bodies.DeleteAclsRequest, version: int, caller: Caller
-    ) -> bodies.DeleteAclsAnswer | Deferred[bodies.DeleteAclsAnswer]:
-        """DeleteAcls: each filter is answered with the rules that it removed."""
-        if not self.rights.guarded:
-            return {"filter_results": [{**NO_AUTHORIZER, "matching_acls": []} for _ in body["filters"]]}
-
-        def all_refused(error: BaseException) -> bodies.DeleteAclsAnswer:
-            return {"filter_results": [{**refusal(error), "matching_acls": []} for _ in body["filters"]]}
-
+        answer = await self.CREATED.each(body, take)
         try:
+            if rules:
+                judged(await self.cluster.submit(AddRules(tuple(rules))))
+        except NebulaError as refused:
+            return {"results": [row if row["error_code"] else refusal(refused) for row in answer["results"]]}
+        return answer
+
+    async def delete_acls(self, body: bodies.DeleteAclsRequest, version: int, caller: Caller) -> Any:
+        """DeleteAcls: each filter is answered with the rules that it removed."""
+        try:
+            if not self.rights.guarded:
+                raise CallRefused(*NO_AUTHORIZER)
             if len(body["filters"]) > MOST:
                 raise CallRefused(errors.POLICY_VIOLATION, f"At most {MOST} filters are taken by one request.")
-            filters = tuple(map(_filter, body["filters"]))
-        except CallRefused as wrong:
-            return all_refused(wrong)
-
-        def answered(outcome: Any) -> bodies.DeleteAclsAnswer:
-            return {
-                "filter_results": [
-                    {"error_code": 0, "error_message": None, "matching_acls": [_matching(rule) for rule in rules]}
-                    for rules in removed(outcome)
-                ]
-            }
-
-        done = self.cluster.submit(RemoveRules(filters)).addCallback(judged)
-        return done.addCallbacks(answered, lambda failure: all_refused(failure.value))
+            outcome = judged(await self.cluster.submit(RemoveRules(tuple(map(_filter, body["filters"])))))
+        except NebulaError as refused:
+            return self.DELETED.refuse_all(body, code_of(refused), str(refused))
+        rows = [
+            {"error_code": 0, "error_message": None, "matching_acls": [*map(_matching, rules)]}
+            for rules in removed(outcome)
+        ]
+        return {"filter_results": rows}
 
 
 def _place(rule: Rule) -> tuple[Resource, Pattern, str]:
@@ -213,6 +195,8 @@ class QuotaApi:
     cluster: ClusterView
     quotas: ClientQuotas
 
+    ALTERED = Rows("entries", "entries", "entity")
+
     def describe_client_quotas(
         self, body: bodies.DescribeClientQuotasRequest, version: int, caller: Caller
     ) -> bodies.DescribeClientQuotasAnswer:
@@ -251,41 +235,19 @@ class QuotaApi:
         ]
         return {"error_code": 0, "error_message": None, "entries": rows}
 
-    def alter_client_quotas(
-        self, body: bodies.AlterClientQuotasRequest, version: int, caller: Caller
-    ) -> Deferred[bodies.AlterClientQuotasAnswer]:
-        """AlterClientQuotas: each entity on its own."""
-        waits = [self._one(entry, body["validate_only"]) for entry in body["entries"]]
-        return gatherResults(waits).addCallback(lambda rows: {"throttle_time_ms": 0, "entries": rows})
+    async def alter_client_quotas(self, body: bodies.AlterClientQuotasRequest, version: int, caller: Caller) -> Any:
+        async def alter(entry: bodies.AlterClientQuotasRequestEntries) -> None:
+            entity = sorted(((part["entity_type"], part["entity_name"]) for part in entry["entity"]), key=itemgetter(0))
+            command = AlterQuotas(
+                tuple(entity), tuple((op["key"], None if op["remove"] else op["value"]) for op in entry["ops"])
+            )
+            if problem := wrong(command) or _no_address(command):
+                raise ClusterChangeRefused(problem)
+            if not body["validate_only"]:
+                judged(await self.cluster.submit(command))
+                self.quotas.look()
 
-    def _one(
-        self, entry: bodies.AlterClientQuotasRequestEntries, validate_only: bool
-    ) -> Deferred[bodies.AlterClientQuotasAnswerEntries]:
-        row: bodies.AlterClientQuotasAnswerEntries = {
-            "error_code": 0, "error_message": None,
-            "entity": [{"entity_type": p["entity_type"], "entity_name": p["entity_name"]} for p in entry["entity"]],
-        }  # fmt: skip
-
-        def refused(error: BaseException) -> bodies.AlterClientQuotasAnswerEntries:
-            return {**row, **refusal(error)}
-
-        entity = tuple(
-            sorted(((p["entity_type"], p["entity_name"]) for p in entry["entity"]), key=lambda part: part[0])
-        )
-        command = AlterQuotas(entity, tuple((op["key"], None if op["remove"] else op["value"]) for op in entry["ops"]))
-        problem = wrong(command) or _no_address(command)
-        if problem:
-            return succeed(refused(ClusterChangeRefused(problem)))
-        if validate_only:
-            return succeed(row)
-
-        def done(_outcome: Any) -> bodies.AlterClientQuotasAnswerEntries:
-            self.quotas.look()
-            return row
-
-        return (
-            self.cluster.submit(command).addCallback(judged).addCallbacks(done, lambda failure: refused(failure.value))
-        )
+        return await self.ALTERED.each(body, alter)
 
 
 def _no_address(command: AlterQuotas) -> str:

@@ -21,7 +21,7 @@ from nebula.broker.coordinators.led_share_partitions import LedSharePartitions
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.pattern_topics import PatternTopics, compile_pattern
 from nebula.broker.kafka.quotas import ClientQuotas
-from nebula.broker.kafka.refusals import code_of
+from nebula.broker.kafka.refusals import CallRefused, code_of
 from nebula.broker.kafka.rights import NOT_ASKED, Authorizer
 from nebula.broker.process.clock import Clock
 from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
@@ -88,7 +88,7 @@ class AssignedGroupApi:
                 compile_pattern(ask.pattern)
             shard = self.groups.shard(body["group_id"])
             group = _consumer_group(shard, body["group_id"], ask)
-        except GroupError as refused:
+        except (GroupError, CallRefused) as refused:
             return {"error_code": code_of(refused), "error_message": str(refused), "member_id": body["member_id"]}
         done: Deferred[bodies.ConsumerGroupHeartbeatAnswer] = Deferred()
 
@@ -107,13 +107,9 @@ class AssignedGroupApi:
     ) -> ConsumerHeartbeat:
         """The request as groups know it. :raises GroupError: it cannot be served."""
         if not self.cluster.finalized(CONSUMER_PROTOCOL):
-            text = NOT_YET.format("consumer")
-            raise GroupError(errors.UNSUPPORTED_VERSION, text)
+            raise GroupError(errors.UNSUPPORTED_VERSION, NOT_YET.format("consumer"))
         names, owned = body["subscribed_topic_names"], body["topic_partitions"]
-        for name in names or ():
-            if not self.rights.may(caller, Operation.DESCRIBE, Resource.TOPIC, name):
-                text = self.rights.denied(caller, Operation.DESCRIBE, Resource.TOPIC, name)
-                raise GroupError(errors.TOPIC_AUTHORIZATION_FAILED, text)
+        self.rights.require(caller, Operation.DESCRIBE, Resource.TOPIC, *names or ())
         member_id = body["member_id"]
         if not member_id and version == 0 and body["member_epoch"] == JOINS:
             member_id = self.groups.new_id()
@@ -169,7 +165,7 @@ class AssignedGroupApi:
                 await self.topics.ensure(TOPIC)
             shard = self.groups.shard(name)
             group = known_group(shard, name) if ask.epoch != JOINS else shard.share_group(name)
-        except GroupError as refused:
+        except (GroupError, CallRefused) as refused:
             return {"error_code": code_of(refused), "error_message": str(refused), "member_id": body["member_id"]}
         done: Deferred[MembershipAnswer[TopicIdPartition]] = Deferred()
         group.heartbeat(ask, self.groups.now(), done.callback)
@@ -184,10 +180,7 @@ class AssignedGroupApi:
             text = "Some node of this cluster does not know share groups yet. Finish the upgrade first."
             raise GroupError(errors.UNSUPPORTED_VERSION, text)
         names = body["subscribed_topic_names"]
-        for name in names or ():
-            if not self.rights.may(caller, Operation.DESCRIBE, Resource.TOPIC, name):
-                text = self.rights.denied(caller, Operation.DESCRIBE, Resource.TOPIC, name)
-                raise GroupError(errors.TOPIC_AUTHORIZATION_FAILED, text)
+        self.rights.require(caller, Operation.DESCRIBE, Resource.TOPIC, *names or ())
         topics = frozenset(names) if names is not None else None
         from_start = bool(body.get("from_start")) and not self.shares.has_start(body["group_id"])
         return ShareHeartbeat(
@@ -226,7 +219,7 @@ class AssignedGroupApi:
             ask = self._streams_asks(body, caller)
             shard = self.groups.shard(name)
             group = _streams_group(shard, name, ask)
-        except GroupError as refused:
+        except (GroupError, CallRefused) as refused:
             return _streams_refusal(code_of(refused), str(refused))
         done: Deferred[bodies.StreamsGroupHeartbeatAnswer] = Deferred()
 
@@ -243,8 +236,7 @@ class AssignedGroupApi:
     def _streams_asks(self, body: bodies.StreamsGroupHeartbeatRequest, caller: Caller) -> StreamsHeartbeat:
         """The request as groups know it. :raises GroupError: it cannot be served."""
         if not self.cluster.finalized(CONSUMER_PROTOCOL):
-            text = NOT_YET.format("streams")
-            raise GroupError(errors.UNSUPPORTED_VERSION, text)
+            raise GroupError(errors.UNSUPPORTED_VERSION, NOT_YET.format("streams"))
         topology = self._topology(body, caller)
         for field, said in (("task_offsets", "TaskOffsets"), ("task_end_offsets", "TaskEndOffsets")):
             if body.get(field) is not None:  # no release of Kafka takes them yet
@@ -282,16 +274,14 @@ class AssignedGroupApi:
                 validate_name(name)
             except BadTopicName as bad:
                 raise GroupError(errors.STREAMS_INVALID_TOPOLOGY, str(bad)) from bad
-            if not self.rights.may(caller, Operation.DESCRIBE, Resource.TOPIC, name):
-                text = self.rights.denied(caller, Operation.DESCRIBE, Resource.TOPIC, name)
-                raise GroupError(errors.TOPIC_AUTHORIZATION_FAILED, text)
+            self.rights.require(caller, Operation.DESCRIBE, Resource.TOPIC, name)
         return topology
 
     def _streams_answer(
         self, answer: MembershipAnswer[StreamsTask], group: StreamsGroup, endpoint_epoch: int, caller: Caller
     ) -> bodies.StreamsGroupHeartbeatAnswer:
         body: bodies.StreamsGroupHeartbeatAnswer = {
-            "throttle_time_ms": 0, "error_code": 0, "error_message": None, "member_id": answer.member_id or "",
+            "error_code": 0, "error_message": None, "member_id": answer.member_id or "",
             "member_epoch": answer.epoch, "status": [],
         }  # fmt: skip
         member = group.members.get(body["member_id"])
@@ -367,7 +357,7 @@ class AssignedGroupApi:
             epochs = {"group_epoch": group.epoch, "assignment_epoch": group.goal_epoch}
             return {**row, "group_state": group.state, **epochs, **found}
 
-        return {"throttle_time_ms": 0, "groups": [described(name) for name in body["group_ids"]]}
+        return {"groups": [described(name) for name in body["group_ids"]]}
 
     def _assignment(self, places: Iterable[TopicIdPartition]) -> Any:
         """An assignment as descriptions have it, without topics that are gone."""
@@ -499,7 +489,7 @@ def heartbeat_answer(
         rows = [{"topic_id": key, "partitions": numbers} for key, numbers in topics.items()]
         assignment = {"topic_partitions": rows}
     return {
-        "throttle_time_ms": 0, "error_code": answer.error, "error_message": answer.text or None,
+        "error_code": answer.error, "error_message": answer.text or None,
         "member_id": answer.member_id, "member_epoch": answer.epoch,
         "heartbeat_interval_ms": 0 if answer.error or answer.epoch < 0 else round(group.settings.heartbeat_s * 1000),
         "assignment": assignment,

@@ -8,10 +8,9 @@ from __future__ import annotations
 import re
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
-
-from twisted.internet.defer import Deferred, gatherResults, succeed
 
 from nebula import wire
 from nebula.broker.control.change_refusals import ClusterChangeRefused, UnknownNode, judged
@@ -25,8 +24,9 @@ from nebula.broker.coordinators.shard import CoordinatedTopic
 from nebula.broker.coordinators.transaction_coordinators import TransactionCoordinators
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.partition_servers import PartitionServers
-from nebula.broker.kafka.refusals import refusal
+from nebula.broker.kafka.refusals import CallRefused, ErrorFields, refusal
 from nebula.broker.kafka.rights import NOT_ASKED, Authorizer
+from nebula.broker.kafka.rows import Rows, parts
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas
 from nebula.cluster.access.acls import Resource
@@ -57,10 +57,6 @@ SUPPORTED = {LEVEL: (FIRST, NEWEST)} | {name: (level, level) for name, (level, _
 """Name -> lowest and highest level."""
 CONTROLLER_NAME = "__cluster_metadata"
 """Kafka's name of what group 0 is here."""
-NOBODY: bodies.DescribeQuorumAnswerPartitions = {
-    "leader_id": 0, "leader_epoch": 0, "high_watermark": 0, "current_voters": [], "observers": [],
-}  # fmt: skip
-"""What stands beside an error, as in Kafka."""
 GROUPS, TRANSACTIONS, SHARE_GROUPS = 0, 1, 2
 """Kinds of keys."""
 NAMES = {GROUPS: "consumer groups", TRANSACTIONS: "transactions", SHARE_GROUPS: "states of share groups"}
@@ -87,13 +83,12 @@ class ClusterApi:
             code = 0 if all(SOFTWARE.fullmatch(n) for n in names) else errors.INVALID_REQUEST
             caller.connection.software = names[0]
         if code:
-            return {"error_code": code, "api_keys": [], "throttle_time_ms": 0}
+            return {"error_code": code, "api_keys": []}
         return {
             "error_code": 0,
             "api_keys": [
                 {"api_key": k, "min_version": v[0], "max_version": v[1]} for k, v in sorted(wire.SERVED.items())
             ],
-            "throttle_time_ms": 0,
             **self._features(version),
         }
 
@@ -120,7 +115,6 @@ class ClusterApi:
         if not body.get("include_fenced_brokers"):
             rows = [row for row in rows if not row["is_fenced"]]
         return {
-            "throttle_time_ms": 0,
             "error_code": 0,
             "endpoint_type": 1,
             "cluster_id": self.identity.cluster,
@@ -133,20 +127,21 @@ class ClusterApi:
             ),
         }
 
-    def unregister_broker(
+    async def unregister_broker(
         self, body: bodies.UnregisterBrokerRequest, version: int, caller: Caller
-    ) -> bodies.UnregisterBrokerAnswer | Deferred[bodies.UnregisterBrokerAnswer]:
-        """UnregisterBroker: the end of a node that will not come back. One that is up is refused, and one that still has replicas: they are
-        to be moved first."""
+    ) -> ErrorFields:
+        """UnregisterBroker: the end of a node that will not come back. One that is up is refused, and so is one that still has replicas."""
         wanted = body["broker_id"]
-        name = next((n for n, info in self.cluster.state.nodes.items() if info.node_id == wanted), None)
-        if name is None:
-            return _refused(UnknownNode(f"Broker ID {wanted} is not currently registered"))
-        if self.cluster.is_there(name):
-            return _refused(ClusterChangeRefused(f"{name} (self {wanted}) is up: stop it first"))
-        done = self.cluster.submit(UnregisterNode(name)).addCallback(judged)
-        gone: bodies.UnregisterBrokerAnswer = {"throttle_time_ms": 0, "error_code": 0, "error_message": ""}
-        return done.addCallbacks(lambda _outcome: gone, lambda failure: _refused(failure.value))
+        name = next((name for name, info in self.cluster.state.nodes.items() if info.node_id == wanted), None)
+        try:
+            if name is None:
+                raise UnknownNode(f"Broker ID {wanted} is not currently registered")
+            if self.cluster.is_there(name):
+                raise ClusterChangeRefused(f"{name} (broker {wanted}) is up: stop it first")
+            judged(await self.cluster.submit(UnregisterNode(name)))
+        except NebulaError as refused:
+            return refusal(refused)
+        return {"error_code": 0, "error_message": ""}
 
     def _finalized(self) -> dict[str, int]:
         known = {name: level for name, (level, since) in KAFKA_FEATURES.items() if self.cluster.finalized(since)}
@@ -168,12 +163,9 @@ class ClusterApi:
             "finalized_features_epoch": controller.applied,
         }
 
-    def update_features(
+    async def update_features(
         self, body: bodies.UpdateFeaturesRequest, version: int, caller: Caller
-    ) -> Deferred[bodies.UpdateFeaturesAnswer]:
-        return Deferred.fromCoroutine(self._update(body))
-
-    async def _update(self, body: bodies.UpdateFeaturesRequest) -> bodies.UpdateFeaturesAnswer:
+    ) -> bodies.UpdateFeaturesAnswer:
         """Only Nebula's own feature has several levels. All updates are carried out, or none."""
         wanted = {update["feature"]: update["max_version_level"] for update in body["feature_updates"]}
         refusal = next(filter(None, (self._refusal(name, level) for name, level in wanted.items())), None)
@@ -183,10 +175,10 @@ class ClusterApi:
             except NebulaError as refused:
                 refusal = str(refused)
         if refusal is not None:
-            text = f"The update failed for all _features since the following feature had an error: {refusal}"
+            text = f"The update failed for all features since the following feature had an error: {refusal}"
             return {"error_code": errors.INVALID_UPDATE_VERSION, "error_message": text, "results": []}
         return {
-            "throttle_time_ms": 0, "error_code": 0, "error_message": None,
+            "error_code": 0, "error_message": None,
             "results": [{"feature": update["feature"], "error_code": 0} for update in body["feature_updates"]],
         }  # fmt: skip
 
@@ -200,10 +192,6 @@ class ClusterApi:
         return None if name in self._finalized() else f"{text} It comes with the cluster's next level: nebula upgrade"
 
 
-def _refused(error: BaseException) -> bodies.UnregisterBrokerAnswer:
-    return {"throttle_time_ms": 0, **refusal(error)}
-
-
 @dataclass(eq=False, repr=False)
 class QuorumApi:
     """A Raft group as its leader sees it. Kafka tells that of its metadata; here any partition may be asked for."""
@@ -212,52 +200,35 @@ class QuorumApi:
     replicas: Replicas
     peers: Links
 
-    def describe_quorum(
-        self, body: bodies.DescribeQuorumRequest, version: int, caller: Caller
-    ) -> Deferred[bodies.DescribeQuorumAnswer]:
+    DESCRIBED = Rows(
+        "topics", "topics", "topic_name", refuse=parts(leader_id=0, leader_epoch=0, high_watermark=0, current_voters=[], observers=[])
+    )  # fmt: skip
+
+    async def describe_quorum(self, body: bodies.DescribeQuorumRequest, version: int, caller: Caller) -> Any:
         """DescribeQuorum; whoever leads is asked."""
-        topics = body["topics"]
-        waits = [
-            gatherResults([self._one(t["topic_name"], p["partition_index"]) for p in t["partitions"]]) for t in topics
-        ]
+        members: set[int] = set()
 
-        def answered(rows: list[list[bodies.DescribeQuorumAnswerPartitions]]) -> bodies.DescribeQuorumAnswer:
-            pairs = zip(topics, rows, strict=True)
-            members = {
-                row["replica_id"] for parts in rows for p in parts for row in (*p["current_voters"], *p["observers"])
-            }
-            return {
-                "error_code": 0, "error_message": None, "nodes": self._nodes(members),
-                "topics": [{"topic_name": topic["topic_name"], "partitions": parts} for topic, parts in pairs],
-            }  # fmt: skip
+        async def describe(name: str, part: bodies.DescribeQuorumRequestPartitions) -> dict[str, Any]:
+            told = await self._ask_leader(self._group(name, part["partition_index"]))
+            for row in (*told.get("current_voters", ()), *told.get("observers", ())):
+                row["replica_directory_id"] = bytes.fromhex(row["replica_directory_id"])  # it is text between nodes
+                members.add(row["replica_id"])
+            return told
 
-        return gatherResults(waits).addCallback(answered)
+        answer = await self.DESCRIBED.each_partition(body, describe)
+        return {"error_code": 0, "error_message": None, "nodes": self._nodes(members), **answer}
 
-    def _one(self, name: str, index: int) -> Deferred[bodies.DescribeQuorumAnswerPartitions]:
-        row: bodies.DescribeQuorumAnswerPartitions = {
-            "partition_index": index,
-            "error_code": 0,
-            "error_message": None,
-            **NOBODY,
-        }
-
-        def told(answer: dict[str, Any]) -> bodies.DescribeQuorumAnswerPartitions:
-            return {**row, **_decoded(answer)}
-
-        def refused(code: int) -> bodies.DescribeQuorumAnswerPartitions:
-            return {**row, "error_code": code}
-
-        group = self._group(name, index)
+    async def _ask_leader(self, group: GroupID | None) -> dict[str, Any]:
+        """:raises CallRefused: there is no such group, or its leader does not answer."""
         if group is None:
-            return succeed(refused(errors.UNKNOWN_TOPIC_OR_PARTITION))
-        local = self.replicas.groups.get(group)
+            raise CallRefused(errors.UNKNOWN_TOPIC_OR_PARTITION)
+        local, leader = self.replicas.groups.get(group), self.cluster.leader(group)[0]
         if local is not None and local.leads:
-            return succeed(told(self.described(group)))
-        leader = self.cluster.leader(group)[0]
-        if leader is None or leader == self.cluster.me.node:
-            return succeed(refused(errors.LEADER_NOT_AVAILABLE))
-        asked = self.peers.call(leader, "quorum", group)
-        return asked.addCallbacks(told, lambda _gone: refused(errors.LEADER_NOT_AVAILABLE))
+            return self.described(group)
+        if leader is not None and leader != self.cluster.me.node:
+            with suppress(NebulaError):
+                return dict(await self.peers.call(leader, "quorum", group))
+        raise CallRefused(errors.LEADER_NOT_AVAILABLE)
 
     def _group(self, name: str, index: int) -> GroupID | None:
         if name == CONTROLLER_NAME:
@@ -302,14 +273,6 @@ class QuorumApi:
         ]
 
 
-def _decoded(answer: dict[str, Any]) -> Any:
-    """Incarnations are the disks' ids, as text between nodes and as bytes to clients."""
-    rows = [*answer.get("current_voters", ()), *answer.get("observers", ())]
-    for row in rows:
-        row["replica_directory_id"] = bytes.fromhex(row["replica_directory_id"])
-    return answer
-
-
 @dataclass(eq=False, repr=False)
 class CoordinatorApi:
     """Which node answers for a group or a transactional id."""
@@ -320,37 +283,17 @@ class CoordinatorApi:
     groups: Coordinators
     transactions: TransactionCoordinators
 
-    def find_coordinator(
-        self, body: bodies.FindCoordinatorRequest, version: int, caller: Caller
-    ) -> bodies.FindCoordinatorAnswer | Deferred[bodies.FindCoordinatorAnswer]:
+    async def find_coordinator(self, body: bodies.FindCoordinatorRequest, version: int, caller: Caller) -> Any:
         """The topic of the coordinators is made by the first that asks."""
-        keys = body["coordinator_keys"] if version >= 4 else [body["key"]]
-        kind = body.get("key_type", GROUPS)
+        keys, kind = body["coordinator_keys"] if version >= 4 else [body["key"]], body.get("key_type", GROUPS)
         topic = self._coordinators(kind)
-
-        def answer(_none: None) -> bodies.FindCoordinatorAnswer:
-            rows = [self._row(caller, key, topic) if topic else _none_of(key, kind, version) for key in keys]
-            if version >= 4:
-                return {"throttle_time_ms": 0, "coordinators": rows}
-            row = rows[0]
-            return {
-                "throttle_time_ms": 0, "error_code": row["error_code"], "error_message": row["error_message"],
-                "node_id": row["node_id"], "host": row["host"], "port": row["port"],
-            }  # fmt: skip
-
-        if topic is None:
-            return answer(None)
-
-        def leaders() -> list[NodeName | None]:
-            return [self._leader(topic, key) for key in keys]
-
-        if {*leaders()} <= {self.cluster.me.node}:
-            return answer(None)
-        # Who lost its connection to a dying coordinator asks at once, and would be sent back there: it then waits a second.
-        made = self.cluster.peer_check.wait().addCallback(lambda _none: self.topics.ensure(topic.name))
-        return made.addCallback(
-            lambda _none: self.cluster.wait_until(lambda: all(leaders()), COORDINATOR_S)
-        ).addCallback(answer)
+        if topic is not None and any(self._leader(topic, key) != self.cluster.me.node for key in keys):
+            # Who lost its connection to a dying coordinator asks at once, and would be sent back there: it then waits a second.
+            await self.cluster.peer_check.wait()
+            await self.topics.ensure(topic.name)
+            await self.cluster.wait_until(lambda: all(self._leader(topic, key) for key in keys), COORDINATOR_S)
+        rows = [self._row(caller, key, topic) if topic else _none_of(key, kind, version) for key in keys]
+        return {"coordinators": rows} if version >= 4 else rows[0]
 
     def _coordinators(self, kind: int) -> CoordinatedTopic[Any] | None:
         if kind == TRANSACTIONS:  # nodes of earlier releases cannot keep what partitions know of them

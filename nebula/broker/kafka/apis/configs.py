@@ -11,20 +11,18 @@ from __future__ import annotations
 
 import json
 from collections import Counter
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import MISSING, dataclass
-from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
-
-from twisted.internet.defer import Deferred, gatherResults, succeed
 
 from nebula.broker.control.change_refusals import ConfigRefused, NotCaughtUp, UnknownTopic, judged
 from nebula.broker.control.links import Addresses
 from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.consumer_groups import Coordinators, usual_configs
 from nebula.broker.kafka.connection import Caller
-from nebula.broker.kafka.refusals import code_of, refusal
+from nebula.broker.kafka.refusals import CallRefused
 from nebula.broker.kafka.rights import Authorizer
+from nebula.broker.kafka.rows import Rows, same
 from nebula.broker.kafka.server import MAX_FRAME
 from nebula.broker.settings import SETTABLE, NodeSettings, meanings
 from nebula.cluster.access.acls import CLUSTER_NAME, Operation
@@ -35,7 +33,7 @@ from nebula.cluster.config_edits import BROKER, BROKER_NAMES, CLUSTER, OPERATION
 from nebula.cluster.configs import DEFINITIONS, BadConfig, Definition
 from nebula.cluster.group_configs import GROUPS, cluster_name, in_effect, validate_defaults, validate_group
 from nebula.cluster.groups import GroupError
-from nebula.cluster.topics import BadTopicName, validate_name
+from nebula.cluster.topics import validate_name
 from nebula.model import NebulaError
 from nebula.wire import bodies, errors
 from nebula.wire.scram import HASHES, ITERATIONS, MOST_ITERATIONS
@@ -117,8 +115,6 @@ class Static(NamedTuple):
 
 ORDER = "nebula.do/"
 """Then comes the name of an order."""
-EditPlan = Callable[[str, str], EditConfigs]
-"""Makes the command for what is asked for, from the kind of a resource and its name."""
 _FOLLOWS = (
     "broker.id",
     "node.id",
@@ -159,62 +155,61 @@ class ConfigApi:
     report: AnswerReport
     order: CarryOutOrder
 
-    def describe_configs(
-        self, body: bodies.DescribeConfigsRequest, version: int, caller: Caller
-    ) -> bodies.DescribeConfigsAnswer | Deferred[bodies.DescribeConfigsAnswer]:
+    DESCRIBED = Rows(
+        "resources",
+        "results",
+        "resource_type",
+        "resource_name",
+        refuse=same("resource_type", "resource_name", configs=[]),
+        in_slices=10,
+    )
+    ALTERED = Rows("resources", "responses", "resource_type", "resource_name")
+
+    async def describe_configs(self, body: bodies.DescribeConfigsRequest, version: int, caller: Caller) -> Any:
         """A resource that is named twice is answered twice, as in Kafka."""
-        results = [self._resource(wanted) for wanted in body["resources"]]
-        for config in (config for result in results for config in result["configs"]):
-            if not body.get("include_synonyms"):
-                config["synonyms"] = []
-            if not body.get("include_documentation"):
-                config["documentation"] = None
-        answer: bodies.DescribeConfigsAnswer = {"throttle_time_ms": 0, "results": results}
-        if any(key.startswith(PREFIX) for wanted in body["resources"] for key in wanted["configuration_keys"] or ()):
-            return Deferred.fromCoroutine(self._with_reports(body, answer, caller))
-        return answer
 
-    async def _with_reports(
-        self, body: bodies.DescribeConfigsRequest, answer: bodies.DescribeConfigsAnswer, caller: Caller
-    ) -> bodies.DescribeConfigsAnswer:
-        for wanted, result in zip(body["resources"], answer["results"], strict=True):
-            if wanted["resource_type"] == BROKERS and not result["error_code"]:
-                keys = [key for key in wanted["configuration_keys"] or () if key.startswith(PREFIX)]
-                result["configs"] = [*result["configs"], *await self.reports(keys, caller)]
-        return answer
+        async def describe(wanted: bodies.DescribeConfigsRequestResources) -> bodies.DescribeConfigsAnswerResults:
+            kind, keys = wanted["resource_type"], dict.fromkeys(wanted["configuration_keys"] or ())
+            configs = [
+                row for row in self._configs(kind, wanted["resource_name"], keys) if not keys or row["name"] in keys
+            ]
+            for config in configs:
+                if not body.get("include_synonyms"):
+                    config["synonyms"] = []
+                if not body.get("include_documentation"):
+                    config["documentation"] = None
+            if kind == BROKERS:
+                configs += await self._reports([key for key in keys if key.startswith(PREFIX)], caller)
+            return {"configs": configs}
 
-    def _resource(self, wanted: bodies.DescribeConfigsRequestResources) -> bodies.DescribeConfigsAnswerResults:
-        kind, name, keys = wanted["resource_type"], wanted["resource_name"], wanted["configuration_keys"] or None
-        row: bodies.DescribeConfigsAnswerResults = {
-            "error_code": 0, "error_message": None, "resource_type": kind, "resource_name": name, "configs": [],
-        }  # fmt: skip
+        return await self.DESCRIBED.each(body, describe)
+
+    def _configs(self, kind: int, name: str, keys: Collection[str]) -> Iterable[bodies.DescribeConfigsAnswerConfigs]:
+        """All configs of a resource. `keys`: those that are asked for; none for all. :raises NebulaError: there is no such resource."""
         if kind == TOPIC:
-            try:
-                validate_name(name)
-            except BadTopicName as bad:
-                return {**row, "error_code": errors.INVALID_TOPIC_EXCEPTION, "error_message": str(bad)}
+            validate_name(name)
             topic = self.cluster.topic(name)
             if topic is None:
-                return {**row, "error_code": errors.UNKNOWN_TOPIC_OR_PARTITION, "error_message": f"no topic {name}"}
-            configs = topic_configs(topic.own, self.cluster.state.cluster_configs)
-        elif kind == BROKERS:
-            me = str(self.cluster.my_id)
-            if name not in ("", me):
-                text = f"Unexpected self id, expected {me} or empty string, but received {name}"
-                return {**row, "error_code": errors.INVALID_REQUEST, "error_message": text}
-            configs = self._broker_configs(name)
-        elif kind == GROUP:
-            try:
-                configs = self._group_configs(name) + (
-                    self._portrait(name) if keys is None or PORTRAIT.name in keys else []
-                )
-            except GroupError as refused:
-                if keys is not None:
-                    return {**row, "error_code": code_of(refused), "error_message": "ask the group's coordinator"}
-                configs = self._group_configs(name)
-        else:
-            return {**row, "error_code": errors.INVALID_REQUEST, "error_message": unsupported(kind)}
-        return {**row, "configs": [c for c in configs if keys is None or c["name"] in keys]}
+                raise UnknownTopic(f"no topic {name}")
+            return topic_configs(topic.own, self.cluster.state.cluster_configs)
+        if kind == BROKERS:
+            self._check_me(name)
+            return self._broker_configs(name)
+        if kind != GROUP:
+            raise _unsupported(kind)
+        try:
+            return self._group_configs(name) + (self._portrait(name) if not keys or PORTRAIT.name in keys else [])
+        except GroupError as refused:
+            if keys:
+                raise CallRefused(refused.kafka_code, "ask the group's coordinator") from None
+            return self._group_configs(name)
+
+    def _check_me(self, name: str) -> None:
+        """:raises ConfigRefused: it is the id of another broker."""
+        if name not in ("", str(self.cluster.my_id)):
+            raise ConfigRefused(
+                f"Unexpected broker id, expected {self.cluster.my_id} or empty string, but received {name}"
+            )
 
     def _group_configs(self, name: str) -> list[bodies.DescribeConfigsAnswerConfigs]:
         """What is set for a group, and the defaults. The group need not exist."""
@@ -250,7 +245,7 @@ class ConfigApi:
         rows += [_static_row(static) for static in self.static_configs()]
         return sorted(rows, key=lambda row: row["name"])
 
-    async def reports(self, keys: Iterable[str], caller: Caller) -> list[bodies.DescribeConfigsAnswerConfigs]:
+    async def _reports(self, keys: Iterable[str], caller: Caller) -> list[bodies.DescribeConfigsAnswerConfigs]:
         """The reports among these configs. A path that there is not, or that was not asked properly, has the reason in its place."""
         rows: list[bodies.DescribeConfigsAnswerConfigs] = []
         for key in keys:
@@ -307,83 +302,59 @@ class ConfigApi:
         yield "delete.topic.enable", "boolean", "true", False
         yield "socket.request.max.bytes", "int", str(MAX_FRAME), False
 
-    def incremental_alter_configs(
+    async def incremental_alter_configs(
         self, body: bodies.IncrementalAlterConfigsRequest, version: int, caller: Caller
-    ) -> Deferred[bodies.IncrementalAlterConfigsAnswer]:
-        asked = [(resource, partial(_incremental, resource["configs"])) for resource in body["resources"]]
-        return self._alter(asked, body["validate_only"], caller)
+    ) -> Any:
+        return await self._alter(body, _incremental, caller)
 
-    def alter_configs(
-        self, body: bodies.AlterConfigsRequest, version: int, caller: Caller
-    ) -> Deferred[bodies.AlterConfigsAnswer]:
+    async def alter_configs(self, body: bodies.AlterConfigsRequest, version: int, caller: Caller) -> Any:
         """The old call: what is not named goes back to its default."""
-        asked = [(resource, partial(_whole, resource["configs"])) for resource in body["resources"]]
-        return self._alter(asked, body["validate_only"], caller)
+        return await self._alter(body, _whole, caller)
 
-    def _alter(
-        self, asked: Sequence[tuple[ConfigResource, EditPlan]], validate_only: bool, caller: Caller
-    ) -> Deferred[bodies.AlterConfigsAnswer]:
-        """Each resource on its own, all of its changes or none."""
-        times = Counter((resource["resource_type"], resource["resource_name"]) for resource, _plan in asked)
-        waits = []
-        for resource, plan in asked:
-            twice = times[resource["resource_type"], resource["resource_name"]] > 1
-            waits.append(self._one(resource, plan, validate_only, twice, caller))
-        return gatherResults(waits).addCallback(lambda rows: {"throttle_time_ms": 0, "responses": rows})
+    async def _alter(self, body: Any, plan: Callable[[Any, str, str], EditConfigs], caller: Caller) -> Any:
+        """All changes of a resource are made, or none. `plan` makes the command from its configs, its kind and its name."""
+        times = Counter((row["resource_type"], row["resource_name"]) for row in body["resources"])
 
-    def _one(
-        self, resource: ConfigResource, plan: EditPlan, validate_only: bool, twice: bool, caller: Caller
-    ) -> Deferred[bodies.AlterConfigsAnswerResponses]:
-        row: bodies.AlterConfigsAnswerResponses = {
-            "error_code": 0, "error_message": None, "resource_type": resource["resource_type"],
-            "resource_name": resource["resource_name"],
-        }  # fmt: skip
-        orders = [config for config in resource["configs"] if config["name"].startswith(ORDER)]
-        if orders and not validate_only:
-            return self._ordered(resource, orders[0], caller, row)
-        try:
-            if twice:
+        async def alter(resource: ConfigResource) -> None:
+            if not body["validate_only"] and any(config["name"].startswith(ORDER) for config in resource["configs"]):
+                return await self._carry_out(resource, caller)
+            if times[resource["resource_type"], resource["resource_name"]] > 1:
                 raise ConfigRefused("Each resource must appear at most once.")
-            _check_names(resource["configs"])
-            kind, current, known = self._target(resource)
-            edit = plan(kind, resource["resource_name"])
-            after = edited({} if edit.replace else current, edit.edits, known)
-            if kind == "topic":
-                validate_topic(after, self.cluster.state.cluster_configs, self.cluster.state.level)
-            elif kind == "cluster":
-                validate_defaults(after)
-            elif kind == "group":
-                changed = [name for name in {*current, *after} if current.get(name) != after.get(name)]
-                validate_group(after, changed, self.cluster.state.cluster_configs, usual_configs(self.settings))
-            if validate_only:
-                return succeed(row)
-        except NebulaError as error:
-            return succeed(_refused(row, error))
-        done = self.cluster.submit(edit).addCallback(judged)
-        return done.addCallbacks(lambda _outcome: row, lambda failure: _refused(row, failure.value))
-
-    def _ordered(
-        self,
-        resource: ConfigResource,
-        order: bodies.AlterConfigsRequestConfigs,
-        caller: Caller,
-        row: bodies.AlterConfigsAnswerResponses,
-    ) -> Deferred[bodies.AlterConfigsAnswerResponses]:
-        """Not a config, but something that this node is to do, and that Kafka's protocol has no call for."""
-
-        async def done() -> bodies.AlterConfigsAnswerResponses:
             try:
-                if len(resource["configs"]) != 1 or resource["resource_name"] != str(self.cluster.my_id):
-                    raise ConfigRefused("An order stands alone, and names the node that is asked.")
-                if not self.rights.may(caller, Operation.ALTER, Resource.CLUSTER, CLUSTER_NAME):
-                    raise ConfigRefused(self.rights.denied(caller, Operation.ALTER, Resource.CLUSTER, CLUSTER_NAME))
-                name, value = order["name"].removeprefix(ORDER), order["value"] or ""
-                await (self._put_back(value) if name == CREDENTIALS else self.order(name, value, caller))
-            except NebulaError as error:
-                return _refused(row, error if isinstance(error, ConfigRefused) else ConfigRefused(str(error)))
-            return row
+                edit = self._checked(resource, plan)
+                if not body["validate_only"]:
+                    judged(await self.cluster.submit(edit))
+            except BadConfig as bad:  # what is wrong with a broker's is the request, as Kafka sees it
+                raise ConfigRefused(str(bad)) if resource["resource_type"] == BROKERS else bad from None
 
-        return Deferred.fromCoroutine(done())
+        return await self.ALTERED.each(body, alter)
+
+    def _checked(self, resource: ConfigResource, plan: Callable[[Any, str, str], EditConfigs]) -> EditConfigs:
+        """The command for a resource. :raises NebulaError: its configs would not be valid then."""
+        _check_names(resource["configs"])
+        (kind, current, known), state = self._target(resource), self.cluster.state
+        edit = plan(resource["configs"], kind, resource["resource_name"])
+        after = edited({} if edit.replace else current, edit.edits, known)
+        if kind == "topic":
+            validate_topic(after, state.cluster_configs, state.level)
+        elif kind == "cluster":
+            validate_defaults(after)
+        elif kind == "group":
+            changed = [name for name in {*current, *after} if current.get(name) != after.get(name)]
+            validate_group(after, changed, state.cluster_configs, usual_configs(self.settings))
+        return edit
+
+    async def _carry_out(self, resource: ConfigResource, caller: Caller) -> None:
+        """An order is no config, but something that this node is to do. :raises ConfigRefused: whatever hinders that."""
+        order, *more = resource["configs"]
+        if more or resource["resource_name"] != str(self.cluster.my_id):
+            raise ConfigRefused("An order stands alone, and names the node that is asked.")
+        name, value = order["name"].removeprefix(ORDER), order["value"] or ""
+        try:
+            self.rights.require(caller, Operation.ALTER, Resource.CLUSTER, CLUSTER_NAME)
+            await (self._put_back(value) if name == CREDENTIALS else self.order(name, value, caller))
+        except NebulaError as error:
+            raise ConfigRefused(str(error)) from error
 
     def _target(self, resource: ConfigResource) -> tuple[str, Mapping[str, str], Mapping[str, Definition]]:
         """What kind of resource it is, what is set for it now, and what may be."""
@@ -400,16 +371,13 @@ class ConfigApi:
             _check_settable(resource["configs"], bool(name))
             if not name:
                 return "cluster", state.cluster_configs, CLUSTER
-            me = str(self.cluster.my_id)
-            if name != me:
-                text = f"Unexpected self id, expected {me} or empty string, but received {name}"
-                raise ConfigRefused(text)
+            self._check_me(name)
             return "broker", state.broker_configs.get(name, {}), BROKER
         if kind == GROUP:
             if not name:
                 raise ConfigRefused("Default group resources are not allowed.")
             return "group", state.group_configs.get(name, {}), GROUPS
-        raise ConfigRefused(unsupported(kind))
+        raise _unsupported(kind)
 
     def _credentials(self, caller: Caller) -> list[CredentialRow]:
         """All credentials. :raises ConfigRefused: the caller may not change the cluster."""
@@ -455,12 +423,11 @@ class ConfigApi:
         rows: list[bodies.ListConfigResourcesAnswerConfigResources] = [
             {"resource_name": name, "resource_type": kind} for kind, name in names
         ]
-        return {"throttle_time_ms": 0, "error_code": 0, "config_resources": rows}
+        return {"error_code": 0, "config_resources": rows}
 
 
-def unsupported(kind: int) -> str:
-    """What people are told who ask for configs of another resource type."""
-    return f"Unsupported resource type: {kind}. {NOT_BUILT.get(kind, '')}".strip()
+def _unsupported(kind: int) -> ConfigRefused:
+    return ConfigRefused(f"Unsupported resource type: {kind}. {NOT_BUILT.get(kind, '')}".strip())
 
 
 def _row(
@@ -520,12 +487,6 @@ def _text(value: Any, name: KafkaName) -> str:
     if isinstance(value, Mapping):
         return ",".join(f"{node}:{':'.join(map(str, place))}" for node, place in value.items())
     return " ".join(value) if isinstance(value, tuple) else str(value)
-
-
-def _refused(row: bodies.AlterConfigsAnswerResponses, error: BaseException) -> bodies.AlterConfigsAnswerResponses:
-    if isinstance(error, BadConfig) and row["resource_type"] == BROKERS:
-        error = ConfigRefused(str(error))  # what is wrong with a broker's is the request, as Kafka sees it
-    return {**row, **refusal(error)}
 
 
 def _check_names(configs: Sequence[bodies.AlterConfigsRequestConfigs]) -> None:

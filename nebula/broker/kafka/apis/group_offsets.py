@@ -12,7 +12,7 @@ from itertools import groupby
 from operator import itemgetter
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
-from twisted.internet.defer import Deferred, gatherResults, maybeDeferred, succeed
+from twisted.internet.defer import Deferred
 
 from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.consumer_groups import Coordinators
@@ -22,6 +22,7 @@ from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.partition_servers import NO_ID, PartitionServers
 from nebula.broker.kafka.refusals import code_of, known_code
 from nebula.broker.kafka.rights import Authorizer
+from nebula.broker.kafka.rows import each_row, parts, same
 from nebula.cluster.access.acls import Operation, Resource
 from nebula.cluster.groups import Committed, Group, GroupError
 from nebula.cluster.groups.assigned import AssignedGroup
@@ -59,36 +60,25 @@ class OffsetApi:
     transactions: TransactionCoordinators
     wall_ms: Callable[[], int]
 
-    def offset_commit(
+    async def offset_commit(
         self, body: bodies.OffsetCommitRequest, version: int, caller: Caller
-    ) -> bodies.OffsetCommitAnswer | Deferred[bodies.OffsetCommitAnswer]:
+    ) -> bodies.OffsetCommitAnswer:
         """OffsetCommit; answered when the offsets are committed by a majority."""
         if version < BY_ID:
-            return self._commit(body, version)
+            return {"topics": await self._commit(body, version)}
         known, strange = self._named(body["topics"])
-        rows: list[bodies.OffsetCommitAnswerTopics] = [
-            {"topic_id": topic["topic_id"],
-             "partitions": [{"partition_index": part["partition_index"], "error_code": errors.UNKNOWN_TOPIC_ID}
-                            for part in topic["partitions"]]}
-            for topic in strange
-        ]  # fmt: skip
-        named: bodies.OffsetCommitRequest = {**body, "topics": known}
-        done: Deferred[Any] = maybeDeferred(self._commit, named, version)
+        rows = await self._commit({**body, "topics": known}, version)
+        return {"topics": self._identified(rows) + [parts()(topic, errors.UNKNOWN_TOPIC_ID, None) for topic in strange]}
 
-        def answer(found: bodies.OffsetCommitAnswer) -> bodies.OffsetCommitAnswer:
-            return {**found, "topics": self._identified(found["topics"]) + rows}
-
-        return done.addCallback(answer)
-
-    def _commit(
+    async def _commit(
         self, body: bodies.OffsetCommitRequest, version: int, producer: ProducerEpoch | None = None
-    ) -> bodies.OffsetCommitAnswer | Deferred[bodies.OffsetCommitAnswer]:
+    ) -> list[bodies.OffsetCommitAnswerTopics]:
         """Commit offsets of topics that are given by name. `producer`: they belong to its transaction."""
         try:
             shard = self.groups.shard(body["group_id"], nameless=True)
             group, member = _committing(shard, body, version, self.groups.now(), in_transaction=producer is not None)
         except GroupError as refused:
-            return _answer(refused_rows(body, code_of(refused)))
+            return refused_rows(body, code_of(refused))
         if member is not None and isinstance(group, AssignedGroup):
             places = (
                 group.place_of(row["name"], part["partition_index"])
@@ -96,7 +86,7 @@ class OffsetApi:
                 for part in row["partitions"]
             )
             if not all(may_commit(member, place, body["generation_id_or_member_epoch"]) for place in places):
-                return _answer(refused_rows(body, _stale(in_transaction=producer is not None)))
+                return refused_rows(body, _stale(in_transaction=producer is not None))
         topics = refused_rows(body, 0)
         offsets: dict[tuple[str, int], Committed] = {}
         for wanted, answered in zip(body["topics"], topics, strict=True):
@@ -111,16 +101,13 @@ class OffsetApi:
                     )  # fmt: skip
         if not offsets:
             shard.tidy(group)
-            return _answer(topics)
-        done: Deferred[bodies.OffsetCommitAnswer] = Deferred()
-
-        def stored(code: int) -> None:
-            for row in [row for topic in topics for row in topic["partitions"] if not row["error_code"]]:
-                row["error_code"] = code
-            done.callback(_answer(topics))
-
-        shard.commit(group, offsets, stored, producer)
-        return done
+            return topics
+        done: Deferred[int] = Deferred()
+        shard.commit(group, offsets, done.callback, producer)
+        code = await done
+        for row in (row for topic in topics for row in topic["partitions"]):
+            row["error_code"] = row["error_code"] or code
+        return topics
 
     def _refusal(self, topic: Topic | None, part: bodies.OffsetCommitRequestPartitions, metadata_max: int) -> int:
         too_large = len(part["committed_metadata"] or "") > metadata_max
@@ -130,92 +117,49 @@ class OffsetApi:
         known = topic is not None and 0 <= index < len(topic.partitions)
         return 0 if known else self.partitions.unknown(meanwhile=errors.COORDINATOR_LOAD_IN_PROGRESS)
 
-    def offset_fetch(
-        self, body: bodies.OffsetFetchRequest, version: int, caller: Caller
-    ) -> Deferred[bodies.OffsetFetchAnswer]:
-        """Answered once a heartbeat round has shown that no other node coordinates meanwhile.
+    async def offset_fetch(self, body: bodies.OffsetFetchRequest, version: int, caller: Caller) -> Any:
+        """OffsetFetch; answered once a heartbeat round has shown that no other node coordinates meanwhile.
 
-        A group asked for all its offsets is not told of topics that are gone: they have no id any more.
+        Before version 8 a request is about one group. A group asked for all its offsets is not told of topics that are gone.
         """
-        if version < BY_ID:
-            return self._fetch(body, version, caller)
-        groups: list[bodies.OffsetFetchRequestGroups] = []
-        unknown = []
-        for group in body["groups"]:
-            known, strange = self._named(group["topics"]) if group["topics"] is not None else (None, [])
-            groups.append({**group, "topics": known})
-            unknown.append([_unknown_offsets(topic) for topic in strange])
-        done = self._fetch({**body, "groups": groups}, version, caller)
-
-        def answer(found: bodies.OffsetFetchAnswer) -> bodies.OffsetFetchAnswer:
-            for row, strange in zip(found["groups"], unknown, strict=True):
-                row["topics"] = self._identified(row["topics"]) + (strange if not row["error_code"] else [])
-            return found
-
-        return done.addCallback(answer)
-
-    def _fetch(
-        self, body: bodies.OffsetFetchRequest, version: int, caller: Caller
-    ) -> Deferred[bodies.OffsetFetchAnswer]:
-        """Before version 8, a request is about one group."""
-
-        def alone(row: bodies.OffsetFetchAnswerGroups) -> bodies.OffsetFetchAnswer:
-            return {"throttle_time_ms": 0, "error_code": row["error_code"], "topics": [*row["topics"]]}
-
-        def together(rows: list[bodies.OffsetFetchAnswerGroups]) -> bodies.OffsetFetchAnswer:
-            return {"throttle_time_ms": 0, "groups": rows}
-
         stable = bool(body.get("require_stable"))
-        if version < 8:
-            return self._fetch_group(body["group_id"], body["topics"], version, caller, stable).addCallback(alone)
-        waits = [
-            self._fetch_group(group["group_id"], group["topics"], version, caller, stable,
-                (group.get("member_id"), group.get("member_epoch", -1)),
-            )
-            for group in body["groups"]
-        ]  # fmt: skip
-        return gatherResults(waits).addCallback(together)
 
-    def _fetch_group(
-        self,
-        name: str,
-        asked: Sequence[bodies.OffsetFetchRequestTopics] | None,
-        version: int,
-        caller: Caller,
-        stable: bool,
-        member: tuple[str | None, int] = (None, -1),
-    ) -> Deferred[bodies.OffsetFetchAnswerGroups]:
-        """`member`: the id and epoch of who asks, if it speaks the consumer protocol."""
-
-        def failed(code: int) -> bodies.OffsetFetchAnswerGroups:
-            # From version 2 on Kafka says it of the group alone. aiokafka (version 3) looks only at partitions: it would read all again.
-            # Of the two codes for a coordinator that is elsewhere, it tries again after one.
-            told = asked if asked is not None and version < 8 else ()
-            why = errors.NOT_COORDINATOR if code == errors.COORDINATOR_NOT_AVAILABLE else code
-            topics = [_fetched(topic["name"], topic["partition_indexes"], {}, why) for topic in told]
-            return {"group_id": name, "error_code": code, "topics": topics}
-
-        def found(_none: None) -> bodies.OffsetFetchAnswerGroups:
+        async def fetch(group: Any) -> bodies.OffsetFetchAnswerGroups:
+            asked, strange = group["topics"], list[Any]()
+            if version >= BY_ID and asked is not None:
+                asked, strange = self._named(asked)
+            name = group["group_id"]
+            try:
+                shard = await self._confirmed(name, group.get("member_id"), group.get("member_epoch", -1))
+            except GroupError as refused:
+                # From version 2 on Kafka says it of the group alone. aiokafka (version 3) looks only at partitions, and would read anew.
+                # Of the two codes for a coordinator that is elsewhere, it tries again after one.
+                code, told = refused.kafka_code, asked if asked is not None and version < 8 else ()
+                why = errors.NOT_COORDINATOR if code == errors.COORDINATOR_NOT_AVAILABLE else code
+                topics = [_fetched(topic["name"], topic["partition_indexes"], {}, why) for topic in told]
+                return {"group_id": name, "error_code": code, "topics": topics}
             topics = self._offsets(shard.groups.get(name), asked, caller, stable)
+            if version >= BY_ID:
+                topics = self._identified(topics) + [_unknown_offsets(topic) for topic in strange]
             return {"group_id": name, "error_code": 0, "topics": topics}
 
-        def lost(failure: Any) -> bodies.OffsetFetchAnswerGroups:
-            failure.trap(NotLeading)
-            return failed(errors.NOT_COORDINATOR)
+        if version < 8:
+            return await fetch(body)
+        return {"groups": await each_row(body["groups"], fetch, same("group_id", topics=[]))}
 
+    async def _confirmed(self, name: str, member_id: str | None, epoch: int) -> GroupShard:
+        """The shard of a group, once it is certain that this node has it. :raises GroupError: it has not, or this member may not read."""
+        shard = self.groups.shard(name, nameless=True)
+        group = shard.groups.get(name)
+        if group is not None:
+            _check_commits(group)
+        if isinstance(group, AssignedGroup):
+            check_reader(group, member_id, epoch)
         try:
-            shard = self.groups.shard(name, nameless=True)
-            group = shard.groups.get(name)
-            if group is not None:
-                _check_commits(group)
-            if isinstance(group, AssignedGroup):
-                check_reader(group, *member)
-            confirmed = shard.replica.confirmed()
-        except GroupError as refused:
-            return succeed(failed(code_of(refused)))
+            await shard.replica.confirmed()
         except NotLeading:
-            return succeed(failed(errors.NOT_COORDINATOR))
-        return confirmed.addCallbacks(found, lost)
+            raise GroupError(errors.NOT_COORDINATOR) from None
+        return shard
 
     def _offsets(
         self, group: AnyGroup | None, asked: Sequence[bodies.OffsetFetchRequestTopics] | None, caller: Caller,
@@ -249,13 +193,13 @@ class OffsetApi:
     def _seen(self, caller: Caller, topic: str) -> bool:
         return self.rights.may(caller, Operation.DESCRIBE, Resource.TOPIC, topic)
 
-    def offset_delete(
+    async def offset_delete(
         self, body: bodies.OffsetDeleteRequest, version: int, caller: Caller
-    ) -> bodies.OffsetDeleteAnswer | Deferred[bodies.OffsetDeleteAnswer]:
+    ) -> bodies.OffsetDeleteAnswer:
         """OffsetDelete (KIP-496): offsets of topics that no member is subscribed to."""
 
         def refused(code: int) -> bodies.OffsetDeleteAnswer:
-            return {"error_code": code, "throttle_time_ms": 0, "topics": []}
+            return {"error_code": code, "topics": []}
 
         try:
             shard = self.groups.shard(body["group_id"])
@@ -276,7 +220,16 @@ class OffsetApi:
                 {"partition_index": index, "error_code": self._unknown(topic, index) or subscribed} for index in indexes
             ]
             topics.append({"name": wanted["name"], "partitions": rows})
-        return _delete(shard, group, topics)
+        gone = [
+            (each["name"], row["partition_index"])
+            for each in topics
+            for row in each["partitions"]
+            if not row["error_code"]
+        ]
+        done: Deferred[int] = Deferred()
+        shard.forget(group, gone, done.callback)
+        code = await done
+        return refused(code) if code else {"error_code": 0, "topics": topics}
 
     def _named(self, topics: list[OffsetsOfTopics]) -> tuple[list[OffsetsOfTopics], list[OffsetsOfTopics]]:
         """The topics that exist, with their names; those that do not, as they are."""
@@ -302,7 +255,7 @@ class OffsetApi:
 
     async def txn_offset_commit(
         self, body: bodies.TxnOffsetCommitRequest, version: int, caller: Caller
-    ) -> bodies.TxnOffsetCommitAnswer:
+    ) -> bodies.OffsetCommitAnswer:
         """TxnOffsetCommit; answered when the offsets are stored. They can be read once the transaction is committed."""
         name, producer = body["group_id"], ProducerEpoch(body["producer_id"], body["producer_epoch"])
         named: bodies.OffsetCommitRequest = {
@@ -320,9 +273,8 @@ class OffsetApi:
             code = code_of(refused)
             if code == errors.PRODUCER_FENCED:  # clients do not know it here
                 code = errors.INVALID_PRODUCER_EPOCH
-            return _txn_answer(refused_rows(named, known_code("TxnOffsetCommit", version, code)))
-        done: Deferred[bodies.OffsetCommitAnswer] = maybeDeferred(self._commit, named, BEFORE_IDS, producer)  # type: ignore[call-overload]
-        return _txn_answer((await done)["topics"])
+            return {"topics": refused_rows(named, known_code("TxnOffsetCommit", version, code))}
+        return {"topics": await self._commit(named, BEFORE_IDS, producer)}
 
 
 def _committing(
@@ -368,10 +320,6 @@ def refused_rows(body: bodies.OffsetCommitRequest, code: int) -> list[bodies.Off
     ]  # fmt: skip
 
 
-def _answer(topics: list[bodies.OffsetCommitAnswerTopics]) -> bodies.OffsetCommitAnswer:
-    return {"throttle_time_ms": 0, "topics": topics}
-
-
 def _fetched(
     name: str,
     indexes: list[int],
@@ -392,29 +340,9 @@ def _fetched(
     return {"name": name, "partitions": rows}
 
 
-def _delete(
-    shard: GroupShard, group: AnyGroup, topics: list[bodies.OffsetDeleteAnswerTopics]
-) -> Deferred[bodies.OffsetDeleteAnswer]:
-    done: Deferred[bodies.OffsetDeleteAnswer] = Deferred()
-
-    def stored(code: int) -> None:
-        done.callback({"error_code": code, "throttle_time_ms": 0, "topics": topics if not code else []})
-
-    shard.forget(
-        group,
-        [(t["name"], p["partition_index"]) for t in topics for p in t["partitions"] if not p["error_code"]],
-        stored,
-    )
-    return done
-
-
 def _unknown_offsets(topic: bodies.OffsetFetchRequestGroupsTopics) -> bodies.OffsetFetchAnswerGroupsTopics:
     parts: list[bodies.OffsetFetchAnswerGroupsTopicsPartitions] = [
         {"partition_index": index, "committed_offset": -1, "metadata": "", "error_code": errors.UNKNOWN_TOPIC_ID}
         for index in topic["partition_indexes"]
     ]
     return {"topic_id": topic["topic_id"], "partitions": parts}
-
-
-def _txn_answer(topics: list[bodies.OffsetCommitAnswerTopics]) -> bodies.TxnOffsetCommitAnswer:
-    return {"throttle_time_ms": 0, "topics": cast("list[bodies.TxnOffsetCommitAnswerTopics]", topics)}

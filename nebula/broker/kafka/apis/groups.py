@@ -4,14 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
+from typing import Any
 
-from twisted.internet.defer import Deferred, gatherResults
+from twisted.internet.defer import Deferred
 
 from nebula.broker.coordinators.consumer_groups import Coordinators
 from nebula.broker.coordinators.group_shard import AnyGroup, GroupShard
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.refusals import code_of
 from nebula.broker.kafka.rights import NOT_ASKED, Authorizer
+from nebula.broker.kafka.rows import Rows
 from nebula.cluster.access.acls import Resource
 from nebula.cluster.groups import Group, GroupError, JoinAnswer, JoinRequest, SyncAnswer
 from nebula.cluster.groups.consumer import ConsumerGroup
@@ -25,6 +27,8 @@ class GroupApi:
 
     rights: Authorizer
     groups: Coordinators
+
+    DELETED = Rows("groups_names", "results", "group_id", in_slices=100)
 
     def join_group(
         self, body: bodies.JoinGroupRequest, version: int, caller: Caller
@@ -100,7 +104,7 @@ class GroupApi:
 
         code = self._known(body["group_id"], beat)
         # As Kafka does: the session begins anew once the group is loaded, and aiokafka gives up for good when told of the loading.
-        return {"throttle_time_ms": 0, "error_code": 0 if code == errors.COORDINATOR_LOAD_IN_PROGRESS else code}
+        return {"error_code": 0 if code == errors.COORDINATOR_LOAD_IN_PROGRESS else code}
 
     def _known(self, name: str, call: Callable[[Group | ConsumerGroup], int]) -> int:
         """The error code of a call into a group that must exist already, and may have members of the classic protocol."""
@@ -115,17 +119,17 @@ class GroupApi:
         """LeaveGroup; from version 3 for several members at once."""
         if version < 3:
             code = self._leave(body["group_id"], {"member_id": body["member_id"]})
-            return {"throttle_time_ms": 0, "error_code": code}
+            return {"error_code": code}
         try:
             self.groups.shard(body["group_id"])
         except GroupError as refused:
-            return {"throttle_time_ms": 0, "error_code": code_of(refused), "members": []}
+            return {"error_code": code_of(refused), "members": []}
         rows: list[bodies.LeaveGroupAnswerMembers] = [
             {"member_id": row["member_id"], "group_instance_id": row.get("group_instance_id"),
              "error_code": self._leave(body["group_id"], row)}
             for row in body["members"]
         ]  # fmt: skip
-        return {"throttle_time_ms": 0, "error_code": 0, "members": rows}
+        return {"error_code": 0, "members": rows}
 
     def _leave(self, name: str, row: bodies.LeaveGroupRequestMembers) -> int:
         def gone(group: Group | ConsumerGroup) -> int:
@@ -146,7 +150,7 @@ class GroupApi:
             row["authorized_operations"] = (
                 self.rights.allowed(caller, Resource.GROUP, row["group_id"]) if asked else NOT_ASKED
             )
-        return {"throttle_time_ms": 0, "groups": rows}
+        return {"groups": rows}
 
     def _described(self, name: str, version: int) -> bodies.DescribeGroupsAnswerGroups:
         row: bodies.DescribeGroupsAnswerGroups = {
@@ -182,7 +186,7 @@ class GroupApi:
         states = {state.lower() for state in body.get("states_filter") or []}
         types = {kind.lower() for kind in body.get("types_filter") or []}
         if self.groups.loading:
-            return {"throttle_time_ms": 0, "error_code": errors.COORDINATOR_LOAD_IN_PROGRESS, "groups": []}
+            return {"error_code": errors.COORDINATOR_LOAD_IN_PROGRESS, "groups": []}
         rows: list[bodies.ListGroupsAnswerGroups] = [
             {"group_id": group.name, "protocol_type": group.protocol_type, "group_state": group.state,
              "group_type": _kind(group)}
@@ -190,36 +194,19 @@ class GroupApi:
             for group in shard.groups.values()
             if (not states or group.state.lower() in states) and (not types or _kind(group) in types)
         ]  # fmt: skip
-        return {"throttle_time_ms": 0, "error_code": 0, "groups": rows}
+        return {"error_code": 0, "groups": rows}
 
-    def delete_groups(
-        self, body: bodies.DeleteGroupsRequest, version: int, caller: Caller
-    ) -> Deferred[bodies.DeleteGroupsAnswer]:
+    async def delete_groups(self, body: bodies.DeleteGroupsRequest, version: int, caller: Caller) -> Any:
         """DeleteGroups: groups without members, with their offsets."""
-        waits = [self._delete(name) for name in body["groups_names"]]
 
-        def answer(rows: list[bodies.DeleteGroupsAnswerResults]) -> bodies.DeleteGroupsAnswer:
-            return {"throttle_time_ms": 0, "results": rows}
+        async def delete(name: str) -> bodies.DeleteGroupsAnswerResults:
+            shard, done = self.groups.shard(name, nameless=True), Deferred[int]()
+            if name not in shard.groups:
+                raise GroupError(errors.GROUP_ID_NOT_FOUND)
+            shard.delete(shard.groups[name], done.callback)
+            return {"error_code": await done}
 
-        return gatherResults(waits).addCallback(answer)
-
-    def _delete(self, name: str) -> Deferred[bodies.DeleteGroupsAnswerResults]:
-        done: Deferred[bodies.DeleteGroupsAnswerResults] = Deferred()
-
-        def answer(code: int) -> None:
-            done.callback({"group_id": name, "error_code": code})
-
-        try:
-            shard = self.groups.shard(name, nameless=True)
-        except GroupError as refused:
-            answer(code_of(refused))
-            return done
-        group = shard.groups.get(name)
-        if group is None:
-            answer(errors.GROUP_ID_NOT_FOUND)
-        else:
-            shard.delete(group, answer)
-        return done
+        return await self.DELETED.each(body, delete)
 
 
 def _check_session(shard: GroupShard, session_ms: int) -> None:
@@ -232,7 +219,7 @@ def _joined(joined: JoinAnswer, version: int) -> bodies.JoinGroupAnswer:
         {"member_id": m, "group_instance_id": i, "metadata": data} for m, i, data in joined.members
     ]
     return {
-        "throttle_time_ms": 0, "error_code": joined.error, "generation_id": joined.generation,
+        "error_code": joined.error, "generation_id": joined.generation,
         "protocol_type": joined.protocol_type, "protocol_name": joined.protocol, "leader": joined.leader,
         "skip_assignment": joined.skip_assignment, "member_id": joined.member_id, "members": members,
     }  # fmt: skip
@@ -240,7 +227,7 @@ def _joined(joined: JoinAnswer, version: int) -> bodies.JoinGroupAnswer:
 
 def _synced(synced: SyncAnswer) -> bodies.SyncGroupAnswer:
     return {
-        "throttle_time_ms": 0, "error_code": synced.error, "protocol_type": synced.protocol_type,
+        "error_code": synced.error, "protocol_type": synced.protocol_type,
         "protocol_name": synced.protocol, "assignment": synced.assignment,
     }  # fmt: skip
 

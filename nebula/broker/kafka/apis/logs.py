@@ -12,19 +12,21 @@ from dataclasses import dataclass
 from typing import Any
 
 from twisted.internet.defer import Deferred, DeferredList
+from twisted.internet.defer import TimeoutError as Overdue
 
 from nebula.broker.control.view import ClusterView
 from nebula.broker.kafka.apis.fetch import READ_COMMITTED
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.partition_servers import PartitionServers, confirm_leadership, epoch_end
 from nebula.broker.kafka.refusals import CallRefused, code_of, known_code
+from nebula.broker.kafka.rows import Rows, parts
 from nebula.broker.process.clock import Clock, within
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas
 from nebula.broker.settings import NodeSettings
 from nebula.cluster.configs import effective
 from nebula.cluster.topics import COORDINATED, Topic
-from nebula.model import NebulaError, NotLeading, TopicPartition
+from nebula.model import NotLeading, TopicPartition
 from nebula.storage import DamagedLog
 from nebula.wire import bodies, errors
 
@@ -49,6 +51,8 @@ class LogApi:
     partitions: PartitionServers
     settings: NodeSettings
     reactor: Clock
+
+    TRIMMED = Rows("topics", "topics", "name", refuse=parts(low_watermark=-1))
 
     def list_offsets(
         self, body: bodies.ListOffsetsRequest, version: int, caller: Caller
@@ -81,7 +85,7 @@ class LogApi:
                 if wait is not None:
                     waits.append(wait)
             topics.append({"name": wanted["name"], "partitions": rows})
-        answer: bodies.ListOffsetsAnswer = {"throttle_time_ms": 0, "topics": topics}
+        answer: bodies.ListOffsetsAnswer = {"topics": topics}
         return DeferredList(waits).addCallback(lambda _done: answer) if waits else answer
 
     def _list_one(
@@ -129,60 +133,36 @@ class LogApi:
                 else:  # consumers take it for lost records
                     waits.append(confirm_leadership(replica, row))
             topics.append({"topic": wanted["topic"], "partitions": rows})
-        answer: bodies.OffsetForLeaderEpochAnswer = {"throttle_time_ms": 0, "topics": topics}
+        answer: bodies.OffsetForLeaderEpochAnswer = {"topics": topics}
         return DeferredList(waits).addCallback(lambda _done: answer) if waits else answer
 
-    def delete_records(
-        self, body: bodies.DeleteRecordsRequest, version: int, caller: Caller
-    ) -> bodies.DeleteRecordsAnswer | Deferred[bodies.DeleteRecordsAnswer]:
-        """Each partition on its own; the error codes are Kafka's."""
-        waits: list[Deferred[Any]] = []
-        topics: list[bodies.DeleteRecordsAnswerTopics] = []
-        for wanted in body["topics"]:
-            topic = self.cluster.topic(wanted["name"])
-            rows: list[bodies.DeleteRecordsAnswerPartitions] = []
-            for part in wanted["partitions"]:
-                row: bodies.DeleteRecordsAnswerPartitions = {
-                    "partition_index": part["partition_index"], "low_watermark": -1, "error_code": 0,
-                }  # fmt: skip
-                rows.append(row)
-                wait = self._delete(topic, part, row)
-                if wait is not None:
-                    waits.append(wait)
-            topics.append({"name": wanted["name"], "partitions": rows})
-        answer: bodies.DeleteRecordsAnswer = {"throttle_time_ms": 0, "topics": topics}
-        if not waits:
-            return answer
-        self._limit(waits, body["timeout_ms"])
-        return DeferredList(waits).addCallback(lambda _done: answer)
+    async def delete_records(self, body: bodies.DeleteRecordsRequest, version: int, caller: Caller) -> Any:
+        """DeleteRecords (KIP-107): what lies before an offset goes. Answered when a majority's logs durably begin there."""
+        until = self.reactor.seconds() + min(body["timeout_ms"], LONGEST_MS) / 1000
 
-    def _limit(self, waits: list[Deferred[Any]], timeout_ms: int) -> None:
-        for wait in waits:
-            late = within(self.reactor, min(max(timeout_ms, 0), LONGEST_MS) / 1000, wait)
-            late.addErrback(lambda _late: None)  # the row says REQUEST_TIMED_OUT from the beginning
-
-    def _delete(
-        self,
-        topic: Topic | None,
-        part: bodies.DeleteRecordsRequestPartitions,
-        row: bodies.DeleteRecordsAnswerPartitions,
-    ) -> Deferred[Any] | None:
-        if topic is not None and topic.name in COORDINATED:
-            row["error_code"] = errors.INVALID_TOPIC_EXCEPTION
-            return None
-        try:
+        async def delete(
+            name: str, part: bodies.DeleteRecordsRequestPartitions
+        ) -> bodies.DeleteRecordsAnswerPartitions:
+            topic = self.cluster.topic(name)
+            if topic is not None and name in COORDINATED:
+                raise CallRefused(errors.INVALID_TOPIC_EXCEPTION)
             replica = self.partitions.leader(topic, part["partition_index"])
-        except CallRefused as refused:
-            row["error_code"] = refused.kafka_code
-            return None
-        assert topic is not None
-        if "delete" not in effective(topic.configs, "cleanup.policy").split(","):
-            row["error_code"] = errors.POLICY_VIOLATION
-            return None
-        if not replica.serving:
-            row["error_code"] = errors.NOT_LEADER_OR_FOLLOWER  # its high watermark may not be known here yet: try again
-            return None
-        return _begin(replica, part["offset"], row)
+            if topic is None or "delete" not in effective(topic.configs, "cleanup.policy").split(","):
+                raise CallRefused(errors.POLICY_VIOLATION)
+            if not replica.serving:
+                raise NotLeading("its high watermark may not be known here yet")
+            before = replica.high_watermark if part["offset"] == HIGH_WATERMARK else part["offset"]
+            if not 0 <= before <= replica.high_watermark:
+                raise CallRefused(errors.OFFSET_OUT_OF_RANGE)
+            try:
+                start = await within(
+                    self.reactor, max(0.0, until - self.reactor.seconds()), replica.delete_records(before)
+                )
+            except Overdue:
+                raise CallRefused(errors.REQUEST_TIMED_OUT) from None
+            return {"low_watermark": start}
+
+        return await self.TRIMMED.each_partition(body, delete)
 
     def describe_producers(
         self, body: bodies.DescribeProducersRequest, version: int, caller: Caller
@@ -198,7 +178,7 @@ class LogApi:
                 row = self._producers(asked["name"], index) if count < MAX_PRODUCERS else _too_many(index)
                 rows.append(row)
                 count += len(row["active_producers"])
-        return {"throttle_time_ms": 0, "topics": topics}
+        return {"topics": topics}
 
     def _producers(self, name: str, index: int) -> bodies.DescribeProducersAnswerPartitions:
         topic = self.cluster.topic(name)
@@ -243,7 +223,7 @@ class LogApi:
             "is_cordoned": False,
             "topics": [{"name": name, "partitions": parts} for name, parts in sorted(topics.items())],
         }  # fmt: skip
-        return {"throttle_time_ms": 0, "error_code": 0, "results": [found]}
+        return {"error_code": 0, "results": [found]}
 
     def _directory(self) -> str:
         return os.path.abspath(self.settings.data_dir)
@@ -259,7 +239,6 @@ class LogApi:
                     code = self._move(moved["path"], row["name"], index)
                     topics.setdefault(row["name"], []).append({"partition_index": index, "error_code": code})
         return {
-            "throttle_time_ms": 0,
             "results": [{"topic_name": name, "partitions": parts} for name, parts in topics.items()],
         }
 
@@ -299,29 +278,6 @@ def _find(replica: Replica, timestamp: int, row: bodies.ListOffsetsAnswerPartiti
     if found is not None and replica.log_start <= found[1] < high:
         row["timestamp"], row["offset"] = found
         row["leader_epoch"] = log.term_at(found[1])
-
-
-def _begin(replica: Replica, offset: int, row: bodies.DeleteRecordsAnswerPartitions) -> Deferred[Any] | None:
-    high = replica.high_watermark
-    before = high if offset == HIGH_WATERMARK else offset
-    if not 0 <= before <= high:
-        row["error_code"] = errors.OFFSET_OUT_OF_RANGE
-        return None
-
-    def deleted(start: int) -> None:
-        row["low_watermark"], row["error_code"] = start, 0
-
-    def lost(failure: Any) -> None:
-        failure.trap(NotLeading)
-        row["error_code"] = code_of(failure.value)
-
-    try:
-        done = replica.delete_records(before)
-    except NebulaError as refused:
-        row["error_code"] = code_of(refused)
-        return None
-    row["error_code"] = errors.REQUEST_TIMED_OUT
-    return done.addCallbacks(deleted, lost)
 
 
 def _too_many(index: int) -> bodies.DescribeProducersAnswerPartitions:

@@ -20,7 +20,7 @@ from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.partition_servers import NO_ID, PartitionServers
 from nebula.broker.kafka.refusals import CloseConnection
 from nebula.broker.kafka.rights import NOT_ASKED, Authorizer
-from nebula.broker.kafka.slices import MAX_BYTES
+from nebula.broker.kafka.rows import MAX_BYTES
 from nebula.broker.process.turns import Pace, Turns
 from nebula.broker.replicas.replicas import Replicas
 from nebula.broker.settings import NodeSettings
@@ -40,7 +40,7 @@ CREATE_S = 1.0
 """How long an answer waits for a topic that is created because of it: the client can do nothing else meanwhile."""
 START_S = 1.0
 """How long an answer waits for a node that has just started to know its cluster."""
-NOTHING: bodies.MetadataAnswer = {"throttle_time_ms": 0, "brokers": [], "controller_id": -1, "topics": []}
+NOTHING: bodies.MetadataAnswer = {"brokers": [], "controller_id": -1, "topics": []}
 """An answer that names no broker. librdkafka would never ask again after it, so a node that starts gives it to `ASKS_WHY` alone."""
 ASKS_WHY = ("nebula",)
 """Names of clients that take nothing from such an answer, ask the node what it waits for (DescribeCluster), and go to another one."""
@@ -178,7 +178,6 @@ class _Answer:
             return self._nothing()
         topics: Any = wire.Encoded(self._number, self._data)  # stands for the list of them
         return {
-            "throttle_time_ms": 0,
             "brokers": nodes,
             "cluster_id": self._api.identity.cluster or None,
             "controller_id": self._api.cluster.controller_id if self._asks_why else self._api.controller_among(nodes),

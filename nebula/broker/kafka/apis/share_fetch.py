@@ -348,7 +348,7 @@ class ShareApi:
                 row["current_leader"] = self.leader_hint(place, outcome.code)
         moved = any({row["error_code"], row["acknowledge_error_code"]} & MOVED for row in rows.values())
         return {
-            "throttle_time_ms": 0, "error_code": 0, "error_message": None, "responses": by_topic(rows.items()),
+            "error_code": 0, "error_message": None, "responses": by_topic(rows.items()),
             "acquisition_lock_timeout_ms": round(self.shares.settings(member.group).lock_s * 1000),
             "node_endpoints": self.partitions.brokers(caller) if moved else [],
         }  # fmt: skip
@@ -369,9 +369,7 @@ class ShareApi:
         topic = self.cluster.topic(None, place.topic_id)
         if topic is None:
             raise CallRefused(errors.UNKNOWN_TOPIC_ID)
-        if not self.rights.may(caller, Operation.READ, Resource.TOPIC, topic.name):
-            text = self.rights.denied(caller, Operation.READ, Resource.TOPIC, topic.name)
-            raise CallRefused(errors.TOPIC_AUTHORIZATION_FAILED, text)
+        self.rights.require(caller, Operation.READ, Resource.TOPIC, topic.name)
         return self.shares.get(
             ShareKey(group, topic.topic_id, place.number), self.partitions.leader(topic, place.number)
         )
@@ -429,7 +427,7 @@ class ShareApi:
         ]  # fmt: skip
         moved = any(outcome.code in MOVED for outcome in told.values())
         return {
-            "throttle_time_ms": 0, "error_code": 0, "error_message": None, "responses": by_topic(rows),
+            "error_code": 0, "error_message": None, "responses": by_topic(rows),
             "acquisition_lock_timeout_ms": round(self.shares.settings(member.group).lock_s * 1000),
             "node_endpoints": self.partitions.brokers(caller) if moved else [],
         }  # fmt: skip

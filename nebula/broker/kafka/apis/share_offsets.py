@@ -55,7 +55,7 @@ class ShareOffsetApi:
         self, body: bodies.DescribeShareGroupOffsetsRequest, version: int, caller: Caller
     ) -> bodies.DescribeShareGroupOffsetsAnswer:
         """What a group has not read has the start -1."""
-        return {"throttle_time_ms": 0, "groups": [await self._described(asked, caller) for asked in body["groups"]]}
+        return {"groups": [await self._described(asked, caller) for asked in body["groups"]]}
 
     async def _described(
         self, asked: bodies.DescribeShareGroupOffsetsRequestGroups, caller: Caller
@@ -150,7 +150,7 @@ class ShareOffsetApi:
             for row, code in zip(new, outcomes, strict=True)
         }
         return {
-            "throttle_time_ms": 0, "error_code": 0, "error_message": None,
+            "error_code": 0, "error_message": None,
             "responses": [self._altered(asked, codes) for asked in body["topics"]],
         }  # fmt: skip
 
@@ -180,7 +180,7 @@ class ShareOffsetApi:
         code = await _saved(group)
         if code:
             return {"error_code": code, "error_message": None, "responses": []}
-        return {"throttle_time_ms": 0, "error_code": 0, "error_message": None, "responses": rows}
+        return {"error_code": 0, "error_message": None, "responses": rows}
 
     async def _forgotten(self, shard: GroupShard, group: ShareGroup, name: str) -> Any:
         topic = self.cluster.topic(name)

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-from twisted.internet.defer import Deferred, DeferredSemaphore, gatherResults, succeed
+from twisted.internet.defer import DeferredList
 
 from nebula.broker.control.change_refusals import (
     NoReassignment,
@@ -24,98 +23,24 @@ from nebula.broker.kafka.apis.configs import topic_configs
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.partition_servers import NO_ID
 from nebula.broker.kafka.quotas import ClientQuotas
-from nebula.broker.kafka.refusals import CallRefused, refusal
+from nebula.broker.kafka.refusals import CallRefused, code_of
 from nebula.broker.kafka.rights import Authorizer
+from nebula.broker.kafka.rows import Rows, parts, same
 from nebula.broker.replicas.replicas import Replicas
 from nebula.broker.settings import NodeSettings
 from nebula.cluster import moves
 from nebula.cluster.access.acls import Operation, Resource
-from nebula.cluster.commands import AddPartitions, CreateTopic, DeleteTopic, Reassign
-from nebula.cluster.topics import COORDINATED
+from nebula.cluster.commands import AddPartitions, DeleteTopic, Reassign
+from nebula.cluster.topics import COORDINATED, PartitionPlacement, Topic
 from nebula.model import GroupID, NebulaError, NodeName
 from nebula.wire import bodies, errors
-
-if TYPE_CHECKING:
-    Rows = dict[tuple[str, int], bodies.ElectLeadersAnswerPartitionResult]
 
 LEADERS_S = 1.0
 """How long CreateTopics waits for the new partitions' leaders before it answers all the same."""
 MAX_TOPICS = 2000
 """Most topics of one request: its answer has all configs of each."""
-AT_ONCE = 100
-"""Topics of one request that are on their way to the controller; a forwarded command is a call to a peer, and those are
-bounded too."""
 DESCRIBED = 500
 """Topics of one request whose configs are in the answer: each is some forty rows, and a turn is not to last seconds."""
-
-
-class _Creation:
-    """One CreateTopics request."""
-
-    def __init__(self, api: TopicApi, caller: Caller, version: int, validate_only: bool, silent: bool) -> None:
-        """`silent`: so many topics that their configs are left out of the answer."""
-        self._api = api
-        self._caller = caller
-        self._version = version
-        self._validate_only = validate_only
-        self._silent = silent
-        self._load = leaders(api.cluster.state)
-        self._turns = DeferredSemaphore(AT_ONCE)
-        self._defaults: list[bodies.CreateTopicsAnswerConfigs] | None = None
-        self.refusal: CallRefused | None = None
-        """Why nothing of this request is done."""
-
-    def one(self, wanted: bodies.CreateTopicsRequestTopics, twice: bool) -> Deferred[bodies.CreateTopicsAnswerTopics]:
-        """One topic's row of the answer."""
-        name = wanted["name"]
-        row: bodies.CreateTopicsAnswerTopics = {
-            "name": name, "topic_id": NO_ID, "error_code": 0, "error_message": None, "topic_config_error_code": 0,
-            "num_partitions": -1, "replication_factor": -1, "configs": [],
-        }  # fmt: skip
-
-        def created(_none: None) -> bodies.CreateTopicsAnswerTopics:
-            return {**row, "topic_id": bytes.fromhex(command.topic_id)}
-
-        def refused(error: BaseException) -> bodies.CreateTopicsAnswerTopics:
-            return {**row, **refusal(error)}
-
-        try:
-            if self.refusal is not None:
-                raise self.refusal
-            if twice:
-                raise CallRefused(errors.INVALID_REQUEST, f"Duplicate topic name: {name}")
-            command = self._plan(wanted)
-            if not self._validate_only:
-                self._api.quotas.change(self._caller, "CreateTopics", self._version, len(command.partitions))
-        except NebulaError as error:
-            return succeed(refused(error))
-        if self._api.rights.may(self._caller, Operation.DESCRIBE_CONFIGS, Resource.TOPIC, name):
-            row["num_partitions"], row["replication_factor"] = len(command.partitions), len(command.partitions[0][1])
-            row["configs"] = self._described(command.configs)
-        else:
-            row["topic_config_error_code"] = errors.TOPIC_AUTHORIZATION_FAILED
-        if self._validate_only:
-            return succeed(row)
-        done: Deferred[Any] = self._turns.run(self._api.topics.create, command)
-        done.addCallback(lambda _outcome: self._api.have_leaders(name))
-        return done.addCallbacks(created, lambda failure: refused(failure.value))
-
-    def _described(self, configs: Mapping[str, str]) -> list[bodies.CreateTopicsAnswerConfigs]:
-        """All configs of a topic; the same rows for all topics that set none."""
-        if self._silent:
-            return []
-        if configs:
-            return list(topic_configs(configs, self._api.cluster.state.cluster_configs))
-        if self._defaults is None:
-            self._defaults = list(topic_configs({}, self._api.cluster.state.cluster_configs))
-        return self._defaults
-
-    def _plan(self, wanted: bodies.CreateTopicsRequestTopics) -> CreateTopic:
-        return self._api.topics.plan(
-            wanted["name"], wanted["num_partitions"], wanted["replication_factor"],
-            [(row["partition_index"], row["broker_ids"]) for row in wanted["assignments"]],
-            {config["name"]: config["value"] for config in wanted["configs"]}, self._load,
-        )  # fmt: skip
 
 
 PREFERRED, UNCLEAN = 0, 1
@@ -133,76 +58,92 @@ class TopicApi:
     topics: TopicCreation
     settings: NodeSettings
 
-    def create_topics(
-        self, body: bodies.CreateTopicsRequest, version: int, caller: Caller
-    ) -> Deferred[bodies.CreateTopicsAnswer]:
-        """CreateTopics: each topic on its own; a name asked for twice is refused, once, as in Kafka."""
-        times = Counter(t["name"] for t in body["topics"])
-        once = {t["name"]: t for t in body["topics"]}
-        call = _Creation(self, caller, version, body["validate_only"], silent=len(once) > DESCRIBED)
-        if len(once) > MAX_TOPICS:
-            call.refusal = CallRefused(
-                errors.POLICY_VIOLATION, f"At most {MAX_TOPICS} topics are created by one request."
+    CREATED = Rows(
+        "topics",
+        "topics",
+        "name",
+        refuse=same("name", topic_id=NO_ID, num_partitions=-1, replication_factor=-1, configs=[]),
+    )
+    DELETED = Rows("topics topic_names", "responses", "name", "topic_id", in_slices=100)
+    GROWN = Rows("topics", "results", "name")
+
+    async def create_topics(self, body: bodies.CreateTopicsRequest, version: int, caller: Caller) -> Any:
+        """CreateTopics; answered when the new partitions have leaders."""
+        state, count, made = self.cluster.state, len({topic["name"] for topic in body["topics"]}), dict[str, int]()
+        if count > MAX_TOPICS:
+            text = f"At most {MAX_TOPICS} topics are created by one request."
+            return self.CREATED.refuse_all(body, errors.POLICY_VIOLATION, text)
+        if sum(map(self._asked_for, body["topics"])) > MAX_PARTITIONS:
+            return self.CREATED.refuse_all(
+                body, errors.POLICY_VIOLATION, "Excessively large number of partitions per request."
             )
-        elif sum(self._asked_for(t) for t in body["topics"]) > MAX_PARTITIONS:
-            call.refusal = CallRefused(errors.POLICY_VIOLATION, "Excessively large number of partitions per request.")
-        waits = [call.one(t, times[name] > 1) for name, t in once.items()]
-        return gatherResults(waits).addCallback(lambda rows: {"throttle_time_ms": 0, "topics": rows})
+        load, usual = leaders(state), list(topic_configs({}, state.cluster_configs))
+
+        async def create(wanted: bodies.CreateTopicsRequestTopics) -> bodies.CreateTopicsAnswerTopics:
+            row: bodies.CreateTopicsAnswerTopics = {"topic_config_error_code": 0}
+            name = wanted["name"]
+            command = self.topics.plan(
+                name, wanted["num_partitions"], wanted["replication_factor"],
+                [(each["partition_index"], each["broker_ids"]) for each in wanted["assignments"]],
+                {config["name"]: config["value"] for config in wanted["configs"]}, load,
+            )  # fmt: skip
+            if not body["validate_only"]:
+                self.quotas.change(caller, "CreateTopics", version, len(command.partitions))
+                await self.topics.create(command)
+                row["topic_id"], made[name] = bytes.fromhex(command.topic_id), 1
+            if not self.rights.may(caller, Operation.DESCRIBE_CONFIGS, Resource.TOPIC, name):
+                return {**row, "topic_config_error_code": errors.TOPIC_AUTHORIZATION_FAILED}
+            if count <= DESCRIBED:
+                configs = topic_configs(command.configs, state.cluster_configs) if command.configs else usual
+                row["configs"] = [*configs]
+            return {
+                **row,
+                "num_partitions": len(command.partitions),
+                "replication_factor": len(command.partitions[0][1]),
+            }
+
+        answer = await self.CREATED.each(body, create, twice="Duplicate topic name.")
+        await self._have_leaders(made)
+        return answer
 
     def _asked_for(self, wanted: bodies.CreateTopicsRequestTopics) -> int:
         count = wanted["num_partitions"]
         return len(wanted["assignments"]) or (self.settings.partitions if count == -1 else max(0, count))
 
-    def have_leaders(self, name: str, count: int = 1) -> Deferred[None]:
-        """Fires when `name` is known here with `count` partitions or more, all with leaders: clients publish at once (gotcha 34)."""
+    async def _have_leaders(self, partitions: dict[str, int]) -> None:
+        """Wait until these topics are known here with so many partitions or more, all with leaders: clients publish at once (gotcha 34)."""
+        left = list(partitions.items())
 
-        def check() -> bool:
+        def is_led(name: str, count: int) -> bool:
             topic = self.cluster.topic(name)
-            if topic is None or len(topic.partitions) < count:
-                return False
-            return all(self.cluster.live_leader(info.group)[0] for info in topic.partitions)
+            known = topic.partitions if topic is not None else ()
+            return len(known) >= count and all(self.cluster.live_leader(info.group)[0] for info in known)
 
-        return self.cluster.wait_until(check, LEADERS_S)
+        def all_led() -> bool:
+            while left and is_led(*left[-1]):
+                left.pop()
+            return not left
 
-    def delete_topics(
-        self, body: bodies.DeleteTopicsRequest, version: int, caller: Caller
-    ) -> Deferred[bodies.DeleteTopicsAnswer]:
-        """DeleteTopics: by name, or from v6 by id."""
-        wanted = body.get("topics") or [{"name": n, "topic_id": NO_ID} for n in body.get("topic_names") or []]
-        times = Counter((want["name"], want["topic_id"] or NO_ID) for want in wanted)
-        turns = DeferredSemaphore(AT_ONCE)
+        await self.cluster.wait_until(all_led, LEADERS_S)
 
-        def count(partitions: int) -> None:
-            self.quotas.change(caller, "DeleteTopics", version, partitions)
+    async def delete_topics(self, body: bodies.DeleteTopicsRequest, version: int, caller: Caller) -> Any:
+        """DeleteTopics: by name, or from version 6 by id."""
 
-        waits = [self._delete_one(name, topic_id, n > 1, turns, count) for (name, topic_id), n in times.items()]
-        return gatherResults(waits).addCallback(lambda rows: {"throttle_time_ms": 0, "responses": rows})
+        async def delete(row: Any) -> bodies.DeleteTopicsAnswerResponses:
+            topic = (
+                self._deleted(row, NO_ID)
+                if isinstance(row, str)
+                else self._deleted(row["name"], row["topic_id"] or NO_ID)
+            )
+            self.quotas.change(caller, "DeleteTopics", version, len(topic.partitions))
+            term = max(self.cluster.leader(info.group)[1] for info in topic.partitions)
+            judged(await self.cluster.submit(DeleteTopic(topic.name, topic.topic_id, term)))
+            return {"name": topic.name, "topic_id": bytes.fromhex(topic.topic_id)}
 
-    def _delete_one(
-        self, name: str | None, topic_id: bytes, twice: bool, turns: DeferredSemaphore,
-        count: Callable[[int], None],
-    ) -> Deferred[bodies.DeleteTopicsAnswerResponses]:  # fmt: skip
-        row: bodies.DeleteTopicsAnswerResponses = {
-            "name": name,
-            "topic_id": topic_id,
-            "error_code": 0,
-            "error_message": None,
-        }
+        return await self.DELETED.each(body, delete, twice="Duplicate topic name or id.")
 
-        def refused(error: BaseException) -> bodies.DeleteTopicsAnswerResponses:
-            return {**row, **refusal(error)}
-
-        try:
-            command = self._deletion(name, topic_id, twice)
-            count(len(self.cluster.state.topics.topics[command.name].partitions))
-        except CallRefused as error:
-            return succeed(refused(error))
-        row["name"], row["topic_id"] = command.name, bytes.fromhex(command.topic_id)
-        done: Deferred[Any] = turns.run(self.cluster.submit, command)
-        return done.addCallback(judged).addCallbacks(lambda _outcome: row, lambda failure: refused(failure.value))
-
-    def _deletion(self, name: str | None, topic_id: bytes, twice: bool) -> DeleteTopic:
-        """The command. Whether the topic still is there the controller's log decides: this node may lag behind it.
+    def _deleted(self, name: str | None, topic_id: bytes) -> Topic:
+        """The topic that is to go. Whether it still is there the controller's log decides: this node may lag behind it.
 
         :raises CallRefused: the request is wrong, or the topic is not there.
         """
@@ -210,8 +151,6 @@ class TopicApi:
             raise CallRefused(errors.INVALID_REQUEST, "You may not specify both topic name and topic id.")
         if name is None and topic_id == NO_ID:
             raise CallRefused(errors.INVALID_REQUEST, "Neither topic name nor id were specified.")
-        if twice:
-            raise CallRefused(errors.INVALID_REQUEST, "Duplicate topic name." if name else "Duplicate topic id.")
         topic = self.cluster.topic(name, topic_id)
         if topic is None:
             code = errors.UNKNOWN_TOPIC_ID if name is None else errors.UNKNOWN_TOPIC_OR_PARTITION
@@ -219,46 +158,22 @@ class TopicApi:
         if topic.name in COORDINATED:
             text = f"{topic.name} holds the consumer groups or the transactions of producers, and cannot be deleted."
             raise CallRefused(errors.INVALID_REQUEST, text)
-        term = max(self.cluster.leader(info.group)[1] for info in topic.partitions)
-        return DeleteTopic(topic.name, topic.topic_id, term)
+        return topic
 
-    def create_partitions(
-        self, body: bodies.CreatePartitionsRequest, version: int, caller: Caller
-    ) -> Deferred[bodies.CreatePartitionsAnswer]:
-        """CreatePartitions: each topic on its own; a name asked for twice is refused, once."""
-        times = Counter(t["name"] for t in body["topics"])
-        once = {t["name"]: t for t in body["topics"]}
-        load, turns = leaders(self.cluster.state), DeferredSemaphore(AT_ONCE)
+    async def create_partitions(self, body: bodies.CreatePartitionsRequest, version: int, caller: Caller) -> Any:
+        """CreatePartitions; answered when they have leaders."""
+        load, made = leaders(self.cluster.state), dict[str, int]()
 
-        def count(partitions: int) -> None:
-            self.quotas.change(caller, "CreatePartitions", version, partitions)
+        async def grow(wanted: bodies.CreatePartitionsRequestTopics) -> None:
+            command = self._growth(wanted["name"], wanted["count"], wanted["assignments"], load)
+            if not body["validate_only"]:
+                self.quotas.change(caller, "CreatePartitions", version, len(command.partitions))
+                await self.topics.create(command)
+                made[wanted["name"]] = wanted["count"]
 
-        waits = [self._grow(t, body["validate_only"], times[name] > 1, load, turns, count) for name, t in once.items()]
-        return gatherResults(waits).addCallback(lambda rows: {"throttle_time_ms": 0, "results": rows})
-
-    def _grow(
-        self, wanted: bodies.CreatePartitionsRequestTopics, validate_only: bool, twice: bool, load: dict[NodeName, int],
-        turns: DeferredSemaphore, count: Callable[[int], None],
-    ) -> Deferred[bodies.CreatePartitionsAnswerResults]:  # fmt: skip
-        name = wanted["name"]
-        row: bodies.CreatePartitionsAnswerResults = {"name": name, "error_code": 0, "error_message": None}
-
-        def refused(error: BaseException) -> bodies.CreatePartitionsAnswerResults:
-            return {**row, **refusal(error)}
-
-        try:
-            if twice:
-                raise CallRefused(errors.INVALID_REQUEST, "Duplicate topic name.")
-            command = self._growth(name, wanted["count"], wanted["assignments"], load)
-            if not validate_only:
-                count(len(command.partitions))
-        except NebulaError as error:
-            return succeed(refused(error))
-        if validate_only:
-            return succeed(row)
-        done: Deferred[Any] = turns.run(self.topics.create, command)
-        done.addCallback(lambda _outcome: self.have_leaders(name, wanted["count"]))
-        return done.addCallbacks(lambda _none: row, lambda failure: refused(failure.value))
+        answer = await self.GROWN.each(body, grow, twice="Duplicate topic name.")
+        await self._have_leaders(made)
+        return answer
 
     def _growth(
         self, name: str, count: int, assignments: list[bodies.CreatePartitionsRequestAssignments] | None,
@@ -302,51 +217,26 @@ class PlacementApi:
     topics: TopicCreation
     peers: Links
 
-    def alter_partition_reassignments(
+    MOVED = Rows("topics", "responses", "name", refuse=parts())
+    ELECTED = Rows(
+        "topic_partitions", "replica_election_results", "topic",
+        refuse=parts(name="topic", called="partition_result", numbered="partition_id")
+    )  # fmt: skip
+
+    async def alter_partition_reassignments(
         self, body: bodies.AlterPartitionReassignmentsRequest, version: int, caller: Caller
-    ) -> Deferred[bodies.AlterPartitionReassignmentsAnswer]:
-        """It answers when the wish is committed; the list shows how far it has come."""
-        turns = DeferredSemaphore(AT_ONCE)
+    ) -> Any:
+        """AlterPartitionReassignments; answered when the wish is committed. The list shows how far it has come."""
         free = body.get("allow_replication_factor_change", True)
-        waits = [
-            gatherResults([self._reassign(topic["name"], part, free, turns) for part in topic["partitions"]])
-            for topic in body["topics"]
-        ]
 
-        def answered(
-            rows: list[list[bodies.AlterPartitionReassignmentsAnswerPartitions]],
-        ) -> bodies.AlterPartitionReassignmentsAnswer:
-            named_rows = zip(body["topics"], rows, strict=True)
-            return {
-                "throttle_time_ms": 0, "allow_replication_factor_change": free, "error_code": 0, "error_message": None,
-                "responses": [{"name": topic["name"], "partitions": parts} for topic, parts in named_rows],
-            }  # fmt: skip
+        async def move(name: str, wanted: bodies.AlterPartitionReassignmentsRequestPartitions) -> None:
+            await self.topics.create(self._reassignment(name, wanted["partition_index"], wanted["replicas"], free))
 
-        return gatherResults(waits).addCallback(answered)
-
-    def _reassign(
-        self, name: str, wanted: bodies.AlterPartitionReassignmentsRequestPartitions, free: bool,
-        turns: DeferredSemaphore,
-    ) -> Deferred[bodies.AlterPartitionReassignmentsAnswerPartitions]:  # fmt: skip
-        row: bodies.AlterPartitionReassignmentsAnswerPartitions = {
-            "partition_index": wanted["partition_index"], "error_code": 0, "error_message": None,
-        }  # fmt: skip
-
-        def refused(error: BaseException) -> bodies.AlterPartitionReassignmentsAnswerPartitions:
-            return {**row, **refusal(error)}
-
-        try:
-            command = self._reassignment(name, wanted["partition_index"], wanted["replicas"], free)
-        except NebulaError as error:
-            return succeed(refused(error))
-        done: Deferred[Any] = turns.run(self.topics.create, command)
-        return done.addCallbacks(lambda _outcome: row, lambda failure: refused(failure.value))
+        moved = await self.MOVED.each_partition(body, move)
+        return {"allow_replication_factor_change": free, "error_code": 0, "error_message": None, **moved}
 
     def _reassignment(self, name: str, index: int, replicas: list[int] | None, free: bool) -> Reassign:
-        topic = self.cluster.topic(name)
-        if topic is None or not 0 <= index < len(topic.partitions):
-            raise UnknownTopic(f"Unable to find a partition {name}-{index}.")
-        info = topic.partitions[index]
+        info = self._partition(name, index)
         if replicas is None:
             if not info.target:
                 raise NoReassignment("No partition reassignment is in progress.")
@@ -360,138 +250,105 @@ class PlacementApi:
         self, body: bodies.ListPartitionReassignmentsRequest, version: int, caller: Caller
     ) -> bodies.ListPartitionReassignmentsAnswer:
         """ListPartitionReassignments: of the partitions named, or of all."""
-        rows = [row for row in (self._listed(*place) for place in self._places(body["topics"])) if row is not None]
-        topics: dict[str, list[bodies.ListPartitionReassignmentsAnswerPartitions]] = {}
-        for name, row in rows:
-            topics.setdefault(name, []).append(row)
-        return {
-            "throttle_time_ms": 0, "error_code": 0, "error_message": None,
-            "topics": [{"name": name, "partitions": parts} for name, parts in topics.items()],
-        }  # fmt: skip
-
-    def _places(self, wanted: list[bodies.ListPartitionReassignmentsRequestTopics] | None) -> Iterator[tuple[str, int]]:
-        if wanted is not None:
-            yield from ((topic["name"], index) for topic in wanted for index in topic["partition_indexes"])
-        else:
-            topics = self.cluster.state.topics.topics
-            yield from ((name, index) for name, topic in topics.items() for index in range(len(topic.partitions)))
-
-    def _listed(self, name: str, index: int) -> tuple[str, bodies.ListPartitionReassignmentsAnswerPartitions] | None:
-        topic = self.cluster.topic(name)
-        if topic is None or not 0 <= index < len(topic.partitions) or not topic.partitions[index].target:
-            return None
-        info = topic.partitions[index]
 
         def ids(names: Iterable[str]) -> list[int]:
             return [self.cluster.node_id(each) for each in names]
 
-        return name, {
-            "partition_index": index,
-            "replicas": ids(dict.fromkeys((*info.target, *info.replicas))),
-            "adding_replicas": ids(moves.adding(info)),
-            "removing_replicas": ids(moves.removing(info)),
-        }
+        topics: dict[str, list[bodies.ListPartitionReassignmentsAnswerPartitions]] = {}
+        for name, index in self._places(body["topics"], "name", "partition_indexes"):
+            topic = self.cluster.topic(name)
+            if topic is not None and 0 <= index < len(topic.partitions) and (info := topic.partitions[index]).target:
+                topics.setdefault(name, []).append({
+                    "partition_index": index, "replicas": ids(dict.fromkeys((*info.target, *info.replicas))),
+                    "adding_replicas": ids(moves.adding(info)), "removing_replicas": ids(moves.removing(info)),
+                })  # fmt: skip
+        listed: list[Any] = [{"name": name, "partitions": rows} for name, rows in topics.items()]
+        return {"error_code": 0, "error_message": None, "topics": listed}
 
-    def elect_leaders(
+    def _places(self, wanted: list[Any] | None, name: str, indexes: str) -> Iterator[tuple[str, int]]:
+        """The partitions that a request names in these two fields; all, if it has no list."""
+        if wanted is not None:
+            return ((topic[name], index) for topic in wanted for index in topic[indexes])
+        return (
+            (each.name, index)
+            for each in self.cluster.state.topics.topics.values()
+            for index in range(len(each.partitions))
+        )
+
+    def _partition(self, name: str, index: int) -> PartitionPlacement:
+        """:raises UnknownTopic: there is no such partition."""
+        topic = self.cluster.topic(name)
+        if topic is None or not 0 <= index < len(topic.partitions):
+            raise UnknownTopic(f"There is no partition {name}-{index}.")
+        return topic.partitions[index]
+
+    async def elect_leaders(
         self, body: bodies.ElectLeadersRequest, version: int, caller: Caller
-    ) -> bodies.ElectLeadersAnswer | Deferred[bodies.ElectLeadersAnswer]:
-        """Of all partitions only those are answered that do not have the wanted leader, as in Kafka."""
+    ) -> bodies.ElectLeadersAnswer:
+        """ElectLeaders: leadership moves to the preferred replica, by a transfer that the present leader begins. Of all partitions only
+        those are answered that do not have the wanted leader, as in Kafka."""
         kind, wanted = body.get("election_type", PREFERRED), body["topic_partitions"]
         if kind not in (PREFERRED, UNCLEAN):
             return {"error_code": errors.INVALID_REQUEST, "replica_election_results": []}
-        rows: Rows = {}
-        moving: dict[GroupID, tuple[str, int]] = {}
-        for name, index in self._elected_places(wanted):
+        topics: dict[str, list[bodies.ElectLeadersAnswerPartitionResult]] = {}
+        moving: dict[GroupID, bodies.ElectLeadersAnswerPartitionResult] = {}
+        for name, index in dict.fromkeys(self._places(wanted, "topic", "partitions")):
             row: bodies.ElectLeadersAnswerPartitionResult = {
                 "partition_id": index,
                 "error_code": 0,
                 "error_message": None,
             }
-            rows[name, index] = row
-            group = self._judge(kind, name, index, row)
-            if group is not None:
-                moving[group] = (name, index)
-        if wanted is None:
-            rows = {place: row for place, row in rows.items() if row["error_code"] != errors.ELECTION_NOT_NEEDED}
-        wait = min(WAIT_S, max(0.0, body.get("timeout_ms", 60_000) / 1000))
-        return self._move(moving, wait).addCallback(lambda _none: self._answer(rows, moving))
+            try:
+                moving[self._to_elect(kind, self._partition(name, index))] = row
+            except NebulaError as refused:
+                row["error_code"], row["error_message"] = code_of(refused), str(refused)
+            if wanted is not None or row["error_code"] != errors.ELECTION_NOT_NEEDED:
+                topics.setdefault(name, []).append(row)
+        await self._ask_leaders(moving)
+        wait_s = min(WAIT_S, max(0.0, body.get("timeout_ms", 60_000) / 1000))
+        await self.cluster.wait_until(lambda: all(map(self._is_elected, moving)), wait_s)
+        for group, row in moving.items():
+            if not self._is_elected(group):
+                text = "The preferred leader has not taken over yet: it is still catching up, or did not answer."
+                row["error_code"], row["error_message"] = errors.PREFERRED_LEADER_NOT_AVAILABLE, text
+        results: list[Any] = [{"topic": name, "partition_result": rows} for name, rows in topics.items()]
+        return {"error_code": 0, "replica_election_results": results}
 
-    def _elected_places(
-        self, wanted: list[bodies.ElectLeadersRequestTopicPartitions] | None
-    ) -> Iterator[tuple[str, int]]:
-        if wanted is not None:
-            yield from ((topic["topic"], index) for topic in wanted for index in topic["partitions"])
-        else:
-            topics = self.cluster.state.topics.topics
-            yield from ((name, index) for name, topic in topics.items() for index in range(len(topic.partitions)))
-
-    def _judge(self, kind: int, name: str, index: int, row: bodies.ElectLeadersAnswerPartitionResult) -> GroupID | None:
-        """The group that has to move, or None and an error in `row`."""
-        topic = self.cluster.topic(name)
-        if topic is None or not 0 <= index < len(topic.partitions):
-            text = f"There is no partition {name}-{index}."
-            row.update({"error_code": errors.UNKNOWN_TOPIC_OR_PARTITION, "error_message": text})
-            return None
-        info = topic.partitions[index]
+    def _to_elect(self, kind: int, info: PartitionPlacement) -> GroupID:
+        """The group whose leadership has to move. :raises CallRefused: it need not, or cannot."""
         leader, _term = self.cluster.live_leader(info.group)
         if leader is not None and (kind == UNCLEAN or leader == info.goal[0]):
-            row.update({"error_code": errors.ELECTION_NOT_NEEDED, "error_message": "Leader election not needed."})
-        elif kind == UNCLEAN:
+            raise CallRefused(errors.ELECTION_NOT_NEEDED, "Leader election not needed.")
+        if kind == UNCLEAN:
             text = "There is no unclean election here: a replica that lacks committed records never leads."
-            row.update({"error_code": errors.ELIGIBLE_LEADERS_NOT_AVAILABLE, "error_message": text})
-        elif leader is None or not self.cluster.is_there(info.goal[0]):
+            raise CallRefused(errors.ELIGIBLE_LEADERS_NOT_AVAILABLE, text)
+        if leader is None or not self.cluster.is_there(info.goal[0]):
             text = "The preferred leader, or a leader to take over from, is not available."
-            row.update({"error_code": errors.PREFERRED_LEADER_NOT_AVAILABLE, "error_message": text})
-        else:
-            return info.group
-        return None
+            raise CallRefused(errors.PREFERRED_LEADER_NOT_AVAILABLE, text)
+        return info.group
 
-    def preferred(self, group: GroupID) -> NodeName | None:
+    def _is_elected(self, group: GroupID) -> bool:
+        return self.cluster.live_leader(group)[0] == self._preferred(group)
+
+    async def _ask_leaders(self, groups: Iterable[GroupID]) -> None:
+        """Ask each leader to hand over. One that does not answer stays the leader."""
+        by_leader: dict[NodeName | None, list[GroupID]] = {}
+        for group in groups:
+            by_leader.setdefault(self.cluster.leader(group)[0], []).append(group)
+        self.hand_over(by_leader.pop(self.cluster.me.node, []))
+        asked = [self.peers.call(leader, "hand_over", led) for leader, led in by_leader.items() if leader is not None]
+        await DeferredList(asked, consumeErrors=True)
+
+    def _preferred(self, group: GroupID) -> NodeName | None:
         """The node that should lead `group`; None if the group is gone."""
-        topics = self.cluster.state.topics
-        if group not in topics.by_group:
-            return None
-        name, index = topics.by_group[group]
-        return topics.topics[name].partitions[index].goal[0]
-
-    def _move(self, moving: dict[GroupID, tuple[str, int]], seconds: float) -> Deferred[Any]:
-        """Ask each leader to hand over; fires when all have, or `seconds` are over."""
-        by_leader: dict[NodeName, list[GroupID]] = {}
-        for group in moving:
-            leader = self.cluster.leader(group)[0]
-            if leader is not None:
-                by_leader.setdefault(leader, []).append(group)
-        asked = [self._ask(leader, groups) for leader, groups in by_leader.items()]
-
-        def moved() -> bool:
-            return all(self.cluster.live_leader(group)[0] == self.preferred(group) for group in moving)
-
-        return gatherResults(asked).addCallback(lambda _none: self.cluster.wait_until(moved, seconds))
-
-    def _ask(self, leader: NodeName, groups: list[GroupID]) -> Deferred[Any]:
-        if leader == self.cluster.me.node:
-            self.hand_over(groups)
-            return succeed(None)
-        return self.peers.call(leader, "hand_over", groups).addErrback(lambda _gone: None)
+        info = self.cluster.partition(group)
+        return info.goal[0] if info is not None else None
 
     def hand_over(self, groups: list[GroupID]) -> None:
         """As the leader of these groups: transfer them to their preferred replicas, where those vote."""
         for group in groups:
-            replica, name = self.replicas.groups.get(group), self.preferred(group)
+            replica, name = self.replicas.groups.get(group), self._preferred(group)
             if replica is not None and replica.leads and name is not None:
                 target = next((voter for voter in replica.members.voters if voter.node == name), None)
                 if target is not None and target != self.cluster.me:
                     replica.members.transfer(target)
-
-    def _answer(self, rows: Rows, moving: dict[GroupID, tuple[str, int]]) -> bodies.ElectLeadersAnswer:
-        for group, place in moving.items():
-            if self.cluster.live_leader(group)[0] != self.preferred(group):
-                text = "The preferred leader has not taken over yet: it is still catching up, or did not answer."
-                rows[place].update({"error_code": errors.PREFERRED_LEADER_NOT_AVAILABLE, "error_message": text})
-        topics: dict[str, list[bodies.ElectLeadersAnswerPartitionResult]] = {}
-        for (name, _index), row in rows.items():
-            topics.setdefault(name, []).append(row)
-        return {
-            "throttle_time_ms": 0, "error_code": 0,
-            "replica_election_results": [{"topic": name, "partition_result": parts} for name, parts in topics.items()],
-        }  # fmt: skip

@@ -7,9 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
-
-from twisted.internet.defer import Deferred
+from typing import TYPE_CHECKING
 
 from nebula.broker.control.creation import TopicCreation
 from nebula.broker.control.producer_ids import ProducerIds
@@ -56,41 +54,32 @@ class TransactionApi:
     producer_ids: ProducerIds
     wall_ms: Callable[[], int]
 
-    def init_producer_id(
+    async def init_producer_id(
         self, body: bodies.InitProducerIdRequest, version: int, caller: Caller
-    ) -> bodies.InitProducerIdAnswer | Deferred[bodies.InitProducerIdAnswer]:
-        """Without a transactional id, each producer gets an id nobody had, whatever id it names (some name 0 when they have none).
+    ) -> bodies.InitProducerIdAnswer:
+        """InitProducerId. A producer takes its transactional id over, and whoever had it before is fenced.
 
-        Two producers with one id would take each other's records for retries, which are answered and not stored.
+        Without one, each producer gets an id that nobody had, whatever id it names (some name 0 when they have none). Two producers with
+        one id would take each other's records for retries, which are answered and not stored.
         """
-        if body["transactional_id"] is not None:
-            return Deferred.fromCoroutine(self.init_transactions(body, version))
-        if (body.get("producer_id", -1) == -1) != (body.get("producer_epoch", -1) == -1):
-            return {"error_code": errors.INVALID_REQUEST, "producer_id": -1, "producer_epoch": -1}
-
-        def given(number: int) -> bodies.InitProducerIdAnswer:
-            return {"error_code": 0, "producer_id": number, "producer_epoch": 0, "throttle_time_ms": 0}
-
-        def refused(failure: Any) -> bodies.InitProducerIdAnswer:
-            """As Kafka says it. For COORDINATOR_NOT_AVAILABLE Java's client looks for a coordinator of its transactional id, and
-            an idempotent producer has none. kafka-python 3.0 never recovers from it: it asks for the coordinator of null again and
-            again, and each time its connection is closed."""
-            failure.trap(NebulaError)
-            return {"error_code": errors.COORDINATOR_LOAD_IN_PROGRESS, "producer_id": -1, "producer_epoch": -1}
-
-        return self.producer_ids.take().addCallbacks(given, refused)
-
-    async def init_transactions(self, body: bodies.InitProducerIdRequest, version: int) -> bodies.InitProducerIdAnswer:
-        """InitProducerId with a transactional id: its producer takes the id over, and whoever had it before is fenced."""
-        given = ProducerEpoch(body.get("producer_id", -1), body.get("producer_epoch", -1))
+        name, given = (
+            body["transactional_id"],
+            ProducerEpoch(body.get("producer_id", -1), body.get("producer_epoch", -1)),
+        )
         nobody: bodies.InitProducerIdAnswer = {"producer_id": -1, "producer_epoch": -1}
         if (given.producer_id == -1) != (given.epoch == -1):
             return {**nobody, "error_code": errors.INVALID_REQUEST}
         try:
-            asker = given if given.epoch >= 0 else None
-            row = await self.transactions.begin(body["transactional_id"] or "", body["transaction_timeout_ms"], asker)
+            if name is None:
+                return {"error_code": 0, "producer_id": await self.producer_ids.take(), "producer_epoch": 0}
+            row = await self.transactions.begin(
+                name, body["transaction_timeout_ms"], given if given.epoch >= 0 else None
+            )
         except NebulaError as refused:
-            return {**nobody, "error_code": _code(refused, version >= 4)}
+            # For COORDINATOR_NOT_AVAILABLE clients look for the coordinator of their transactional id; kafka-python does so for ever if it
+            # has none.
+            code = errors.COORDINATOR_LOAD_IN_PROGRESS if name is None else _code(refused, version >= 4)
+            return {**nobody, "error_code": code}
         return {"error_code": 0, "producer_id": row.producer_id, "producer_epoch": row.epoch}
 
     async def add_partitions_to_txn(
@@ -102,13 +91,13 @@ class TransactionApi:
             asker = ProducerEpoch(body["v3_and_below_producer_id"], body["v3_and_below_producer_epoch"])
             name, topics = body["v3_and_below_transactional_id"], body["v3_and_below_topics"]
             rows = await self._added(name, asker, topics, version)
-            return {"throttle_time_ms": 0, "results_by_topic_v3_and_below": rows}
+            return {"results_by_topic_v3_and_below": rows}
         answers: list[bodies.AddPartitionsToTxnAnswerResultsByTransaction] = []
         for one in body["transactions"]:
             name, asker = one["transactional_id"], ProducerEpoch(one["producer_id"], one["producer_epoch"])
             rows = await self._added(name, asker, one["topics"], version, verify=one["verify_only"])
             answers.append({"transactional_id": name, "topic_results": rows})
-        return {"throttle_time_ms": 0, "error_code": 0, "results_by_transaction": answers}
+        return {"error_code": 0, "results_by_transaction": answers}
 
     async def _added(
         self, name: str, asker: ProducerEpoch, topics: AddedTopics, version: int, *, verify: bool = False
@@ -162,7 +151,7 @@ class TransactionApi:
                 code = 0
             except NebulaError as refused:
                 code = _code(refused, version >= FENCED_SINCE)
-        return {"throttle_time_ms": 0, "error_code": code}
+        return {"error_code": code}
 
     async def end_txn(self, body: bodies.EndTxnRequest, version: int, caller: Caller) -> bodies.EndTxnAnswer:
         """EndTxn: answered once it is certain how the transaction ends. Its partitions are told after that."""
@@ -172,16 +161,15 @@ class TransactionApi:
                 body["transactional_id"], asker, body["committed"], version >= NEXT_EPOCH_SINCE
             )
         except NebulaError as refused:
-            return {"throttle_time_ms": 0, "error_code": _code(refused, version >= FENCED_SINCE)}
+            return {"error_code": _code(refused, version >= FENCED_SINCE)}
         producer_id, epoch = row.producer
-        return {"throttle_time_ms": 0, "error_code": 0, "producer_id": producer_id, "producer_epoch": epoch}
+        return {"error_code": 0, "producer_id": producer_id, "producer_epoch": epoch}
 
     def describe_transactions(
         self, body: bodies.DescribeTransactionsRequest, version: int, caller: Caller
     ) -> bodies.DescribeTransactionsAnswer:
         """DescribeTransactions: the transactional ids that are asked for, as far as this node coordinates them."""
         return {
-            "throttle_time_ms": 0,
             "transaction_states": [self._described(name) for name in body["transactional_ids"]],
         }
 
@@ -227,7 +215,7 @@ class TransactionApi:
             for name in names
             if name in chosen
         ]
-        return {"throttle_time_ms": 0, "error_code": 0, "unknown_state_filters": strange, "transaction_states": rows}
+        return {"error_code": 0, "unknown_state_filters": strange, "transaction_states": rows}
 
     def _chosen(self, body: bodies.ListTransactionsRequest) -> Iterable[tuple[str, Transaction]]:
         states = {LABELS.get(state) for state in body["state_filters"]}

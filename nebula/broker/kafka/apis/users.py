@@ -13,14 +13,15 @@ from dataclasses import dataclass
 from typing import Any
 from uuid import uuid4
 
-from twisted.internet.defer import Deferred, gatherResults, succeed
+from twisted.internet.defer import Deferred, DeferredList
 
 from nebula.broker.control.change_refusals import judged
 from nebula.broker.control.view import ClusterView
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.login.tokens import TokenKeys
-from nebula.broker.kafka.refusals import CallRefused, code_of, refusal
+from nebula.broker.kafka.refusals import CallRefused, code_of
 from nebula.broker.kafka.rights import Authorizer
+from nebula.broker.kafka.rows import Rows, each_row
 from nebula.cluster.access.acls import Operation, Resource
 from nebula.cluster.access.tokens import DelegationToken, EndToken, MakeToken
 from nebula.cluster.access.users import DropCredential, SetCredential, UserCommand
@@ -46,6 +47,8 @@ class UserApi:
 
     cluster: ClusterView
 
+    ALTERED = Rows("", "results", "user")
+
     def describe_user_scram_credentials(
         self, body: bodies.DescribeUserScramCredentialsRequest, version: int, caller: Caller
     ) -> bodies.DescribeUserScramCredentialsAnswer:
@@ -70,31 +73,23 @@ class UserApi:
             rows.append({"user": user, "error_code": code, "error_message": text, "credential_infos": infos})
         return {"error_code": 0, "error_message": "", "results": rows}
 
-    def alter_user_scram_credentials(
+    async def alter_user_scram_credentials(
         self, body: bodies.AlterUserScramCredentialsRequest, version: int, caller: Caller
-    ) -> Deferred[bodies.AlterUserScramCredentialsAnswer]:
-        """AlterUserScramCredentials: all that is asked for one user is done, or nothing."""
+    ) -> Any:
+        """AlterUserScramCredentials: all that is asked for one user is checked before anything of it is done."""
         asked: dict[str, list[Any]] = {}
         for row in (*body["deletions"], *body["upsertions"]):
             asked.setdefault(row["name"], []).append(row)
-        waits = [self._one(user, rows) for user, rows in asked.items()]
-        return gatherResults(waits).addCallback(lambda results: {"throttle_time_ms": 0, "results": results})
 
-    def _one(self, user: str, rows: list[Any]) -> Deferred[bodies.AlterUserScramCredentialsAnswerResults]:
-        """All changes of one user."""
+        async def alter(user: str) -> None:
+            submitted = [
+                self.cluster.submit(command).addCallback(judged) for command in self._commands(user, asked[user])
+            ]
+            for done, outcome in await DeferredList(submitted, consumeErrors=True):
+                if not done:
+                    outcome.raiseException()
 
-        def refused(error: BaseException) -> bodies.AlterUserScramCredentialsAnswerResults:
-            return {"user": user, **refusal(error)}
-
-        try:
-            commands = self._commands(user, rows)
-        except CallRefused as wrong:
-            return succeed(refused(wrong))
-        done = gatherResults(
-            [self.cluster.submit(command).addCallback(judged) for command in commands], consumeErrors=True
-        )
-        good: bodies.AlterUserScramCredentialsAnswerResults = {"user": user, "error_code": 0, "error_message": None}
-        return done.addCallbacks(lambda _outcomes: good, lambda failure: refused(_first(failure.value)))
+        return {"results": await each_row(list(asked), alter, self.ALTERED.refuse)}
 
     def _commands(self, user: str, rows: list[Any]) -> list[UserCommand]:
         """What is to be decided. :raises CallRefused: one of the changes is not possible."""
@@ -129,12 +124,6 @@ class UserApi:
         if login is None:
             return {"error_code": errors.ILLEGAL_SASL_STATE, "error_message": NO_LOGINS, "auth_bytes": b""}
         return login.authenticate(bytes(body["auth_bytes"]))
-
-
-def _first(error: Any) -> BaseException:
-    """What went wrong, out of what `gatherResults` wraps it in."""
-    inner: BaseException = error.subFailure.value if hasattr(error, "subFailure") else error
-    return inner if isinstance(inner, NebulaError) else error
 
 
 def _credential(user: str, mechanism: str, row: bodies.AlterUserScramCredentialsRequestUpsertions) -> SetCredential:
@@ -172,15 +161,19 @@ class TokenApi:
             raise CallRefused(errors.DELEGATION_TOKEN_AUTH_DISABLED)
         return names[0]
 
-    def create_delegation_token(
+    async def create_delegation_token(
         self, body: bodies.CreateDelegationTokenRequest, version: int, caller: Caller
-    ) -> bodies.CreateDelegationTokenAnswer | Deferred[bodies.CreateDelegationTokenAnswer]:
+    ) -> bodies.CreateDelegationTokenAnswer:
         try:
             token = self._new(body, caller)
-        except CallRefused as refused:
-            return _refused(caller, refused)
-        made = self.cluster.submit(MakeToken(token)).addCallback(judged)
-        return made.addCallbacks(lambda _none: self._told(token), lambda failure: _refused(caller, failure.value))
+            judged(await self.cluster.submit(MakeToken(token)))
+        except NebulaError as refused:
+            kind, name = _parts(caller.principal)
+            return {
+                "error_code": code_of(refused), "principal_type": kind, "principal_name": name, "token_requester_principal_type": kind,
+                "token_requester_principal_name": name, "issue_timestamp_ms": -1, "expiry_timestamp_ms": -1, "max_timestamp_ms": -1,
+            }  # fmt: skip
+        return self._told(token)
 
     def _new(self, body: bodies.CreateDelegationTokenRequest, caller: Caller) -> DelegationToken:
         """:raises CallRefused: the caller may not have such a token."""
@@ -188,9 +181,8 @@ class TokenApi:
         owner = caller.principal
         if body.get("owner_principal_name"):
             owner = _principal(body.get("owner_principal_type"), body.get("owner_principal_name"))
-        if owner != caller.principal and not self.rights.may(caller, Operation.CREATE_TOKENS, Resource.USER, owner):
-            self.rights.denied(caller, Operation.CREATE_TOKENS, Resource.USER, owner)
-            raise CallRefused(errors.DELEGATION_TOKEN_AUTHORIZATION_FAILED)
+        if owner != caller.principal:
+            self.rights.require(caller, Operation.CREATE_TOKENS, Resource.USER, owner)
         renewers = tuple(_principal(row["principal_type"], row["principal_name"]) for row in body["renewers"])
         if len(renewers) > MOST_RENEWERS or max(map(len, (owner, caller.principal, *renewers))) > LONGEST:
             raise CallRefused(errors.INVALID_REQUEST)
@@ -209,23 +201,20 @@ class TokenApi:
             "max_timestamp_ms": token.most_ms, "token_id": token.id, "hmac": self.tokens.password(token) or b"",
         }  # fmt: skip
 
-    def renew_delegation_token(self, body: bodies.RenewDelegationTokenRequest, version: int, caller: Caller) -> Any:
+    async def renew_delegation_token(
+        self, body: bodies.RenewDelegationTokenRequest, version: int, caller: Caller
+    ) -> Any:
         period = body["renew_period_ms"]
-        return self._ended(bytes(body["hmac"]), min(period, RENEWED_MS) if period > 0 else RENEWED_MS, caller)
+        return await self._ended(bytes(body["hmac"]), min(period, RENEWED_MS) if period > 0 else RENEWED_MS, caller)
 
-    def expire_delegation_token(self, body: bodies.ExpireDelegationTokenRequest, version: int, caller: Caller) -> Any:
+    async def expire_delegation_token(
+        self, body: bodies.ExpireDelegationTokenRequest, version: int, caller: Caller
+    ) -> Any:
         """A negative period ends the token at once."""
-        return self._ended(bytes(body["hmac"]), body["expiry_time_period_ms"], caller)
+        return await self._ended(bytes(body["hmac"]), body["expiry_time_period_ms"], caller)
 
-    def _ended(self, password: bytes, period_ms: int, caller: Caller) -> Any:
-        """Let a token end after a period."""
-
-        def answer(error: BaseException | None, ends_ms: int = -1) -> Any:
-            return {
-                "error_code": code_of(error) if error is not None else 0, "expiry_timestamp_ms": ends_ms,
-                "token_id": token.id if token is not None else "",
-            }  # fmt: skip
-
+    async def _ended(self, password: bytes, period_ms: int, caller: Caller) -> Any:
+        """Let a token end after a period. Its id is in the answer for the audit log alone."""
         token, now = None, self.wall_ms()
         try:
             self._check(caller)
@@ -236,11 +225,11 @@ class TokenApi:
                 raise CallRefused(errors.DELEGATION_TOKEN_OWNER_MISMATCH)
             if token.ends_ms <= now and period_ms >= 0:
                 raise CallRefused(errors.DELEGATION_TOKEN_EXPIRED)
-        except CallRefused as refused:
-            return answer(refused)
-        ends = min(now + max(period_ms, 0), token.most_ms)
-        done = self.cluster.submit(EndToken(token.id, ends, now)).addCallback(judged)
-        return done.addCallbacks(lambda _none: answer(None, ends), lambda failure: answer(failure.value))
+            ends = min(now + max(period_ms, 0), token.most_ms)
+            judged(await self.cluster.submit(EndToken(token.id, ends, now)))
+        except NebulaError as refused:
+            return {"error_code": code_of(refused), "expiry_timestamp_ms": -1, "token_id": token.id if token else ""}
+        return {"error_code": 0, "expiry_timestamp_ms": ends, "token_id": token.id}
 
     def describe_delegation_token(
         self, body: bodies.DescribeDelegationTokenRequest, version: int, caller: Caller
@@ -296,11 +285,3 @@ def _principal(kind: str | None, name: str | None) -> str:
 def _parts(principal: str) -> tuple[str, str]:
     kind, _, name = principal.partition(":")
     return kind, name
-
-
-def _refused(caller: Caller, error: BaseException) -> bodies.CreateDelegationTokenAnswer:
-    kind, name = _parts(caller.principal)
-    return {
-        "error_code": code_of(error), "principal_type": kind, "principal_name": name, "token_requester_principal_type": kind,
-        "token_requester_principal_name": name, "issue_timestamp_ms": -1, "expiry_timestamp_ms": -1, "max_timestamp_ms": -1,
-    }  # fmt: skip
