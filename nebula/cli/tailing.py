@@ -29,12 +29,7 @@ def newest(
 ) -> tuple[list[Message], dict[TopicPartition, int]]:
     """The last `count` records of all partitions together, in the order of their times; and where each partition goes on."""
     count = min(count, NEWEST)
-    records = client.consume(topics, partitions, "latest", until_end=True)
-    with records:
-        for topic in topics:
-            for number, (low, high) in client.offsets(topic).items():
-                if partitions is None or number in partitions:
-                    records.seek(topic, number, max(low, high - count))
+    with client.consume(topics, partitions, -count or "latest", until_end=True) as records:
         found = heapq.nlargest(count, records, key=_age)
         return sorted(found, key=_age), {place: records.position(*place) for place in records.assignment()}
 

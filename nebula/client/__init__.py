@@ -6,7 +6,9 @@
 """
 
 from nebula.client.blocking import NebulaClient, Records
+from nebula.client.core.acls import Acl, AclFilter
 from nebula.client.core.admin import Config, PartitionInfo, TopicInfo
+from nebula.client.core.batches import Published
 from nebula.client.core.building import Message
 from nebula.client.core.client import Consume, Node
 from nebula.client.core.coordinated_groups import MemberInfo
@@ -15,6 +17,6 @@ from nebula.client.core.open_transactions import OpenTransaction
 from nebula.client.core.settings import Settings
 
 __all__ = [
-    "Config", "Consume", "GroupInfo", "GroupRow", "Lag", "MemberInfo", "Message", "NebulaClient", "Node", "OpenTransaction",
-    "PartitionInfo", "Records", "Settings", "TopicInfo",
+    "Acl", "AclFilter", "Config", "Consume", "GroupInfo", "GroupRow", "Lag", "MemberInfo", "Message", "NebulaClient", "Node",
+    "OpenTransaction", "PartitionInfo", "Published", "Records", "Settings", "TopicInfo",
 ]  # fmt: skip

@@ -231,6 +231,13 @@ class Administration:
 
     # Groups.
 
+    def _ask_about(self, group: str, begin: Callable[[float], Awaitable[T]], timeout: float | None) -> Awaitable[T]:
+        async def afterwards(deadline: float) -> T:
+            await self._core.loops_left(group)
+            return await begin(deadline)
+
+        return self._ask(afterwards, timeout)
+
     @call
     async def groups(self, *, timeout: float | None = None) -> list[GroupRow]:
         """All groups. Groups whose coordinator does not answer are missing."""
@@ -239,7 +246,7 @@ class Administration:
     @call
     async def describe_group(self, group: str, *, timeout: float | None = None) -> GroupInfo:
         """A group's state and members. :raises nebula.errors.InvalidGroup: there is none."""
-        return await self._ask(lambda deadline: self._core.groups.describe(group, deadline), timeout)
+        return await self._ask_about(group, lambda deadline: self._core.groups.describe(group, deadline), timeout)
 
     @call
     async def report(self, path: str, *, node: int | None = None, timeout: float | None = None) -> Any:
@@ -266,7 +273,7 @@ class Administration:
         async def committed(deadline: float) -> dict[TopicPartition, int]:
             return {place: each.offset for place, each in (await self._core.groups.offsets(group, deadline)).items()}
 
-        return await self._ask(committed, timeout)
+        return await self._ask_about(group, committed, timeout)
 
     @call
     async def group_lag(self, group: str, *, seconds: bool = False, timeout: float | None = None) -> list[Lag]:
@@ -274,7 +281,7 @@ class Administration:
 
         :raises nebula.errors.InvalidGroup: there is none.
         """
-        return await self._ask(lambda deadline: self._core.groups.lag(group, deadline, seconds), timeout)
+        return await self._ask_about(group, lambda deadline: self._core.groups.lag(group, deadline, seconds), timeout)
 
     @call
     async def reset_group(
@@ -293,8 +300,10 @@ class Administration:
 
         :raises nebula.errors.GroupNotEmpty: the group has members; stop them first.
         """
-        return await self._ask(
-            lambda deadline: self._core.groups.reset(group, topic, checked(to), deadline, partitions, dry_run), timeout
+        return await self._ask_about(
+            group,
+            lambda deadline: self._core.groups.reset(group, topic, checked(to), deadline, partitions, dry_run),
+            timeout,
         )
 
     @call
@@ -314,15 +323,15 @@ class Administration:
     @call
     async def delete_group(self, group: str, *, timeout: float | None = None) -> None:
         """Delete a group and its offsets. :raises nebula.errors.GroupNotEmpty: it has members."""
-        return await self._ask(lambda deadline: self._core.groups.delete(group, deadline), timeout)
+        return await self._ask_about(group, lambda deadline: self._core.groups.delete(group, deadline), timeout)
 
     @call
     async def delete_group_offsets(
         self, group: str, places: Iterable[PartitionName], *, timeout: float | None = None
     ) -> None:
         """Delete the group's committed offsets for some partitions, each (topic, partition)."""
-        return await self._ask(
-            lambda deadline: self._core.groups.delete_offsets(group, checked(places), deadline), timeout
+        return await self._ask_about(
+            group, lambda deadline: self._core.groups.delete_offsets(group, checked(places), deadline), timeout
         )
 
     # Transactions.

@@ -108,8 +108,8 @@ class Records(AwaitedRecords, Awaits):
     at a time may read. Cancelling a read loses no record.
     """
 
-    def __await__(self) -> Any:
-        raise TypeError("consume is not awaited: write `async for record in client.consume(…)`")
+
+_consume = immediate(ClientFace[Records, Any, Any].consume)
 
 
 @adapted(awaited)
@@ -142,7 +142,7 @@ class Client(
         """Create a client; it connects at its first call. The arguments are those of `NebulaClient`."""
         self._host = AsyncioSession(*cluster(brokers, port, seeds, dict(settings)), tls_context(ssl_context))
 
-    consume = immediate(ClientFace[Records, Any, Any].consume)  # type: ignore[assignment, arg-type]
+    consume = _consume  # type: ignore[assignment]
 
     async def _records(self, host: ClientHost, begin: CoreCall[Consumer], timeout: float | None) -> Records:
         return Records(host, begin, timeout)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import fields
-from itertools import starmap
 from typing import TYPE_CHECKING, Any
 
 from nebula.client.checked_calls import made
@@ -50,7 +49,7 @@ def cluster(
     known = made(Settings, settings, list(OF_CLIENT), OF_CONSUME)
     if known.password and not known.user:
         raise InvalidArgument("there is a password, and no user: give both")
-    return [*addresses, *starmap(Address, seeds)], known
+    return [*addresses, *(address for pair in seeds for address in addresses_of(pair))], known
 
 
 def tls_context(value: Any) -> Any:

@@ -8,11 +8,14 @@ from __future__ import annotations
 
 import inspect
 import re
+import sys
 import time
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
 from dataclasses import fields
 from functools import wraps
 from itertools import chain, repeat
+from opcode import opmap, opname
+from types import FrameType
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, Protocol, TypeVar, cast, overload
 
 from nebula.client.core.arguments import REQUIRED, instead
@@ -182,6 +185,9 @@ def checked_call(method: F, run: Callable[[Any], Any] | None = None) -> F:
 
     @wraps(method)
     def call(self: Any, /, *args: Any, **more: Any) -> Any:
+        if run is at_once and _is_awaited(sys._getframe(1)):
+            hint = "; the client for asyncio is nebula.client.aio.Client" if isinstance(self, Blocks) else ""
+            raise TypeError(f"{method.__name__} gives its result without `await`{hint}")
         try:
             result = method(self, *(args if arguments is None else arguments(args, more)), **more)
             return result if run is None else run(result)
@@ -193,6 +199,14 @@ def checked_call(method: F, run: Callable[[Any], Any] | None = None) -> F:
             raise TypeError(f"{wrong}; {_advice(method, more)}") from None
 
     return cast(F, call)
+
+
+def _is_awaited(caller: FrameType) -> bool:
+    """Does the caller write `await` before its call? Python would complain only afterwards, when a record is published already."""
+    if not caller.f_code.co_flags & inspect.CO_COROUTINE:
+        return False
+    coming = caller.f_code.co_code[caller.f_lasti + 2 : caller.f_lasti + 32 : 2]
+    return next((each for each in coming if opname[each] != "CACHE"), None) == opmap["GET_AWAITABLE"]
 
 
 def _advice(method: Callable[..., Any], more: Mapping[str, Any]) -> str:

@@ -75,6 +75,10 @@ def either_order(poll: Callable[Concatenate[Any, P], T]) -> Callable[Concatenate
     return call
 
 
+_seek, _pause, _resume = immediate(RecordsFace.seek), immediate(RecordsFace.pause), immediate(RecordsFace.resume)
+_publish_later = fired(ClientFace[Any, Any, Any].publish_later, at_once)  # its future is the Deferred
+
+
 @adapted(fired)
 class Subscription(AwaitedRecords, Fires):
     """The consumer that `Client.consume` gives: call `poll`, or use ``async for`` in a coroutine. Such a loop ends when the reactor stops,
@@ -83,9 +87,7 @@ class Subscription(AwaitedRecords, Fires):
     It has the methods of the blocking client's `nebula.client.Records`; `poll`, `commit` and `close` return Deferreds.
     """
 
-    seek = immediate(RecordsFace.seek)  # type: ignore[assignment, arg-type]
-    pause = immediate(RecordsFace.pause)  # type: ignore[assignment, arg-type]
-    resume = immediate(RecordsFace.resume)  # type: ignore[assignment, arg-type]
+    seek, pause, resume = _seek, _pause, _resume  # type: ignore[assignment]
     _poll = fired(RecordsFace.poll)
 
     @either_order
@@ -131,7 +133,7 @@ class Client(
             )
         self._host = ReactorHost(reactor, *cluster(brokers, port, seeds, dict(settings)), tls)
 
-    publish_later = fired(ClientFace[Any, Any, Any].publish_later, at_once)  # type: ignore[assignment, arg-type]  # its future is the Deferred
+    publish_later = _publish_later  # type: ignore[assignment]
 
     async def _records(self, host: ClientHost, begin: CoreCall[Consumer], timeout: float | None) -> Subscription:
         records = Subscription(host, begin, None)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import random
+import socket
 import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -65,6 +66,8 @@ class ReactorHost(ClientHost):
         self._trigger: Any = None
         """What the reactor does for this client before it stops."""
         self.core = Core(self.loop, self, self, addresses, settings)
+        if self._watched is not None:  # a reactor of tests does the same in every process
+            self.core.cluster.name_process(socket.gethostname(), os.getpid())
 
     # What the face needs.
 

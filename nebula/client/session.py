@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import logging
+import os
+import socket
 import threading
 import time
 from collections.abc import Callable, Sequence
@@ -96,6 +98,7 @@ class ClientSession(ClientHost):
         self._tls = tls
         self.thread = IOThread(tls, lambda: lifetime.opened(self))
         self.core = Core(self.thread.loop, self.thread, self.thread, addresses, settings)
+        self.core.cluster.name_process(socket.gethostname(), os.getpid())
         self._forked = False
         self._unheard: list[BaseException] = []
         self._successor: ClientSession | None = None

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
 import pickle
 import subprocess
 import sys
 import traceback
+from dataclasses import make_dataclass
 from datetime import UTC, datetime
+from types import SimpleNamespace
 from typing import Any
 
 from twisted.internet.testing import MemoryReactorClock
@@ -17,7 +20,7 @@ from nebula.client import GroupRow, NebulaClient, Node, aio
 from nebula.client.core.building import Message, encoded
 from nebula.client.core.network import Address, addresses_of
 from nebula.client.deferred import Client
-from nebula.errors.client import ConnectionRefused, InvalidArgument, InvalidRecord, InvalidRequest
+from nebula.errors.client import ConnectionRefused, DeliveryTimeout, InvalidArgument, InvalidRecord, InvalidRequest
 
 ONE, TWO = Address("127.0.0.1", 7001), Address("127.0.0.1", 7002)
 NOBODY = "127.0.0.1:1"
@@ -41,7 +44,7 @@ class AddressTests(SynchronousTestCase):
         ]
         for form in forms:
             self.assertEqual(addresses_of(form), [ONE, TWO])
-        for form in ("127.0.0.1:7001", "127.0.0.1", ("127.0.0.1", 7001), ["127.0.0.1:7001"]):
+        for form in ("127.0.0.1:7001", "127.0.0.1", ("127.0.0.1", 7001), ("127.0.0.1", "7001"), ["127.0.0.1:7001"]):
             self.assertEqual(addresses_of(form), [ONE])
         self.assertEqual(addresses_of("127.0.0.1", 7001), [ONE])
         self.assertEqual(addresses_of("::1", 7001), [Address("::1", 7001)])
@@ -139,6 +142,29 @@ class SlipTests(SynchronousTestCase):
             with NebulaClient(seeds, first_contact=0.1) as client:
                 self.assertIn(f"nothing listens on {named}", self.said(ConnectionRefused, client.topics))
 
+    def test_a_short_timeout(self) -> None:
+        """If this failed, a web handler would not learn why its publish failed, and would answer 500 in an outage."""
+        with NebulaClient(NOBODY) as client:
+            error = self.assertRaises(DeliveryTimeout, client.publish, "a", "k", "v", timeout=0.5)
+        self.assertIn("the call's timeout; last error: ConnectionRefused: nothing listens on 127.0.0.1:1", str(error))
+        self.assertTrue(error.retriable)
+
+    def test_with_and_without_await(self) -> None:
+        """If this failed, who mixes up the clients would get Python's own words, and only after a record was published."""
+
+        async def slips(blocking: Any, awaited: Any) -> None:
+            with self.assertRaisesRegex(
+                TypeError, "publish gives its result without `await`; .* nebula.client.aio.Client"
+            ):
+                await blocking.publish("a", "k", "v")
+            with self.assertRaisesRegex(TypeError, "consume gives its result without `await`"):
+                await awaited.consume("a")
+            with self.assertRaisesRegex(TypeError, "read with `async for`"):
+                list(awaited.consume("a"))
+
+        with NebulaClient(NOBODY) as client:
+            asyncio.run(slips(client, aio.Client(NOBODY)))
+
     def test_a_short_traceback(self) -> None:
         """Broken: a newcomer would look for their own line among fifty of the library's."""
         with NebulaClient(NOBODY, first_contact=0.1) as client:
@@ -196,6 +222,14 @@ class JSONTests(SynchronousTestCase):
         for value in ({"order": 7, "name": "Zoë", "more": [1.5, None]}, [1, {"a": True}], {}):
             self.assertEqual(Message("t", 0, 0, 0, None, encoded(value, "value"), ()).json(), value)
         self.assertIsNone(Message("t", 0, 0, 0, None, None, ()).json())
+
+    def test_models(self) -> None:
+        """If this failed, a web handler could not publish what it has got."""
+        line = make_dataclass("Line", ["count", "model"])
+        model = SimpleNamespace(model_dump=lambda mode: {"mode": mode})
+        self.assertEqual(encoded(model, "value"), b'{"mode":"json"}')
+        self.assertEqual(encoded(line(2, [model]), "value"), b'{"count":2,"model":[{"mode":"json"}]}')
+        self.assertRaises(InvalidRecord, encoded, line, "value")
 
     def test_cells_of_a_data_frame(self) -> None:
         """If this failed, the rows of a table would be refused for their numbers, or published as something else."""

@@ -6,15 +6,19 @@ import asyncio
 import inspect
 from collections.abc import AsyncIterator, Callable
 from concurrent.futures import Future
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from functools import wraps
+from os import getpid
+from socket import gethostname
 from typing import Any
 
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import TestCase
 
 from nebula.client import NebulaClient, aio, deferred
-from nebula.errors import BufferFull, ClientClosed, CommitFailed, InvalidRecord, TransactionAborted
+from nebula.client.core import client as core
+from nebula.client.core import group, share_group
+from nebula.errors import BufferFull, ClientClosed, CommitFailed, InvalidRecord, NoSuchTopic, TransactionAborted
 from nebula.testing import Broker
 
 NUMBERS = [str(number) for number in range(20)]
@@ -164,6 +168,20 @@ class Contract:
         self.assertCountEqual(seen, NUMBERS)
 
     @program
+    async def test_a_loop_that_is_over(self: Any) -> None:
+        """If this failed, a loop that has ended by itself would keep partitions or jobs from the rest of its group for minutes."""
+        self.other.publish_many("jobs", [(number, number) for number in NUMBERS])
+        async with self.client() as client:
+            for protocol in ("classic", "consumer", "share"):
+                records = await got(client.consume("jobs", group=protocol, protocol=protocol, timeout=0.05))
+                seen: list[Any] = []
+                while len(seen) < len(NUMBERS):  # a loop may end before its first record
+                    seen += [record async for record in self.each(records)]
+                del records
+                self.assertEqual((await got(client.describe_group(protocol))).members, [])
+                self.assertEqual(sum(max(0, each.lag) for each in await got(client.group_lag(protocol))), 0)
+
+    @program
     async def test_dead_letters(self: Any) -> None:
         """If this failed, one bad record would stop a worker, or a good one would be set aside for a passing failure."""
         self.other.publish_many("out", [("k", "1"), ("k", "no JSON"), ("k", "3")])
@@ -206,6 +224,61 @@ class ThreadTests(Contract, TestCase):
     async def each(self, records: Any) -> AsyncIterator[Any]:
         for record in records:
             yield record
+
+    def test_an_iterator_that_is_kept(self) -> None:
+        """If this failed, a notebook's variable would keep records from the group, or its next loop would miss the new ones."""
+        self.patch(group, "REST_S", 0.2)
+        self.patch(share_group, "REST_S", 0.2)
+        client = self.broker.client(heartbeat_interval=0.1)
+        for protocol in ("classic", "share"):
+            topic = protocol
+            self.other.create_topic(topic, 1)
+            self.other.publish(topic, "k", "0")
+            kept = client.consume(topic, group=protocol, protocol=protocol, timeout=0.05)
+            while not list(kept):
+                pass
+            self.other.publish(topic, "k", "1")
+            with self.other.consume(topic, group=protocol, protocol=protocol, timeout=20) as others:
+                self.assertEqual(next(others).text(), "1")
+            self.other.publish(topic, "k", "2")
+            while not (found := [record.text() for record in kept]):
+                pass
+            self.assertEqual(found, ["2"])
+
+    def test_the_last_records(self) -> None:
+        """If this failed, `offset=-10` would give five records, or none, where a topic is written in transactions."""
+        client = self.broker.client(transactional_id="bills")
+        for number in range(12):
+            with suppress(ZeroDivisionError), client.transaction():
+                client.publish("out", "k", str(number))
+                1 / (number % 3)
+        committed = self.other.consume("out", timeout=PATIENCE)
+        wanted = [next(committed).text() for _ in range(8)]
+        with client.transaction():
+            client.publish_many("out", [("k", "open")] * 5)
+            for count in (1, 3, 8, 9, 100):
+                last = self.other.consume("out", offset=-count, until_end=True)
+                self.assertEqual([record.text() for record in last], wanted[-count:])
+
+    def test_members_say_where_they_run(self) -> None:
+        """If this failed, nobody could tell which worker of a group is slow."""
+        self.other.publish("out", "k", "v")
+        for client, name in (
+            (self.other, f"nebula-client@{gethostname()}:{getpid()}"),
+            (self.broker.client(client_id="a"), "a"),
+        ):
+            with client.consume("out", group="g", auto_commit=False) as records:
+                next(records)
+                self.assertEqual([each.client_id for each in client.describe_group("g").members], [name])
+
+    def test_a_topic_that_is_not_there(self) -> None:
+        """If this failed, a mistyped topic would look like a hang."""
+        self.patch(core, "NOTICE_S", 0.3)
+        client, said = self.broker.client(topic_wait=1), []
+        client.topics()
+        self.patch(client._core.cluster.environment, "warn", said.append)
+        self.assertRaises(NoSuchTopic, client.consume, "ordres")
+        self.assertEqual(said, ["there is no topic 'ordres'; waiting up to 1 s for it (topic_wait)"])
 
 
 class AsyncioTests(Contract, TestCase):

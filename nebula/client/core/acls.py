@@ -8,6 +8,7 @@ from typing import Any, NamedTuple
 from nebula.client.core.apis import CREATE_ACLS, DELETE_ACLS, DESCRIBE_ACLS
 from nebula.client.core.cluster import Cluster
 from nebula.errors.client import ClientError, from_kafka
+from nebula.field_texts import fields_in_help
 
 OPERATIONS = {
     "any": 1, "all": 2, "read": 3, "write": 4, "create": 5, "delete": 6, "alter": 7, "describe": 8, "cluster-action": 9,
@@ -25,6 +26,7 @@ THE_CLUSTER = "kafka-cluster"
 """The name of the one resource of the kind "cluster"."""
 
 
+@fields_in_help
 class Acl(NamedTuple):
     """One rule."""
 
@@ -44,17 +46,24 @@ class Acl(NamedTuple):
     """The address from which the client comes; * is any."""
 
 
+@fields_in_help
 class AclFilter(NamedTuple):
-    """Which rules are meant; None is any."""
+    """Which rules are meant."""
 
     principal: str | None = None
+    """User:alice; None is any."""
     operation: str = "any"
+    """As in `Acl`."""
     kind: str = "any"
+    """As in `Acl`."""
     name: str | None = None
+    """None is any."""
     pattern: str = "any"
     """"literal", "prefix", or "match": all rules that are about the resource `name`."""
     allow: bool | None = None
+    """Those that allow, those that deny, or with None both."""
     host: str | None = None
+    """None is any."""
 
 
 Wanted = AclFilter

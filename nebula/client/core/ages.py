@@ -8,6 +8,7 @@ from typing import Any
 from nebula.client.core.apis import FETCH
 from nebula.client.core.building import read
 from nebula.client.core.cluster import Cluster
+from nebula.client.core.offsets import fetch_body
 from nebula.client.core.positions import whole
 from nebula.errors.client import ClientError
 from nebula.model import InvalidBatch, TopicPartition
@@ -15,8 +16,6 @@ from nebula.records.batch import read_header
 
 PART = 64 << 10
 """Most bytes of one partition in an answer: usual batches fit. A larger batch is sent whole if it is the first in an answer."""
-ANSWER = 1 << 20
-"""Most bytes of one answer."""
 BUDGET = 16 << 20
 """Most bytes read from one leader, because a group may read thousands of partitions. The rest stays unknown."""
 
@@ -38,7 +37,9 @@ async def timestamps(
         budget = BUDGET
         while left and budget > 0 and cluster.loop.now < deadline:
             try:
-                answer = (await cluster.node(leader).call(FETCH, _body(left), cluster.timeout(deadline))).body
+                answer = (
+                    await cluster.node(leader).call(FETCH, fetch_body(left, PART), cluster.timeout(deadline))
+                ).body
             except ClientError:
                 break
             times, size = _times(answer, left)
@@ -48,17 +49,6 @@ async def timestamps(
             left = {place: offset for place, offset in left.items() if place not in times}
             budget -= size
     return found
-
-
-def _body(wanted: Mapping[TopicPartition, int]) -> dict[str, Any]:
-    topics: dict[str, list[dict[str, int]]] = {}
-    for place, offset in wanted.items():
-        row = {"partition": place.partition, "fetch_offset": offset, "partition_max_bytes": PART}
-        topics.setdefault(place.topic, []).append(row)
-    return {
-        "max_wait_ms": 0, "min_bytes": 0, "max_bytes": ANSWER, "isolation_level": 0, "session_epoch": -1, "rack_id": "",
-        "topics": [{"topic": name, "partitions": rows} for name, rows in topics.items()], "forgotten_topics_data": [],
-    }  # fmt: skip
 
 
 def _times(answer: dict[str, Any], wanted: Mapping[TopicPartition, int]) -> tuple[dict[TopicPartition, int], int]:

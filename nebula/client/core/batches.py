@@ -3,17 +3,25 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Protocol
+from typing import Any, Protocol, TypedDict
 
 from nebula.client.core.building import PlainRecord, build
 from nebula.client.core.loop import Loop
 from nebula.client.core.outgoing import Outgoing
 from nebula.client.core.promise import Promise
 from nebula.errors.client import ClientError
+from nebula.field_texts import fields_in_help
 from nebula.model import TopicPartition
 
-Published = dict[str, int]
-"""{"partition": p, "offset": o}; the offset is -1 if the broker does not report it (acks=0)."""
+
+@fields_in_help
+class Published(TypedDict):
+    """Where a record is stored."""
+
+    partition: int
+    """The number of its partition."""
+    offset: int
+    """Its place there; -1 if the broker does not report it (acks=0)."""
 
 
 class Target(Protocol):

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import json
+from collections import deque
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import fields, is_dataclass
 from datetime import UTC, datetime, timedelta
 from functools import cache
-from typing import Any, NamedTuple
+from typing import Any, ClassVar, NamedTuple, Protocol
 
 from nebula.errors.client import InvalidRecord
 from nebula.field_texts import fields_in_help
@@ -26,8 +28,20 @@ FAST_FROM = 16
 """Smallest batch, in records, for which compiled code is worth loading and calling."""
 
 
-RecordValue = str | bytes | Mapping[str, Any] | list[Any] | None
-"""What may be published as a value: str is stored as UTF-8, a dict or list as JSON, None as null."""
+class Dataclass(Protocol):
+    """An instance of any dataclass."""
+
+    __dataclass_fields__: ClassVar[dict[str, Any]]
+
+
+class PydanticModel(Protocol):
+    """An instance of any model of pydantic's."""
+
+    def model_dump(self, *, mode: str) -> Any: ...
+
+
+RecordValue = str | bytes | Mapping[str, Any] | list[Any] | Dataclass | PydanticModel | None
+"""What may be published as a value: str is stored as UTF-8, None as null, and all but bytes as JSON."""
 
 
 def encoded(thing: Any, what: str) -> bytes | None:
@@ -44,14 +58,28 @@ def encoded(thing: Any, what: str) -> bytes | None:
             raise InvalidRecord(f"a {what} cannot be written as UTF-8: {bad}") from None
     if isinstance(thing, bytes | bytearray | memoryview):
         return bytes(thing)
-    if what == "value" and isinstance(thing, dict | list):
+    if what == "value" and (isinstance(thing, Mapping | list) or _has_fields(thing)):
         return _as_json(thing)
-    hint = "; a value that is a dict or list is stored as JSON" if what == "value" else ""
+    hint = (
+        "; a value that is a dict or list is stored as JSON, as is a dataclass or a pydantic model"
+        if what == "value"
+        else ""
+    )
     raise InvalidRecord(f"a {what} has the type {type(thing).__name__}{hint}")
 
 
+def _has_fields(thing: Any) -> bool:
+    return not isinstance(thing, type) and (hasattr(thing, "model_dump") or is_dataclass(thing))
+
+
 def _plain(thing: Any) -> Any:
-    """A number or truth value of numpy, as the cells of a DataFrame are, in Python's own form. :raises TypeError: it is something else."""
+    """A model, a dataclass, or a number of numpy as the cells of a DataFrame are, as JSON takes it. :raises TypeError: it is none."""
+    if isinstance(thing, Mapping):
+        return dict(thing)
+    if _has_fields(thing):
+        if hasattr(thing, "model_dump"):
+            return thing.model_dump(mode="json")
+        return {each.name: getattr(thing, each.name) for each in fields(thing)}
     found = thing.item() if hasattr(thing, "dtype") and getattr(thing, "shape", None) == () else None
     if isinstance(found, bool | int | float):
         return found
@@ -79,7 +107,7 @@ def headers_of(headers: Any) -> Sequence[HeaderPair]:
             name.encode()
             made.append((name, encoded(content, "header")))
     except (TypeError, ValueError, AttributeError) as bad:
-        raise InvalidRecord(f"headers must be pairs of a name and a content: {bad}") from None
+        raise InvalidRecord(f"headers must be pairs of a name and a value: {bad}") from None
     return tuple(made)
 
 
@@ -112,7 +140,7 @@ class Message(NamedTuple):
     value: bytes | None
     """Its value, in UTF-8 if that was text, as JSON if it was a dict or list; None if it was null."""
     headers: tuple[HeaderPair, ...]
-    """Pairs of a name (str) and a content (bytes or None), in order. A name may come more than once."""
+    """Pairs of a name (str) and a value (bytes or None), in order. A name may come more than once."""
 
     @property
     def timestamp_ms(self) -> int:
@@ -220,13 +248,13 @@ class AbortedBatches:
     """Tells which batches belong to aborted transactions: those from a transaction's first offset to its abort marker."""
 
     def __init__(self, aborted: Sequence[dict[str, int]]) -> None:
-        self._left = sorted((row["first_offset"], row["producer_id"]) for row in aborted)
+        self._left = deque(sorted((row["first_offset"], row["producer_id"]) for row in aborted))
         self._open: set[int] = set()
 
     def covers(self, data: memoryview, at: int, header: Header) -> bool:
         """Does the batch belong to an aborted transaction? Must be called for the batches in order."""
         while self._left and self._left[0][0] < header.end_offset:
-            self._open.add(self._left.pop(0)[1])
+            self._open.add(self._left.popleft()[1])
         if not header.attributes & TRANSACTIONAL or header.producer_id not in self._open:
             return False
         if header.attributes & CONTROL:

@@ -90,7 +90,7 @@ class ClassicGroupConsumer(GroupConsumer):
         joined = await self.membership.join(owned)
         self.rebalances += 1
         if joined.counts is not None:
-            self._counts = {topic: n for topic, n in joined.counts.items() if topic in self.membership.topics}
+            self._counts = {topic: joined.counts[topic] for topic in self.membership.topics if topic in joined.counts}
         else:
             self._counts = None
         self._count_at = self._loop.now + RECOUNT_MISSING

@@ -34,6 +34,8 @@ from nebula.errors.client import ControllerUnavailable, InvalidArgument, NoSuchT
 from nebula.field_texts import fields_in_help
 from nebula.model import NebulaError, TopicPartition
 
+NOTICE_S = 1.0
+"""Seconds after which the log says that a consumer waits for its topic."""
 GroupProtocol = str
 """classic, consumer or share: how the members of a group learn what they read."""
 
@@ -177,9 +179,15 @@ class Core:
                 continue
             if not isinstance(each, GroupConsumer):
                 each.close()
-            elif each.coordinator.group == group:
+            elif each.coordinator.group == group and each.leave_if_dropped() is None:
                 each.dropped = False
                 self.loop.background(each.leave(self.settings.timeout, finished=False))
+
+    async def loops_left(self, group: str) -> None:
+        """Wait until the loops over this group that the program is done with have committed and left."""
+        members = [each for each in self._open if isinstance(each, GroupConsumer) and each.coordinator.group == group]
+        for leaving in filter(None, [each.leave_if_dropped() for each in members]):
+            await leaving
 
     def reader_of(self, record: Message) -> ReadPosition | None:
         """The position whose iterator has given this record to the program, and waits. May be called in any thread."""
@@ -201,7 +209,11 @@ class Core:
             return CoordinatedGroupConsumer(self.cluster, name, given.group, topics, assignor=assignor, **more)
         places: dict[TopicPartition, Start] = {}
         for topic in topics:
-            known = await self.cluster.topic(topic, deadline, partition=max(given.partitions or (0,)))
+            notice = self.loop.at(self.loop.now + NOTICE_S, self._tell_missing, topic)
+            try:
+                known = await self.cluster.topic(topic, deadline, partition=max(given.partitions or (0,)))
+            finally:
+                notice.cancel()
             wanted = range(len(known.leaders)) if given.partitions is None else given.partitions
             for number in wanted:
                 if not 0 <= number < len(known.leaders):
@@ -212,6 +224,13 @@ class Core:
         if given.end is not None:
             await made.end_at(given.end, deadline)
         return made
+
+    def _tell_missing(self, topic: str) -> None:
+        if isinstance(self.cluster.not_found.get(topic), NoSuchTopic):
+            seconds = self.settings.topic_wait
+            self.cluster.environment.warn(
+                f"there is no topic {topic!r}; waiting up to {seconds:g} s for it (topic_wait)"
+            )
 
     async def controller(self, deadline: float) -> Node:
         """The leader of the cluster. :raises ControllerUnavailable: there is none before the deadline."""

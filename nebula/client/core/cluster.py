@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from typing import Any, TypeVar
 
 from nebula.client.core.apis import CONTROLLED, DESCRIBE_CLUSTER, METADATA
@@ -90,29 +91,41 @@ class Cluster:
         self._asking: dict[tuple[str, ...] | None, Promise[None]] = {}
         self.met = False
         """Whether any node has ever answered."""
+        self.not_found: dict[str, ClientError] = {}
+        """Topics that somebody waits for, with what the last try has met."""
+        self.member_name = settings.client_id
+        """The client id as groups hear it."""
         self._used: set[str] = set()
         """Topics that were asked for by name. The client refreshes them every `metadata_max_age`."""
         self._renewal: LoopTimer | None = None
 
     # Connections.
 
-    def connection(self, address: Address, lane: str = "main") -> Connection:
+    def connection(self, address: Address, lane: str = "main", member: bool = False) -> Connection:
         """The connection to `address` for one purpose (`lane`); a new one if there is none.
 
-        Each purpose has a connection of its own, so that a fetch that waits for records does not delay a publish.
+        Each purpose has a connection of its own, so that a fetch that waits for records does not delay a publish. That of a
+        `member` to its group says `member_name`.
         """
         if self.closed:
             raise ClientClosed()
         found = self._connections.get((address, lane))
         if found is None or found.closed is not None:
-            found = Connection(self.loop, self._network, address, self.settings, self._late, lambda: self.met)
+            settings = replace(self.settings, client_id=self.member_name) if member else self.settings
+            found = Connection(self.loop, self._network, address, settings, self._late, lambda: self.met)
             self._connections[address, lane] = found
             found.ready.then(lambda made: self._tried(address, made.error))
         return found
 
+    def name_process(self, host: str, process: int) -> None:
+        """Members whose program has chosen no client id say where they run. Other requests keep the id, for quotas go by it."""
+        if self.settings.client_id == Settings().client_id:
+            self.member_name = f"{self.settings.client_id}@{host}:{process}"
+
     def drop(self, lanes: Iterable[str]) -> None:
         """Close the connections of lanes that are not used any more."""
-        for key in [key for key in self._connections if key[1] in set(lanes)]:
+        unused = set(lanes)
+        for key in [key for key in self._connections if key[1] in unused]:
             self._connections.pop(key).close()
 
     def _tried(self, address: Address, error: BaseException | None) -> None:
@@ -339,14 +352,23 @@ class Cluster:
                 raise NotRetried(error)
             raise error
 
+        async def noted() -> KnownTopic:
+            try:
+                return await ask()
+            except ClientError as failed:
+                self.not_found[name] = failed
+                raise
+
         try:
-            return await self.retried(f"finding topic {name!r}", ask, deadline)
+            return await self.retried(f"finding topic {name!r}", noted, deadline)
         except NotRetried as gone:
             raise gone.error from None
         except TimedOut as late:
             if isinstance(late.__cause__, NoSuchTopic):  # this says more than that time is over
                 raise late.__cause__ from None
             raise
+        finally:
+            self.not_found.pop(name, None)
 
     def where(self) -> str:
         """The cluster's addresses, for messages."""

@@ -48,9 +48,10 @@ class Coordinator:
             answer = (await self.cluster.any_node(FIND_COORDINATOR, body, deadline)).body
             if answer["error_code"]:
                 what = f"finding the coordinator of {self.kind[1]} {self.group!r}"
+                what += f": {answer['error_message']}" if answer.get("error_message") else ""
                 raise self.cluster.refusal(answer["error_code"], what, *self.kind[2:], self.group)
             self._address = Address(answer["host"], answer["port"])
-        return self.cluster.connection(self._address, self._lane(lane))
+        return self.cluster.connection(self._address, self._lane(lane), member=lane == "group")
 
     def _lane(self, lane: str) -> str:
         return f"{lane} of {self.group} {self._user}"

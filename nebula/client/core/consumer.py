@@ -68,6 +68,8 @@ class Consumer:
         """When the program last asked for records."""
         self.came_back = False
         """The program has asked for the next record since the core last looked. Set from any thread; the core then updates `polled_at`."""
+        self.loop_over = False
+        """The program's loop has ended by itself, and it has asked for nothing since."""
         self.dropped = False
         """The program has let go of its iterator, as a loop does at its end, and cannot read on. Set from any thread."""
 
@@ -100,6 +102,7 @@ class Consumer:
     def seek(self, place: TopicPartition, start: Start) -> None:
         """Continue from another offset. :raises NotAssigned: this consumer does not read the partition."""
         self.position(place).seek(start)
+        self.loop_over = False
         self._fetcher.pump_soon()
 
     def pause(self, places: Iterable[TopicPartition], paused: bool = True) -> None:
@@ -120,7 +123,7 @@ class Consumer:
         :raises OffsetOutOfRange: a partition does not hold the next offset. :raises ClientError: another error stops the consumer.
         """
         self._check()
-        self.polled_at = self._loop.now
+        self.polled_at, self.loop_over = self._loop.now, False
         positions = list(self.positions.values())
         if mark:
             for each in positions:
@@ -183,6 +186,8 @@ class Consumer:
             if deadline is not None:
                 if self._loop.now >= deadline:
                     waiting.cancel()
+                    if not mark:
+                        self._loop_ends()
                     return []
                 timer = self._loop.at(deadline, waiting.resolve, None)
                 try:
@@ -194,6 +199,10 @@ class Consumer:
                         self._waiting.remove(waiting)
             else:
                 await waiting
+
+    def _loop_ends(self) -> None:
+        """No record has come for as long as the program's loop waits. It has processed all others."""
+        self.loop_over = True
 
     def give_back(self, records: list[Message]) -> None:
         """Read these records again: they came just as the program stopped waiting for them, and it has not got them."""

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from nebula.client.core.building import Message
 from nebula.client.core.client import Consume, Core
 from nebula.client.core.transactions import TransactionPhase
-from nebula.errors.client import ClientError, TimedOut
+from nebula.errors.client import ClientError, DeliveryError, TimedOut
 
 if TYPE_CHECKING:
     from nebula.client.core.positions import ReadPosition
@@ -44,7 +44,8 @@ class Rules(NamedTuple):
         Either seconds to wait, after which the record is given to the program again. Or the arguments with which `publish` sets it aside.
         Or None: the error does not count, and is to be raised.
         """
-        if not isinstance(error, self.errors) or (isinstance(error, ClientError) and error.retriable):
+        outage = isinstance(error, DeliveryError) or (isinstance(error, ClientError) and error.retriable)
+        if not isinstance(error, self.errors) or outage:
             return None
         transactions = core.producer.transactions
         if transactions is not None and transactions.phase is not TransactionPhase.OPEN:

@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Protocol
 
 from nebula.client.core.backoff import Backoff
+from nebula.client.core.building import Message
 from nebula.client.core.cluster import Cluster
 from nebula.client.core.commits import CommittedOffset, Coordinator, commit, fetch_committed
 from nebula.client.core.consumer import Consumer
@@ -44,6 +45,10 @@ IDLE_COMMIT = 1.0
 """How soon a member that waits for records commits, in seconds, so that a group that has read everything is not shown as behind."""
 LAST_COMMIT = 3.0
 """Most seconds that a rebalance or a close waits for the last automatic commit."""
+DROP_S, REST_S = 0.05, 2.0
+"""Seconds after the end of its loop until a member leaves: if the program has let go of it, and if it may still begin another loop."""
+RETURN_S = 10.0
+"""Most seconds that such a loop waits for its partitions, before its own timeout begins."""
 RebalanceListener = Callable[[list[TopicPartition], list[TopicPartition]], object]
 
 
@@ -108,6 +113,9 @@ class GroupConsumer(Consumer):
         self._in_transaction = False
         self._transaction_over: Promise[None] | None = None
         """A rebalance waits for this."""
+        self._rested = False
+        """It has left the group after its loop, and has not read since."""
+        self._leaving: Promise[None] | None = None
         self._backoff = Backoff(cluster.settings, cluster.environment)
         self._task = self._loop.background(self._live())
 
@@ -149,18 +157,49 @@ class GroupConsumer(Consumer):
     def _idle_too_long(self) -> bool:
         if self.came_back:
             self.came_back, self.polled_at = False, self._loop.now
-        late = self._loop.now - self.polled_at > self._cluster.settings.max_poll_interval
+        limit = REST_S if self._may_rest() else self._cluster.settings.max_poll_interval
+        late = self._loop.now - self.polled_at >= limit
         return late and not self._waiting and self.membership.joined
 
     async def _give_up_slow(self) -> None:
         """Leave the group until the program polls again."""
+        rests = self._rested = self._may_rest()
         await self._commit_done(LAST_COMMIT)
         await self.membership.leave()
         self._lose()
+        if rests:
+            while self.loop_over and self.closed is None:
+                await self._loop.sleep(4 * DROP_S)
+            return
         self.fail(PollTooRare(f"the program did not poll for {self._cluster.settings.max_poll_interval:g} s"))
         since = self.polled_at
         while self.polled_at == since and self.closed is None:
             await self._loop.sleep(self._cluster.settings.retry_max)
+
+    # The end of the program's loop. Others in the group shall not wait for a member that nobody reads.
+
+    def _loop_ends(self) -> None:
+        super()._loop_ends()
+        self._loop.at(self._loop.now + DROP_S, self.leave_if_dropped)
+
+    def leave_if_dropped(self) -> Promise[None] | None:
+        """Leave for good if the program has let go of a loop that is over. The promise is resolved after that."""
+        if self._leaving is None and self.dropped and self.loop_over:
+            self._leaving = self._loop.background(self.leave(self._cluster.settings.timeout))
+        return self._leaving
+
+    def _may_rest(self) -> bool:
+        """Can it leave until the program reads again, and then go on as if it had stayed?"""
+        stays = self.membership.instance is not None or any(each.paused for each in self.positions.values())
+        return self.loop_over and not stays and (self.dropped or self._auto_commit or not self._todo(done=False))
+
+    async def records(self, most: int, timeout: float | None, mark: bool = True) -> list[Message]:
+        """As in `Consumer`. A loop with a short timeout must not end while the member comes back to its group."""
+        self.loop_over, self.polled_at = False, self._loop.now
+        rested, self._rested, until = self._rested, False, self._loop.now + RETURN_S
+        while rested and not mark and not self.positions and self.closed is None and self._loop.now < until:
+            await self._loop.sleep(DROP_S)
+        return await super().records(most, timeout, mark)
 
     # Rebalances.
 
@@ -189,7 +228,7 @@ class GroupConsumer(Consumer):
 
     def _take_over(self, places: Sequence[TopicPartition], starts: Mapping[TopicPartition, Start]) -> None:
         """Read exactly these partitions. Those that are read already keep their position; the others begin at `starts`."""
-        gone = [each for place, each in self.positions.items() if place not in places]
+        gone = [self.positions[place] for place in self.positions.keys() - set(places)]
         self._taken_away = self._taken_away or self._has_in_hand(gone)
         self.assign({place: starts.get(place, self._start) for place in places}, self._reset)
         self._committed = {place: offset for place, offset in self._committed.items() if place in self.positions}

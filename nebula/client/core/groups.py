@@ -165,7 +165,9 @@ class GroupCalls:
         """
         info = await self.describe(name, deadline)
         found = [each for each in info.members if member == each.id]
-        found = found or [each for each in info.members if member in (each.instance, each.client_id)]
+        found = found or [
+            each for each in info.members if member in (each.instance, each.client_id, each.client_id.partition("@")[0])
+        ]
         if len(found) != 1:
             known = ", ".join(each.id for each in found or info.members) or "none"
             text = f"{len(found)} members of group {name!r} are called" if found else f"group {name!r} has no member"

@@ -62,7 +62,7 @@ def addresses_of(brokers: Brokers, port: int | None = None) -> list[Address]:
             ' "127.0.0.1:7001,127.0.0.1:7002", or a list of such texts'
         )
     each: Any = tuple(brokers)
-    if len(each) == 2 and isinstance(each[0], str) and isinstance(each[1], int):
+    if len(each) == 2 and isinstance(each[0], str) and (isinstance(each[1], int) or str(each[1]).strip().isdecimal()):
         return [_address(*each)]
     found = [address for one in each for address in addresses_of(one)]
     if not found:
@@ -71,7 +71,7 @@ def addresses_of(brokers: Brokers, port: int | None = None) -> list[Address]:
 
 
 def _address(host: str, port: int) -> Address:
-    if not 0 < int(port) < 65536:
+    if not 0 < int(port) < 65536:  # it may be a str, as from an environment variable
         raise InvalidArgument(f"{port} is not a port")
     return Address(host[1:-1] if host.startswith("[") and host.endswith("]") else host, int(port))
 

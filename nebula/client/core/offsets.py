@@ -5,16 +5,23 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from nebula.client.core.apis import LIST_OFFSETS
+from nebula.client.core.apis import FETCH, LIST_OFFSETS
+from nebula.client.core.building import read
 from nebula.client.core.cluster import Cluster
+from nebula.client.core.connection import Connection
+from nebula.client.core.positions import whole
 from nebula.client.core.starts import Start, time_hint
-from nebula.errors.client import ClientError, InvalidArgument, from_kafka
-from nebula.model import TopicPartition
+from nebula.errors.client import ClientError, InvalidArgument, OffsetOutOfRange, from_kafka
+from nebula.model import InvalidBatch, TopicPartition
 
 LATEST, EARLIEST = -1, -2
 BY_NAME = {"earliest": EARLIEST, "latest": LATEST}
 GLANCE_S = 3.0
 """Seconds before checking again whether a partition still exists: a little longer than an election."""
+ANSWER = 1 << 20
+"""Most bytes of one answer to a fetch."""
+SIDE_BY_SIDE = 16
+"""Partitions whose last records are counted at the same time."""
 OffsetAndTime = tuple[int, int]
 """An offset, and the timestamp of its record. Both are -1 if no record is that late."""
 
@@ -79,13 +86,74 @@ async def offsets_at(
                 more[place] = LATEST  # no record is so young
     _check_offsets(wanted.values(), max((offset for offset, _time in first.values()), default=0))
     if more:
+        patience, counted = deadline - cluster.loop.now, []
         for place, (offset, _time) in (await list_offsets(cluster, more, deadline, isolation)).items():
             start, end = wanted[place], first[place][0]
-            if isinstance(start, int):
-                known[place] = max(offset, min(end, start if start >= 0 else end + start))
-            else:
+            if not isinstance(start, int):
                 known[place] = offset
+            elif start >= 0 or end + start <= offset:
+                known[place] = max(offset, min(end, start))
+            else:
+                counted.append((place, range(offset, end), -start))
+
+        async def count() -> None:
+            while counted:
+                place, held, records = counted.pop()
+                known[place] = await _before_the_last(cluster, place, held, records, isolation, patience)
+
+        for counting in [cluster.loop.spawn(count()) for _ in range(min(len(counted), SIDE_BY_SIDE))]:
+            await counting
     return known
+
+
+async def _before_the_last(
+    cluster: Cluster, place: TopicPartition, held: range, count: int, isolation: int, patience: float
+) -> int:
+    """The offset from which `count` records can be read. Markers, aborted and compacted records take offsets too, so it looks.
+
+    :param patience: seconds for each request.
+    """
+
+    async def fetch(connection: Connection) -> dict[str, Any]:
+        body = fetch_body({place: at}, cluster.settings.partition_fetch_bytes, isolation)
+        answer = (await connection.call(FETCH, body, cluster.settings.request_timeout)).body
+        row: dict[str, Any] = answer if answer.get("error_code") else answer["responses"][0]["partitions"][0]
+        if row["error_code"]:
+            raise cluster.refusal(row["error_code"], f"fetching from {place}", "READ", "TOPIC", place.topic)
+        return row
+
+    end, step = held.stop, count
+    while end > held.start:
+        at = begin = max(held.start, end - step)
+        found: list[int] = []
+        while at < end:
+            try:
+                row = await cluster.leader_call(place, fetch, cluster.loop.now + patience)
+                data = row["records"] or memoryview(b"")
+                size, after = whole(data)
+                records = read(data[:size], at, place, row.get("aborted_transactions") or ())
+            except OffsetOutOfRange:  # deleted meanwhile
+                return (await list_offsets(cluster, {place: EARLIEST}, cluster.loop.now + patience))[place][0]
+            except InvalidBatch:  # whoever reads there hears of it
+                return begin
+            found += [record.offset for record in records if record.offset < end]
+            at = after if after > at else end
+        if len(found) >= count:
+            return found[-count]
+        count, end, step = count - len(found), begin, 2 * step
+    return held.start
+
+
+def fetch_body(wanted: Mapping[TopicPartition, int], part: int, isolation: int = 0) -> dict[str, Any]:
+    """A fetch that does not wait, for at most `part` bytes from each of these offsets."""
+    topics: dict[str, list[dict[str, int]]] = {}
+    for place, offset in wanted.items():
+        row = {"partition": place.partition, "fetch_offset": offset, "partition_max_bytes": part}
+        topics.setdefault(place.topic, []).append(row)
+    return {
+        "max_wait_ms": 0, "min_bytes": 0, "max_bytes": ANSWER, "isolation_level": isolation, "session_epoch": -1, "rack_id": "",
+        "topics": [{"topic": name, "partitions": rows} for name, rows in topics.items()], "forgotten_topics_data": [],
+    }  # fmt: skip
 
 
 def _check_offsets(starts: Iterable[Start], highest: int) -> None:

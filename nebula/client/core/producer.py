@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Iterable
 from typing import Any
 
@@ -41,7 +42,7 @@ class Producer:
         self._unrouted: dict[str, list[UnroutedRecord]] = {}
         """Records of topics whose partitions are not known yet, in order."""
         self._held = 0
-        self._room: list[tuple[int, Promise[None]]] = []
+        self._room: deque[tuple[int, Promise[None]]] = deque()
         self._flushes: list[Promise[None]] = []
         self._alarm = Alarm(cluster.loop, self.pump_soon)
         self._asked = False
@@ -271,12 +272,13 @@ class Producer:
 
     def give_up(self, promise: Publication | Publications, seconds: float) -> None:
         """The caller's time is over. What was not sent yet is withdrawn, so it is certainly not stored; the rest may be."""
-        unsent, error = self.withdraw(promise.topic, promise), self._sender.last_error
-        left = [index for index in range(promise.count) if index not in unsent]
+        unsent = self.withdraw(promise.topic, promise)
+        error = self._cluster.not_found.get(promise.topic) or self._sender.last_error
+        left = sorted(set(range(promise.count)) - set(unsent))
         for kind, indices in ((DeliveryTimeout, unsent), (DeliveryUnknown, left)):
             for index in indices:
                 self.spoil(kind())
-                text = f"{counted(len(indices), 'record')} for {promise.topic} waited {seconds:g} s"
+                text = f"{counted(len(indices), 'record')} for {promise.topic} waited {seconds:g} s, the call's timeout"
                 promise.failed(index, kind(text + (f"; last error: {brief(error)}" if error is not None else "")))
 
     # Settling them.
@@ -307,7 +309,7 @@ class Producer:
     def _release(self, size: int) -> None:
         self._held -= size
         while self._room and self._fits(self._room[0][0]):
-            self._room.pop(0)[1].resolve(None)
+            self._room.popleft()[1].resolve(None)
         if self._flushes and not self._held:
             flushes, self._flushes = self._flushes, []
             for promise in flushes:

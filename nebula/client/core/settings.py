@@ -26,7 +26,7 @@ class Settings:
     """The settings of a client: keyword arguments of all three. Times are in seconds, sizes in bytes."""
 
     client_id: str = "nebula-client"
-    """Shown in the broker's logs and in `nebula group describe`."""
+    """Shown in the broker's logs and in `nebula group describe`. To the default, members of groups add "@HOST:PID"."""
 
     user: str = ""
     """The user's name, where the broker wants to know who asks."""

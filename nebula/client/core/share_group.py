@@ -17,6 +17,7 @@ from nebula.client.core.commits import Coordinator
 from nebula.client.core.consumer import MOST, Consumer
 from nebula.client.core.coordinated_group import CoordinatedGroupConsumer
 from nebula.client.core.coordinated_membership import CoordinatedMembership
+from nebula.client.core.group import REST_S
 from nebula.client.core.positions import ReadPosition
 from nebula.client.core.promise import Promise
 from nebula.client.core.share_sessions import MOST_AT_ONCE, REJECT, RELEASE, ShareFetcher, SharePosition
@@ -51,6 +52,16 @@ class ShareGroupConsumer(CoordinatedGroupConsumer):
     def wait(self) -> Promise[None]:
         """As in `Consumer`. What the program has processed is told with the question for more."""
         return Consumer.wait(self)
+
+    def _loop_ends(self) -> None:
+        super()._loop_ends()
+        self._shares.most = 0  # a record that it took now would wait for the next loop
+        self._loop.at(self._loop.now + REST_S, self._beat_soon)
+
+    def _lose(self) -> None:
+        super()._lose()
+        if self._rested:
+            self._shares.end_sessions()
 
     async def _starts(self, places: Sequence[TopicPartition]) -> dict[TopicPartition, Start]:
         return {}  # the leaders know what is to be read

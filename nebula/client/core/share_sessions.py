@@ -156,14 +156,24 @@ class ShareFetcher:
             self._loop.soon(self._pump)
 
     def close(self) -> None:
-        """With their connections, the sessions end. Others get what the program has not processed."""
         self.closed = True
         self._renewal.at(float("inf"))
+        self.end_sessions()
+
+    def end_sessions(self) -> None:
+        """With their connections, the sessions end. Others get what the program has not processed."""
+        for session in self._sessions.values():
+            session.reset()
         self._cluster.drop([self._lane])
 
     def _pump(self) -> None:
         self._asked = False
-        if self.closed or self._cluster.closed or not all(each.finished for each in self.positions.values()):
+        if (
+            self.closed
+            or self._cluster.closed
+            or not self.most
+            or not all(each.finished for each in self.positions.values())
+        ):
             return
         count, since = self._given
         if count:

@@ -82,7 +82,7 @@ def seconds(name: str, value: Any) -> float:
     return min(max(value, 0.0), LONGEST_S)
 
 
-def text(name: str, value: Any, wanted: str = "a text") -> str:
+def text(name: str, value: Any, wanted: str = "a str") -> str:
     """A text that can be sent. What is derived from str, such as a member of an Enum, becomes a plain str."""
     if not isinstance(value, str):
         raise refused(name, value, wanted)
@@ -167,7 +167,7 @@ def texts(name: str, value: Any) -> list[str]:
         found = [text(name, each) for each in value]
         if found:
             return found
-    return [text(name, value, "a text, or several")]
+    return [text(name, value, "a str, or several")]
 
 
 def partition_name(name: str, value: Any) -> TopicPartition:
