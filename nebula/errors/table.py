@@ -59,7 +59,7 @@ NEB-1104 TopicExists kafka 36
   do: Use it, or delete it first: `nebula topic delete TOPIC --yes`.
 NEB-1105 InvalidPartitions kafka 37
   what: The number of partitions is below 1, too high for the topic or the cluster, or not more than the topic has.
-  do: Ask for more partitions than the topic has. Partitions are never removed.
+  do: Ask for a number that the message allows. A topic that exists can get more partitions, never fewer.
 NEB-1106 InvalidReplication kafka 38 39
   what: The topic would need more replicas than there are nodes, or replicas on nodes that do not exist.
   do: Ask for no more replicas than there are nodes, or for no number, or start more nodes: `nebula members`.
@@ -275,7 +275,7 @@ NEB-3017 MadeBeforeFork
   do: Begin it again in the child process: call `consume` there, or publish the record there if the parent does not.
 NEB-3101 UnsupportedByBroker kafka 35 76
   what: The broker does not support this request, or no version of it that this client speaks.
-  do: Use a newer broker.
+  do: Upgrade the brokers. Nebula has what is new once all nodes run the new release, and `nebula upgrade` was typed.
 NEB-3102 InvalidRequest kafka 42 21 114 115 44 57 64 91 92 93 95 102 105 121 124 128 130
   what: The broker refused the request as not valid.
   do: Read the reason in the message. If it is not about something that you passed to the client, report it.
@@ -318,12 +318,12 @@ NEB-3114 RightsOff kafka 54
 NEB-3201 RecordTooLarge kafka 10 18
   what: A record, or the batch that carries it, is larger than the topic accepts (max.message.bytes).
   do: Publish smaller records or fewer at once, compress them, or raise the topic's max.message.bytes.
-NEB-3202 DeliveryTimeout
+NEB-3202 DeliveryTimeout again
   what: The record could not be delivered in time: it is not stored.
-  do: See which nodes run (`nebula members`), then publish it again. Allow more time with delivery_timeout=….
+  do: See which nodes run (`nebula members`), then publish it again. Allow more time: the call's timeout=…, or delivery_timeout=….
 NEB-3203 DeliveryUnknown
   what: The record was sent, but no clear answer came in time: it may or may not be stored.
-  do: Check whether it is in the topic before you publish it again. Allow more time with delivery_timeout=….
+  do: Check whether it is in the topic before you publish it again. Allow more time: the call's timeout=…, or delivery_timeout=….
 NEB-3204 BufferFull again
   what: More bytes wait to be sent than buffer_bytes allows.
   do: Wait for room (`client.room()`), publish slower, or raise buffer_bytes.

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import inspect
 from collections.abc import AsyncIterator, Callable
 from concurrent.futures import Future
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager
 from functools import wraps
 from os import getpid
 from socket import gethostname
@@ -173,10 +174,10 @@ class Contract:
         self.other.publish_many("jobs", [(number, number) for number in NUMBERS])
         async with self.client() as client:
             for protocol in ("classic", "consumer", "share"):
-                records = await got(client.consume("jobs", group=protocol, protocol=protocol, timeout=0.05))
-                seen: list[Any] = []
-                while len(seen) < len(NUMBERS):  # a loop may end before its first record
-                    seen += [record async for record in self.each(records)]
+                records, seen = await got(client.consume("jobs", group=protocol, protocol=protocol)), []
+                while batch := await got(records.poll(timeout=PATIENCE if len(seen) < len(NUMBERS) else 0.01)):
+                    seen += batch
+                self.assertEqual(len(seen), len(NUMBERS))
                 del records
                 self.assertEqual((await got(client.describe_group(protocol))).members, [])
                 self.assertEqual(sum(max(0, each.lag) for each in await got(client.group_lag(protocol))), 0)
@@ -235,8 +236,7 @@ class ThreadTests(Contract, TestCase):
             self.other.create_topic(topic, 1)
             self.other.publish(topic, "k", "0")
             kept = client.consume(topic, group=protocol, protocol=protocol, timeout=0.05)
-            while not list(kept):
-                pass
+            self.assertEqual(len(kept.poll(timeout=PATIENCE)) + len(list(kept)), 1)
             self.other.publish(topic, "k", "1")
             with self.other.consume(topic, group=protocol, protocol=protocol, timeout=20) as others:
                 self.assertEqual(next(others).text(), "1")
@@ -249,7 +249,7 @@ class ThreadTests(Contract, TestCase):
         """If this failed, `offset=-10` would give five records, or none, where a topic is written in transactions."""
         client = self.broker.client(transactional_id="bills")
         for number in range(12):
-            with suppress(ZeroDivisionError), client.transaction():
+            with contextlib.suppress(ZeroDivisionError), client.transaction():
                 client.publish("out", "k", str(number))
                 1 / (number % 3)
         committed = self.other.consume("out", timeout=PATIENCE)

@@ -69,7 +69,7 @@ class Consumer:
         self.came_back = False
         """The program has asked for the next record since the core last looked. Set from any thread; the core then updates `polled_at`."""
         self.loop_over = False
-        """The program's loop has ended by itself, and it has asked for nothing since."""
+        """The program has waited for records in vain, and has asked for nothing since."""
         self.dropped = False
         """The program has let go of its iterator, as a loop does at its end, and cannot read on. Set from any thread."""
 
@@ -186,8 +186,7 @@ class Consumer:
             if deadline is not None:
                 if self._loop.now >= deadline:
                     waiting.cancel()
-                    if not mark:
-                        self._loop_ends()
+                    self._loop_ends(polls=mark)
                     return []
                 timer = self._loop.at(deadline, waiting.resolve, None)
                 try:
@@ -200,9 +199,11 @@ class Consumer:
             else:
                 await waiting
 
-    def _loop_ends(self) -> None:
-        """No record has come for as long as the program's loop waits. It has processed all others."""
+    def _loop_ends(self, polls: bool) -> None:
+        """No record has come for as long as the program waits, and it has processed all others. One that `polls` may well ask again."""
         self.loop_over = True
+        for each in self.positions.values():
+            each.done = each.handed
 
     def give_back(self, records: list[Message]) -> None:
         """Read these records again: they came just as the program stopped waiting for them, and it has not got them."""

@@ -16,6 +16,7 @@ from nebula.client.core.building import Message
 from nebula.client.core.cluster import Cluster
 from nebula.client.core.commits import CommittedOffset, Coordinator, commit, fetch_committed
 from nebula.client.core.consumer import Consumer
+from nebula.client.core.loop import Alarm
 from nebula.client.core.positions import ReadPosition
 from nebula.client.core.promise import Promise
 from nebula.client.core.starts import Start
@@ -113,6 +114,8 @@ class GroupConsumer(Consumer):
         self._in_transaction = False
         self._transaction_over: Promise[None] | None = None
         """A rebalance waits for this."""
+        self._polls = False
+        self._after_loop = Alarm(self._loop, self._loop_stays_over)
         self._rested = False
         """It has left the group after its loop, and has not read since."""
         self._leaving: Promise[None] | None = None
@@ -169,6 +172,7 @@ class GroupConsumer(Consumer):
         self._lose()
         if rests:
             while self.loop_over and self.closed is None:
+                self.leave_if_dropped()
                 await self._loop.sleep(4 * DROP_S)
             return
         self.fail(PollTooRare(f"the program did not poll for {self._cluster.settings.max_poll_interval:g} s"))
@@ -178,9 +182,13 @@ class GroupConsumer(Consumer):
 
     # The end of the program's loop. Others in the group shall not wait for a member that nobody reads.
 
-    def _loop_ends(self) -> None:
-        super()._loop_ends()
-        self._loop.at(self._loop.now + DROP_S, self.leave_if_dropped)
+    def _loop_ends(self, polls: bool) -> None:
+        super()._loop_ends(polls)
+        self._polls = polls
+        self._after_loop.at(self._loop.now + DROP_S)
+
+    def _loop_stays_over(self) -> None:
+        self.leave_if_dropped()
 
     def leave_if_dropped(self) -> Promise[None] | None:
         """Leave for good if the program has let go of a loop that is over. The promise is resolved after that."""
@@ -190,8 +198,10 @@ class GroupConsumer(Consumer):
 
     def _may_rest(self) -> bool:
         """Can it leave until the program reads again, and then go on as if it had stayed?"""
-        stays = self.membership.instance is not None or any(each.paused for each in self.positions.values())
-        return self.loop_over and not stays and (self.dropped or self._auto_commit or not self._todo(done=False))
+        if not self.loop_over or self.dropped:
+            return self.loop_over
+        stays = self._polls or self.membership.instance is not None or any(p.paused for p in self.positions.values())
+        return not stays and (self._auto_commit or not self._todo(done=False))
 
     async def records(self, most: int, timeout: float | None, mark: bool = True) -> list[Message]:
         """As in `Consumer`. A loop with a short timeout must not end while the member comes back to its group."""

@@ -53,10 +53,11 @@ class ShareGroupConsumer(CoordinatedGroupConsumer):
         """As in `Consumer`. What the program has processed is told with the question for more."""
         return Consumer.wait(self)
 
-    def _loop_ends(self) -> None:
-        super()._loop_ends()
-        self._shares.most = 0  # a record that it took now would wait for the next loop
-        self._loop.at(self._loop.now + REST_S, self._beat_soon)
+    def _loop_stays_over(self) -> None:
+        super()._loop_stays_over()
+        if self._may_rest():
+            self._shares.most = 0  # a record that it took now would wait for the next loop
+            self._loop.at(self._loop.now + REST_S, self._beat_soon)
 
     def _lose(self) -> None:
         super()._lose()
