@@ -10,10 +10,13 @@ from __future__ import annotations
 import random
 import sys
 from array import array
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+from longtests.tables.test_batches import rows_by, some_batches
 from nebula.kernel import reference
+from tests.fuzzing.inputs import mutated
 from tests.kernel.publishes import stream
 from tests.kernel.test_kernel import loaded, some_run
 from tests.kernel.test_take import taken, taken_of_all
@@ -49,6 +52,11 @@ def compare(kernel: Any, rng: random.Random, seed: int) -> None:
     whole = array("B", run[: reference.follow(run, 5, 3, 0)[0]])
     pairs["remember"] = [remembered(each, whole) for each in (kernel, reference)]
     remembered(kernel, run)  # what is no run may be refused later than in Python, but nothing is read behind it
+    some = array("B", damaged(rng, some_batches(rng)))
+    pairs["columns"] = [rows_by(each, some) for each in (kernel, None)]
+    kernel.columns(array("B", mutated(rng, [bytes(some), b"\0"])), 0, 1 << 62, False)
+    with suppress(ValueError):
+        kernel.json_lines(array("i", (rng.randint(-1, len(some) + 1) for _ in range(rng.randrange(4)))), some)
     if seed % MANY == 0:
         streams = [stream(rng) for _ in range(rng.choice((1, 3, 20)))]
         pairs["take_all"] = [taken_of_all(each, streams, seed) for each in (kernel, reference)]

@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
-from typing import Any, NamedTuple, TypeVar
+from collections.abc import Callable, Coroutine, Iterable, Mapping
+from typing import Any, TypeVar
 
 from nebula.client import NebulaClient
 from nebula.client.core.admin import BROKER, TOPIC, Config
-from nebula.client.core.apis import ALTER_SHARE_OFFSETS, DESCRIBE_SHARE_OFFSETS, FETCH, PRODUCE
+from nebula.client.core.apis import ALTER_SHARE_OFFSETS, DESCRIBE_SHARE_OFFSETS, PRODUCE
 from nebula.client.core.commits import CommittedOffset, CoordinatorForOutsiders, commit
-from nebula.client.core.connection import Connection
 from nebula.client.core.loop import Loop
 from nebula.client.core.offsets import EARLIEST, LATEST, list_offsets
+from nebula.client.core.stored_batches import COMMITTED, Fetched, fetch_batches
 from nebula.errors.client import ClientError
 from nebula.model import Offset, TopicPartition
 from nebula.wire.errors import NONE
@@ -19,15 +19,6 @@ from nebula.wire.errors import NONE
 T = TypeVar("T")
 FETCHED = 8 << 20
 """Bytes of one answer, unless its first batch is larger."""
-COMMITTED = 1
-"""The isolation level "read_committed"."""
-
-
-class Fetched(NamedTuple):
-    """An answer with batches; the last one may be cut off."""
-
-    data: memoryview
-    aborted: Sequence[dict[str, int]]
 
 
 class ClusterAccess:
@@ -57,19 +48,7 @@ class ClusterAccess:
 
     def fetch(self, place: TopicPartition, offset: Offset) -> Fetched:
         """Batches from the one with `offset` on. :raises nebula.errors.OffsetOutOfRange: the partition begins behind it."""
-        part = {"partition": place.partition, "fetch_offset": offset, "partition_max_bytes": FETCHED}
-        body = {
-            "max_wait_ms": 500, "min_bytes": 1, "max_bytes": FETCHED, "isolation_level": COMMITTED, "session_epoch": -1,
-            "rack_id": "", "topics": [{"topic": place.topic, "partitions": [part]}], "forgotten_topics_data": [],
-        }  # fmt: skip
-
-        async def ask(connection: Connection) -> Fetched:
-            answer = (await connection.call(FETCH, body, self._core.settings.request_timeout)).body
-            row = answer["responses"][0]["partitions"][0]
-            self._check(row, f"reading {place}", "READ", place)
-            return Fetched(row["records"] or memoryview(b""), row.get("aborted_transactions") or [])
-
-        return self._run(lambda deadline: self._core.cluster.leader_call(place, ask, deadline))
+        return self._run(lambda deadline: fetch_batches(self._core.cluster, place, offset, FETCHED, deadline))
 
     def put_back(self, place: TopicPartition, batches: bytes) -> None:
         """Send batches to a topic that is being restored. They say themselves where they belong. After an error some may be there."""

@@ -130,11 +130,11 @@ class Making:
                 for name, topic in earlier.topics.items()
                 if "compact" in topic.configs.get("cleanup.policy", usual)
             }
-        self._look_at_groups(topics)
+        self._look_at_groups(None if topics is None else set(topics))
         if topics is None:
             self._look_at_access()
         names = self._client.topics() if topics is None else list(topics)
-        found = {name: topic for name in names if (topic := self._topic(name)) is not None}
+        found = {name: known for name in names if (known := self._topic(name)) is not None}
         places = {
             name: [TopicPartition(name, number) for number in range(len(topic.partitions))]
             for name, (topic, _configs) in found.items()

@@ -40,6 +40,10 @@ EXAMPLES: dict[str, tuple[str, ...]] = {
     ),
     "group delete": ("nebula group delete billing --yes",),
     "group remove-member": ("nebula group remove-member billing worker-3 --yes",),
+    "sql": (
+        "nebula sql 'select _key, sum(amount) from orders group by _key' -s 1h",
+        "nebula sql 'select * from orders' -o orders.parquet",
+    ),
     "txn": ("nebula txn list", "nebula txn abort billing-1 --yes"),
     "txn list": ("nebula txn list", "nebula txn list -o json"),
     "txn abort": ("nebula txn abort billing-1", "nebula txn abort billing-1 --yes"),

@@ -17,6 +17,7 @@ COMMANDS = {
     "node": ("nebula.cli.node:node", "Run one node (what `twistd -n nebula` does)."),
     "topic": ("nebula.cli.topic:topic", "Create, list, change and delete topics; produce and consume records."),
     "group": ("nebula.cli.groups:group", "List, describe, reset and delete consumer groups; show their lag."),
+    "sql": ("nebula.cli.sql:sql", "Ask topics in SQL; write the answer as Parquet or CSV."),
     "txn": ("nebula.cli.transactions:txn", "List open transactions, and abort those that hold readers up."),
     "backup": ("nebula.cli.backup:backup", "Copy a running cluster, and put it back."),
     "acl": ("nebula.cli.acl:acl", "Say who may do what, and check it."),

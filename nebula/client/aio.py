@@ -96,6 +96,9 @@ class AsyncioSession(ClientSession):
     async def sleep(self, seconds: float) -> None:
         await asyncio.sleep(seconds)
 
+    async def work(self, job: Callable[[], T]) -> T:
+        return await asyncio.to_thread(job)
+
     async def shut(self, timeout: float | None, finished: bool) -> None:
         await asyncio.get_running_loop().run_in_executor(None, self.live.close, timeout, finished)
 

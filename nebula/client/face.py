@@ -35,14 +35,18 @@ from nebula.errors.client import (
 )
 from nebula.errors.words import counted
 from nebula.model import TopicPartition
+from nebula.tables import need
 
 if TYPE_CHECKING:
+    import pyarrow
+
     from nebula.client.core.arguments import PartitionName
     from nebula.client.core.client import Core
     from nebula.client.core.outgoing import Time
     from nebula.client.core.promise import Promise
     from nebula.client.core.starts import Where
     from nebula.client.keyword_arguments import ConsumeArguments
+    from nebula.client.table_reading import TableBatches
 
 T = TypeVar("T")
 RecordsT = TypeVar("RecordsT")
@@ -107,6 +111,10 @@ class ClientHost(ABC):
     @abstractmethod
     def guard(self) -> None:
         """From now on, do not let the process be stopped before the core has ended."""
+
+    @abstractmethod
+    def work(self, job: Callable[[], T]) -> Awaitable[T]:
+        """Compute something that takes long, and hold up nobody else."""
 
     def run(self, begin: CoreCall[T], timeout: float | None, unwanted: Callable[[T], object] = nothing) -> Awaitable[T]:
         """Run a coroutine in the core, and wait for its result."""
@@ -383,6 +391,56 @@ class ClientFace(Administration, Generic[RecordsT, FutureT, BlockT]):
 
     async def _exit(self, failed: BaseException | None) -> None:
         await self._host.shut(None if failed is None else HASTE_S, finished=failed is None)
+
+    # Tables.
+
+    @call
+    async def table(
+        self, topic: str, since: Where = "earliest", until: Where = "latest", *, partitions: int | Sequence[int] | None = None,
+        values: Any = "auto", types: Any = None, columns: Any = None, odd: str = "error", timeout: float | None = None,
+    ) -> pyarrow.Table:  # fmt: skip
+        """The committed records of a topic as a table of Arrow, partition by partition. It needs the extra `tables`.
+
+        Its columns are `_partition`, `_offset`, `_time`, `_key` and `_headers`, and then the fields of the values, or `_value`.
+
+        :param since: and `until`: as for `consume`, such as "1h" or a datetime. The future is the present end.
+        :param values: "json", "schema" (Avro, Protobuf or JSON that names its schema), "text", "bytes", or a function that makes a dict
+            of bytes. "auto" finds out which.
+        :param types: those of some fields, such as ``{"at": "timestamp", "sum": "decimal(12,2)"}``. The others are found in the records.
+        :param columns: the only fields to take, with their types, in the same form or as a schema of Arrow.
+        :param odd: a record that does not fit is an "error", or is left out ("skip"), or has `_value` and `_error` ("keep").
+        :param timeout: of each request.
+        :raises nebula.errors.OddRecord: it names the first such record.
+        """
+        shape = {"values": values, "types": types, "columns": columns, "odd": odd}
+        return await (await self._table(topic, since, until, partitions, timeout, shape))._whole()
+
+    @call
+    async def table_batches(
+        self, topic: str, since: Where = "earliest", until: Where = "latest", *, partitions: int | Sequence[int] | None = None,
+        values: Any = "auto", types: Any = None, columns: Any = None, odd: str = "error", thorough: bool = False,
+        timeout: float | None = None,
+    ) -> TableBatches:  # fmt: skip
+        """The same as `table` batch by batch, for what is larger than memory.
+
+        :param thorough: find fields and types in all records, which are then read twice, and not only in the first and last ones. Where
+            odd records are no error, this is always done, unless `columns` are stated: a good record must not pass for an odd one.
+        """
+        shape = {"values": values, "types": types, "columns": columns, "odd": odd}
+        batches = await self._table(topic, since, until, partitions, timeout, shape)
+        if thorough or (odd != "error" and columns is None):
+            await batches._look_at_all(keep=False)
+        return batches
+
+    async def _table(
+        self, topic: str, since: Any, until: Any, partitions: Any, timeout: float | None, shape: dict[str, Any]
+    ) -> TableBatches:
+        need()
+        from nebula.client.table_reading import TableBatches
+
+        batches = TableBatches(self._host.live, topic, timeout, **shape)
+        await batches._open(since, until, [partitions] if isinstance(partitions, int) else partitions)
+        return batches
 
 
 def _patience(timeout: Any) -> float | None:

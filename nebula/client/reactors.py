@@ -16,6 +16,7 @@ from twisted.internet.error import DNSLookupError, TimeoutError
 from twisted.internet.interfaces import IDelayedCall, IOpenSSLClientConnectionCreator, ITCPTransport
 from twisted.internet.protocol import Factory, Protocol
 from twisted.internet.task import deferLater
+from twisted.internet.threads import deferToThreadPool
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
@@ -103,6 +104,9 @@ class ReactorHost(ClientHost):
 
     def sleep(self, seconds: float) -> Deferred[None]:
         return deferLater(self.reactor, seconds)
+
+    def work(self, job: Callable[[], T]) -> Deferred[T]:
+        return deferToThreadPool(self.reactor, self.reactor.getThreadPool(), job)
 
     def ends_loop(self, consumer: Consumer) -> bool:
         return self._ending and consumer.endless

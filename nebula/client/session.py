@@ -143,6 +143,9 @@ class ClientSession(ClientHost):
     async def sleep(self, seconds: float) -> None:
         time.sleep(seconds)
 
+    async def work(self, job: Callable[[], T]) -> T:
+        return job()
+
     async def shut(self, timeout: float | None, finished: bool) -> None:
         self.live.close(timeout, finished)
 

@@ -17,6 +17,7 @@ PARTS = {
     "NEB-32": "Publishing",
     "NEB-33": "Consuming",
     "NEB-34": "Backups",
+    "NEB-35": "Tables",
     "NEB-9": "Testing",
 }
 """How codes begin → title of their part."""

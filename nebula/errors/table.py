@@ -357,6 +357,12 @@ NEB-3304 PollTooRare
 NEB-3401 BackupFailed
   what: A backup could not be made, read or restored.
   do: `nebula backup check` reads a whole backup; one that was interrupted goes on when the command is typed again.
+NEB-3501 TablesMissing
+  what: Tables need packages that a plain installation leaves out.
+  do: Install Nebula with the extra for them: pip install 'nebula[tables]'
+NEB-3502 OddRecord
+  what: A record does not fit the columns of its table.
+  do: Leave such records out (odd="skip", --odd skip), keep them as they are (keep), or state the field's type (types=, --type).
 NEB-9001 ClusterFailed
   what: A cluster that a test or the demo started did not get ready or answer in time.
   do: Read the node's log that the message quotes.

@@ -651,6 +651,8 @@ static PyObject *answer(PyObject *self, PyObject *const *args, Py_ssize_t given)
     return NULL;
 }
 
+#include "columns.h"
+
 /* ── the module ── */
 
 static int begin(PyObject *module) {
@@ -665,6 +667,7 @@ static int begin(PyObject *module) {
 
 #define FUNCTION(name) {#name, (PyCFunction)(void *)name, METH_FASTCALL, NULL}
 static PyMethodDef functions[] = {
+    FUNCTION(columns), FUNCTION(json_lines),
     FUNCTION(answer), FUNCTION(follow), FUNCTION(receive), FUNCTION(remember), FUNCTION(take), FUNCTION(take_all), {NULL, NULL, 0, NULL},
 };
 static PyModuleDef_Slot slots[] = {{Py_mod_exec, (void *)begin}, {0, NULL}};

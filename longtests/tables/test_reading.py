@@ -1,0 +1,237 @@
+"""`NebulaClient.table` and `nebula sql` at a real broker, with pandas, polars and DuckDB."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import io
+import json
+import os
+import subprocess
+import sys
+from datetime import UTC, datetime
+from decimal import Decimal
+from itertools import islice
+from typing import Any
+from unittest import mock
+
+import duckdb
+import fastavro
+import pandas
+import polars
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.client import NebulaClient, aio, table_reading
+from nebula.errors import InvalidArgument, NoSuchTopic, OddRecord, TablesMissing
+from nebula.testing import Broker
+from tests.cli.running import SCRIPT, Ran, nebula
+
+ORDERS, BEGAN = 3000, 1_795_600_800_000
+TWISTED = """
+import sys
+from twisted.internet.task import react
+from nebula.client.deferred import Client
+
+async def main(reactor):
+    async with Client(reactor, sys.argv[1]) as client:
+        print(len(await client.table("orders")), sum([len(batch) async for batch in await client.table_batches("orders")]))
+
+react(main)
+"""
+
+
+class ReadingTests(SynchronousTestCase):
+    """A topic of orders in three partitions."""
+
+    schemas = 0
+
+    def setUp(self) -> None:
+        self.broker = self.enterContext(Broker())
+        self.client = self.broker.client()
+        self.client.create_topic("orders", 3, configs={"retention.ms": -1})
+        rows = [(f"c{n % 7}", {"id": n, "amount": n % 10}, [("from", "web")], BEGAN + n) for n in range(ORDERS)]
+        for at in range(0, ORDERS, 500):
+            self.client.publish_many("orders", rows[at : at + 500])
+
+    def fill(self, topic: str, values: list[Any], client: NebulaClient | None = None) -> None:
+        self.client.create_topic(topic, 1)
+        for at in range(0, len(values), 100):
+            (client or self.client).publish_many(topic, [(None, value) for value in values[at : at + 100]])
+
+    def sql(self, *words: str, text: str = "") -> Ran:
+        return nebula("sql", *words, "-b", self.broker.bootstrap, text=text)
+
+    def test_as_a_consumer_sees_it(self) -> None:
+        """If this failed, a table would have other records, keys, times or headers than the topic, or than the range."""
+        self.patch(table_reading, "FETCHED", 5000)
+        wanted = sorted(
+            (
+                each.partition,
+                each.offset,
+                each.time,
+                each.key.decode(),
+                [{"name": "from", "value": "web"}],
+                *each.json().values(),
+            )
+            for each in self.client.consume("orders", until_end=True)
+        )
+        self.assertEqual([tuple(row.values()) for row in self.client.table("orders").to_pylist()], wanted)
+        some = self.client.table("orders", datetime.fromtimestamp(BEGAN / 1000 + 1, UTC), f"@{BEGAN + 1234}")
+        self.assertEqual(sorted(some["id"].to_pylist()), list(range(1000, 1234)))
+        self.assertEqual(self.client.table("orders", 5, 8, partitions=1)["_offset"].to_pylist(), [5, 6, 7])
+        empty = self.client.table("orders", since="latest")
+        self.assertEqual((len(empty), empty.schema), (0, some.schema))
+        self.assertRaises(InvalidArgument, self.client.table, "orders", partitions=[3])
+        self.assertRaises(NoSuchTopic, self.broker.client(topic_wait=0.1).table, "order")
+
+    def test_only_what_is_committed(self) -> None:
+        """If this failed, records of aborted or open transactions would be counted."""
+        writer = self.broker.client(transactional_id="t", compression="zstd")
+        self.client.create_topic("bills", 1)
+        for value in ("good", "aborted", "better"):
+            with contextlib.suppress(KeyError), writer.transaction():
+                writer.publish("bills", None, value)
+                if value == "aborted":
+                    raise KeyError
+        self.assertEqual(len(list(islice(self.client.consume("bills"), 2))), 2)
+        with writer.transaction():
+            writer.publish("bills", None, "open")
+            self.assertEqual(self.client.table("bills", until=1000)["_value"].to_pylist(), ["good", "better"])
+
+    def test_records_that_are_deleted_meanwhile(self) -> None:
+        """If this failed, retention would end a long export."""
+        self.fill("short", [{"n": n} for n in range(500)])
+        batches = self.client.table_batches("short")
+        self.client.delete_records("short", 0, 250)
+        self.client.publish("short", None, {"n": "later"})
+        self.assertEqual([n for batch in batches for n in batch["n"].to_pylist()], list(range(250, 500)))
+
+    def test_a_rare_field(self) -> None:
+        """If this failed, what only a record in the middle has would be lost, or that record would be skipped."""
+        self.fill(
+            "rare", [{"n": 0.5, "note": "x"} if n == 700 else b"?" if n == 900 else {"n": n} for n in range(1500)]
+        )
+        table = self.client.table("rare", until=900)
+        self.assertEqual((table["n"][700].as_py(), table["note"].null_count), (0.5, 899))
+        self.assertIn(
+            "offset 700 of rare-0", str(self.assertRaises(OddRecord, list, self.client.table_batches("rare")))
+        )
+        self.assertIn("offset 900 of rare-0", str(self.assertRaises(OddRecord, self.client.table, "rare")))
+        with mock.patch("logging.Logger.warning") as warned:
+            self.assertEqual(sum(map(len, self.client.table_batches("rare", odd="skip"))), 1499)
+        warned.assert_called_once_with("1 odd record of rare left out")
+        self.fill("late", [{"n": 0.5 if n == 700 else 0} for n in range(1500)])
+        self.assertEqual(self.sql("select sum(n) as n from late", "-o", "json").out, '[{"n":0.5}]\n')
+        ran = self.sql("select sum(n) from rare")
+        self.assertEqual((ran.code, "NEB-3502 OddRecord: offset 900 of rare-0" in ran.err), (1, True), ran)
+
+    def register(self, subject: str, kind: str, schema: str) -> bytes:
+        """Give the cluster a schema. Returns what stands before values that name it."""
+        self.schemas += 1
+        said = {"subject": subject, "version": self.schemas, "id": self.schemas, "schemaType": kind, "schema": schema}
+        key = {"keytype": "SCHEMA", "subject": subject, "version": self.schemas, "magic": 1}
+        self.client.publish("_schemas", json.dumps(key), said, partition=0)
+        return self.schemas.to_bytes(5)
+
+    def test_values_with_schemas(self) -> None:
+        """If this failed, values of Avro or Protobuf would be bytes, or lose the fields that a later version of their schema has."""
+        money = {"type": "bytes", "logicalType": "decimal", "precision": 9, "scale": 2}
+        fields = [
+            {"name": "sum", "type": money},
+            {"name": "at", "type": {"type": "long", "logicalType": "timestamp-millis"}},
+        ]
+        row = {"sum": Decimal("12.50"), "at": datetime(2026, 11, 25, tzinfo=UTC), "raw": b"\xff"}
+        key = self.register("paid-key", "AVRO", '"string"') + b"\x06ada"
+        for some in (fields, [*fields, {"name": "raw", "type": ["null", "bytes"], "default": None}]):
+            schema, value = {"type": "record", "name": "Paid", "fields": some}, io.BytesIO()
+            fastavro.schemaless_writer(value, schema, row)
+            self.client.publish("paid", key, self.register("paid-value", "AVRO", json.dumps(schema)) + value.getvalue())
+        table = self.client.table("paid").select(["_key", *row])
+        self.assertEqual(table.to_pylist(), [{"_key": "ada", **row, "raw": None}, {"_key": "ada", **row}])
+        self.assertEqual(self.sql("select sum(sum) as s from paid", "-o", "csv").out, '"s"\n25.00\n')
+        named = self.register(
+            "seen-value", "PROTOBUF", 'syntax = "proto3"; message Seen { int64 n = 1; repeated string tags = 2; }'
+        )
+        self.client.create_topic("seen", 1)
+        self.client.publish_many(
+            "seen", [(bytes(8), each) for each in (named + b"\0\x08\x07\x12\x01a", named + b"\0", bytes(9))]
+        )
+        found = self.client.table("seen", odd="keep").select(["n", "tags", "_error"]).to_pydict()
+        self.assertEqual(
+            found, {"n": [7, 0, None], "tags": [["a"], [], None], "_error": [None, None, "schema 0 is unknown"]}
+        )
+
+    def test_frames(self) -> None:
+        """If this failed, what the manual shows with pandas, polars and DuckDB would not work."""
+        total, table, batches = 4.5 * ORDERS, self.client.table("orders"), self.client.table_batches("orders")
+        self.assertEqual(table.to_pandas().groupby("_key")["amount"].sum().sum(), total)
+        self.assertEqual([polars.DataFrame(each)["amount"].sum() for each in (table, batches)], [total] * 2)
+        joined = "select sum(a.amount) from batches a join batches b using (id)"
+        self.assertEqual(duckdb.sql(joined).fetchall(), [(total,)])
+
+    def test_the_other_clients(self) -> None:
+        """If this failed, programs for asyncio or Twisted would get no tables."""
+
+        async def read() -> list[int]:
+            async with aio.Client(self.broker.bootstrap) as client:
+                batches = await client.table_batches("orders")
+                self.assertRaises(TypeError, iter, batches)
+                return [len(await client.table("orders")), sum([len(batch) async for batch in batches])]
+
+        self.assertEqual(asyncio.run(read()), [ORDERS] * 2)
+        done = subprocess.run(
+            [sys.executable, "-c", TWISTED, self.broker.bootstrap], capture_output=True, text=True, timeout=120
+        )
+        self.assertEqual((done.stdout, done.stderr), (f"{ORDERS} {ORDERS}\n", ""))
+
+    def test_questions(self) -> None:
+        """If this failed, `nebula sql` would give wrong answers, or not say what is wrong with a question."""
+        self.fill("shop.names", [{"who": "c1", "name": "Zoë\x1b"}])
+        query = 'select name, count(*) as n from Orders join "shop.names" on Orders._key = who group by name'
+        self.assertEqual(self.sql(query).out, "name       n\nZoë\\x1b  429\n")
+        ran = self.sql(
+            "-",
+            "-s",
+            f"@{BEGAN + 2998}",
+            "-o",
+            "json",
+            text="create view v as from orders; select id from v order by id;",
+        )
+        self.assertEqual(json.loads(ran.out), [{"id": 2998}, {"id": 2999}])
+        self.assertEqual(
+            self.sql("select id from orders where id = 7", "--type", "id=text", "-o", "csv").out, '"id"\n"7"\n'
+        )
+        self.assertIn("the first 1,000 rows", self.sql("from orders").err)
+        for words, code, said in (
+            (["selec 1"], 1, "syntax error"), (["from ordrs"], 1, 'Did you mean "orders"'), (["from shop.names"], 1, '"shop.names"'),
+            (["select amont from orders"], 1, '"amount"'), ([" "], 2, "empty"), (["from orders", "-o", "a.xls"], 2, ".parquet"),
+            (["from orders", "-o", "no/folder.csv"], 1, "no/folder.csv"), (["from orders", "--type", "id=big"], 1, "decimal(12,2)"),
+        ):  # fmt: skip
+            ran = self.sql(*words)
+            self.assertEqual((ran.code, said in ran.err), (code, True), ran)
+
+    def test_files(self) -> None:
+        """If this failed, other programs could not read an export, or a failed one would destroy the last."""
+        for ending, read in (
+            (".parquet", pandas.read_parquet),
+            (".csv", pandas.read_csv),
+            (".arrow", polars.read_ipc),
+            (".ndjson", polars.read_ndjson),
+        ):
+            path = self.mktemp() + ending
+            self.assertEqual(self.sql("select * from orders", "-o", path).err, f"3,000 rows written to {path}\n")
+            self.assertIn("--yes", self.sql("select 1", "-o", path).err)
+            self.assertEqual(self.sql("select _key::int from orders", "-o", path, "--yes").code, 1)
+            self.assertEqual((read(path)["amount"].sum(), len(os.listdir(os.path.dirname(path)))), (4.5 * ORDERS, 1))
+
+    def test_a_limit_ends_the_command(self) -> None:
+        """If this failed, the command would hang or crash at its end, because a thread of DuckDB still reads."""
+        words = [sys.executable, "-c", SCRIPT, "sql", "select id from orders limit 1", "-b", self.broker.bootstrap]
+        done = subprocess.run(words, capture_output=True, text=True, timeout=120)
+        self.assertEqual((done.returncode, len(done.stdout.split()), done.stderr), (0, 2, ""))
+
+    def test_without_the_extra(self) -> None:
+        """If this failed, a plain installation would end with an ImportError, and not say what to install."""
+        with mock.patch("nebula.tables.find_spec", return_value=None):
+            self.assertIn("nebula[tables]", str(self.assertRaises(TablesMissing, self.client.table, "orders")))
+            self.assertIn("nebula[tables]", self.sql("select 1").err)

@@ -1,0 +1,233 @@
+"""`nebula sql`: DuckDB answers a question about topics, each of which is a table of its name."""
+
+from __future__ import annotations
+
+import os
+import re
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from nebula.cli.cluster import brokers_option, connect
+from nebula.cli.output import cell, counted, printable
+from nebula.cli.records import parse_start
+from nebula.errors.client import OddRecord
+from nebula.tables import FORMATS, need
+
+if TYPE_CHECKING:
+    from nebula.client import NebulaClient
+
+ENDINGS = {
+    ".parquet": "parquet",
+    ".csv": "csv",
+    ".ndjson": "ndjson",
+    ".jsonl": "ndjson",
+    ".arrow": "arrow",
+    ".feather": "arrow",
+}
+UNKNOWN_TABLE = re.compile(r'Table with name "?(.+?)"? does not exist')
+SHOWN, WIDEST = 1000, 80
+"""Most rows of a table for people, and the letters of a cell."""
+ROWS = 100_000
+"""Rows that DuckDB hands over at once."""
+
+
+@click.command()
+@click.argument("query")
+@click.option(
+    "-s", "--from", "since", default="earliest", help="Where topics begin, as for `consume`: 1h, 2026-11-25, an offset."
+)
+@click.option("-u", "--until", default="latest", help="Where they end, in these forms too.")
+@click.option(
+    "-o", "--output", default="table", show_default=True, metavar="FORM|FILE",
+    help="table, json, csv, ndjson, parquet or arrow on standard output; or a file that ends with .parquet, .csv, .ndjson or .arrow.",
+)  # fmt: skip
+@click.option(
+    "--type",
+    "types",
+    multiple=True,
+    metavar="FIELD=TYPE",
+    help="The type of a field, such as at=timestamp; may be repeated.",
+)
+@click.option(
+    "--values", type=click.Choice(["auto", "json", "schema", "text", "bytes"]), default="auto", show_default=True,
+    help="What the values are. text and bytes give the one column _value.",
+)  # fmt: skip
+@click.option(
+    "--odd", type=click.Choice(["error", "skip", "keep"]), default="error", show_default=True,
+    help="What becomes of a record that does not fit. keep: it has the columns _value and _error.",
+)  # fmt: skip
+@click.option(
+    "--thorough", is_flag=True, help="Find fields and types in all records first, not in the first and last ones."
+)
+@click.option("--yes", is_flag=True, help="Write over a file that is there.")
+@brokers_option
+def sql(
+    query: str, since: str, until: str, output: str, types: tuple[str, ...], values: str, odd: str, thorough: bool, yes: bool,
+    brokers: Any,
+) -> None:  # fmt: skip
+    """Answer QUERY (-: standard input), in the SQL of DuckDB. Each topic is a table; a name with a dot or dash stands in double quotes.
+
+    Its columns are _partition, _offset, _time, _key, _headers, and the fields of the values.
+    """
+    form = output if output in ("table", "json", *FORMATS) else ENDINGS.get(os.path.splitext(output)[1].lower())
+    if form is None:
+        raise click.UsageError(
+            f"-o {output}: give table, json, {', '.join(FORMATS)}, or a file that ends with {', '.join(ENDINGS)}"
+        )
+    path = None if form == output else output
+    if path is None and form in ("arrow", "parquet") and sys.stdout.isatty():
+        raise click.UsageError(f"{form} is not for a terminal: name a file, as in -o found.{form}")
+    if path is not None and os.path.exists(path) and not yes:
+        raise click.ClickException(f"{path} is there already; add --yes to write over it")
+    if not all("=" in each for each in types):
+        raise click.UsageError("--type takes FIELD=TYPE, such as at=timestamp")
+    how = {
+        "since": parse_start(since), "until": parse_start(until, "--until"), "values": values, "odd": odd,
+        "types": dict(each.rsplit("=", 1) for each in types) or None,
+    }  # fmt: skip
+    need("duckdb")
+    text = sys.stdin.read().lstrip("\ufeff") if query == "-" else query
+    with connect(brokers) as client:
+        question = SqlQuery(client, text, form, path)
+        try:
+            question.answer(**how, thorough=thorough)
+        except OddRecord:  # perhaps only the sample was too small
+            if thorough or question.printed:
+                raise
+            question.answer(**how, thorough=True)
+
+
+class SqlQuery:
+    """One query, and where its answer goes."""
+
+    def __init__(self, client: NebulaClient, text: str, form: str, path: str | None) -> None:
+        self._client, self._text, self._form, self._path = client, text, form, path
+        self._topics: dict[str, Any] = {}
+        self.printed = False
+        """Some of the answer is on standard output."""
+
+    def answer(self, **how: Any) -> None:
+        """Run each statement, and write what the last one gives. `how` is for `table_batches`."""
+        import duckdb
+        import pyarrow
+
+        self._topics = {}
+        try:
+            with duckdb.connect() as database:
+                database.execute("set enable_progress_bar = false")
+                statements = database.extract_statements(self._text)
+                if not statements:
+                    raise click.UsageError('the query is empty; try "select * from TOPIC limit 10"')
+                for statement in statements:
+                    result = self._bound(database, statement, how)
+                if result is not None:
+                    self._write(result.to_arrow_reader(ROWS))
+        except (duckdb.Error, pyarrow.ArrowException, OSError, RuntimeError) as wrong:
+            for batches in self._topics.values():
+                if batches.failure is not None:
+                    raise batches.failure from None
+            if isinstance(wrong.__cause__, KeyboardInterrupt) or "KeyboardInterrupt" in str(wrong):
+                raise KeyboardInterrupt from None
+            if getattr(wrong, "errno", None):
+                raise
+            rare = "not found in FROM clause" in str(wrong) and not how["thorough"]
+            raise click.ClickException(
+                str(wrong).split("\n\n")[0] + " --thorough finds rare fields too." * rare
+            ) from wrong
+
+    def _bound(self, database: Any, statement: Any, how: dict[str, Any]) -> Any:
+        """Run a statement. Each table that DuckDB misses is looked for among the topics."""
+        import duckdb
+
+        while True:
+            try:
+                return database.sql(statement)
+            except duckdb.CatalogException as missing:
+                named = UNKNOWN_TABLE.search(str(missing))
+                if named is None or named[1] in self._topics:
+                    raise
+                self._topics[named[1]] = self._client.table_batches(self._topic(named[1]), **how)
+                database.register(named[1], self._topics[named[1]])
+
+    def _topic(self, name: str) -> str:
+        """The topic that a table's name means. SQL takes names in any letters."""
+        from difflib import get_close_matches
+
+        known = self._client.topics(internal=True)
+        fitting = [name] if name in known else [each for each in known if each.lower() == name.lower()]
+        if len(fitting) != 1:
+            near = fitting or [each for each in known if each.endswith(f".{name}")] or get_close_matches(name, known, 1)
+            raise click.ClickException(f"there is no topic {name!r}." + (f' Did you mean "{near[0]}"?' if near else ""))
+        return fitting[0]
+
+    def _write(self, reader: Any) -> None:
+        import pyarrow
+
+        from nebula.tables.writing import TableWriter
+
+        if self._form == "table":
+            return _show(reader)
+        count, listed = 0, self._form == "json"
+        writer = TableWriter("ndjson" if listed else self._form, reader.schema, seekable=self._path is not None)
+        with self._output() as write:
+            for batch in filter(len, reader):
+                data = writer.write(pyarrow.Table.from_batches([batch]))
+                write((b"," if count else b"[") + data[:-1].replace(b"\n", b",") if listed else data)
+                count += len(batch)
+            write((b"]\n" if count else b"[]\n") if listed else writer.close())
+        if self._path is not None:
+            click.echo(f"{counted(count, 'row')} written to {self._path}", err=True)
+
+    @contextmanager
+    def _output(self) -> Iterator[Callable[[bytes], object]]:
+        """A function that writes. A file is there as a whole or not at all."""
+
+        def printing(data: bytes) -> None:
+            self.printed = self.printed or bool(data)
+            sys.stdout.buffer.write(data)
+
+        if self._path is None:
+            yield printing
+            return
+        part = f"{self._path}.{os.getpid()}.part"
+        try:
+            with open(part, "wb") as file:
+                yield file.write
+            os.replace(part, self._path)
+        except OSError as error:
+            error.filename = self._path if error.errno else None
+            raise
+        finally:
+            with suppress(OSError):
+                os.unlink(part)
+
+
+def _show(reader: Any) -> None:
+    """Print the first rows for people. Columns keep their names, for these are typed in the next query."""
+    from nebula.tables.writing import json_text, plain_cells
+
+    rows: list[tuple[Any, ...]] = []
+    for batch in reader:
+        rows += zip(*map(plain_cells, batch.slice(0, SHOWN + 1).columns), strict=True)
+        if len(rows) > SHOWN:
+            break
+
+    def text(value: Any) -> str:
+        whole = cell(value) if value is None else printable(value if isinstance(value, str) else json_text(value))
+        return whole if len(whole) <= WIDEST else whole[: WIDEST - 1] + "…"
+
+    lines = [list(map(printable, reader.schema.names)), *(list(map(text, row)) for row in rows[:SHOWN])]
+    widths = [max(map(len, column)) for column in zip(*lines, strict=True)]
+    right = [bool(re.match(r"u?int|float|double|decimal", str(kind))) for kind in reader.schema.types]
+    for line in lines:
+        padded = (
+            word.rjust(size) if number else word.ljust(size)
+            for word, size, number in zip(line, widths, right, strict=True)
+        )
+        click.echo("  ".join(padded).rstrip())
+    if len(rows) > SHOWN:
+        click.echo(f"these are the first {SHOWN:,} rows; -o csv prints all", err=True)

@@ -1,0 +1,211 @@
+"""What `table` and `table_batches` do: they fetch a range of a topic, and have `nebula.tables` make columns of it."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import AsyncIterator, Iterator, Sequence
+from functools import partial
+from types import SimpleNamespace
+from typing import TYPE_CHECKING, Any
+
+import pyarrow as pa
+
+from nebula.client.checked_calls import at_once
+from nebula.client.core.building import AbortedBatches
+from nebula.client.core.offsets import offsets_at
+from nebula.client.core.stored_batches import COMMITTED, Fetched, fetch_batches
+from nebula.errors.client import ClientError, CorruptRecords, InvalidArgument, NotAuthorised, OffsetOutOfRange
+from nebula.errors.words import counted
+from nebula.model import Offset, TopicPartition
+from nebula.tables.batches import raw_rows
+from nebula.tables.shapes import Shape
+
+if TYPE_CHECKING:
+    from nebula.client.core.promise import Promise
+    from nebula.client.core.starts import Start
+    from nebula.client.face import ClientHost
+
+log = logging.getLogger("nebula.client")
+Spans = dict[TopicPartition, tuple[Offset, Offset]]
+"""Of each partition, the first offset to read and the end."""
+FETCHED, GLANCED = 4 << 20, 64 << 10
+"""Bytes of one answer, and of one for the sample."""
+SAMPLED, SAMPLED_PARTITIONS = 200, 16
+"""The sample has so many records from the beginning and from the end of so many partitions: fields come and go with time."""
+
+
+class TableBatches:
+    """A range of a topic as batches of Arrow, which all have `schema`. The range is fixed, and each loop over it reads it anew.
+
+    Use ``for`` with the blocking client, and ``async for`` with the others. Of the blocking client DuckDB, polars and
+    `pyarrow.RecordBatchReader.from_stream` take it as it is.
+    """
+
+    def __init__(self, host: ClientHost, topic: str, timeout: float | None, **shape: Any) -> None:
+        self._host, self._topic, self._timeout = host, topic, timeout
+        self._shape = Shape(topic, **shape)
+        self._spans: Spans = {}
+        self.failure: ClientError | None = None
+        """What has ended the last loop. A library that reads the batches raises an error of its own in its place."""
+
+    @property
+    def schema(self) -> pa.Schema:
+        """The columns and their types."""
+        return self._shape.schema
+
+    async def _open(self, since: Start, until: Start, partitions: Sequence[int] | None) -> None:
+        """Fix the range, and find the types in a sample. An empty range has the columns of the topic's newest records."""
+        self._spans = looked_at = await self._range(self._topic, since, until, partitions)
+        if not looked_at:
+            looked_at = await self._range(self._topic, "earliest", "latest", partitions)
+        sample = []
+        for place, (first, end) in list(looked_at.items())[:: max(1, len(looked_at) // SAMPLED_PARTITIONS)]:
+            for begin in {first: None, max(first, end - SAMPLED): None}:
+                async for raw in self._raw({place: (begin, end)}, GLANCED):
+                    sample.append(raw.slice(0, SAMPLED))
+                    break
+        if self._shape.may_name_schemas(sample):
+            self._shape.registered = await self._registry()
+        await self._host.work(partial(self._shape.find, sample))
+
+    async def _range(self, topic: str, since: Start, until: Start, partitions: Sequence[int] | None = None) -> Spans:
+        cluster = self._host.core.cluster
+
+        async def ask(deadline: float) -> Spans:
+            await cluster.retried(
+                f"finding topic {topic!r}", lambda: cluster.refresh([topic]), deadline
+            )  # it may have grown
+            count = len((await cluster.topic(topic, deadline)).leaders)
+            if partitions and not 0 <= min(partitions) <= max(partitions) < count:
+                raise InvalidArgument(
+                    f"partitions is {list(partitions)}, and {topic} has {counted(count, 'partition')}"
+                )
+            places = [TopicPartition(topic, number) for number in sorted(set(partitions or range(count)))]
+            first, last, stable = [
+                await offsets_at(cluster, dict.fromkeys(places, at), deadline, COMMITTED)
+                for at in (since, until, "latest")
+            ]
+            return {
+                place: (first[place], end)
+                for place in places
+                if first[place] < (end := min(last[place], stable[place]))
+            }
+
+        return await self._host.run(ask, self._timeout)
+
+    async def _registry(self) -> Any:
+        """What decodes keys and values by the cluster's schemas; None if it has none. The range is fixed, so none can be new."""
+        from nebula.schemas import UndecodableValue
+        from nebula.schemas.store import SCHEMAS_TOPIC
+        from nebula.schemas.values import SchemaDecoder
+
+        core = self._host.core
+        if SCHEMAS_TOPIC not in await self._host.run(lambda deadline: core.topics(deadline, True), self._timeout):
+            return None
+        try:
+            everything = self._raw(await self._range(SCHEMAS_TOPIC, "earliest", "latest"))
+            rows = [SimpleNamespace(**row) async for raw in everything for row in raw.to_pylist()]
+        except NotAuthorised as refused:  # numbers as keys begin with a 0 too, and need no schema
+            log.warning(f"{self._topic} is read without its schemas: {refused}")
+            return None
+        decoder = SchemaDecoder(lambda offset: () if offset else rows)
+
+        def decode(data: bytes, part: str, headers: Any) -> Any:
+            try:
+                return decoder.decode(data, self._topic, part, headers)
+            except UndecodableValue as wrong:
+                raise ValueError(str(wrong)) from None
+
+        return decode
+
+    async def _raw(self, spans: Spans, size: int = FETCHED) -> AsyncIterator[pa.RecordBatch]:
+        """The records as they are stored, partition by partition. The next answer is under way while the caller works on one."""
+        for place, (at, end) in spans.items():
+            coming = None
+            while at < end:
+                try:
+                    fetched = await self._answer(coming or await self._asked(place, at, size))
+                except OffsetOutOfRange:  # retention has deleted the records meanwhile
+                    low = (await self._range(place.topic, "earliest", "latest", [place.partition])).get(place, (end,))[
+                        0
+                    ]
+                    if low <= at:
+                        raise
+                    at, coming = low, None
+                    continue
+                hidden = AbortedBatches(fetched.aborted).covers if fetched.aborted else None
+                pieces, begun = raw_rows(fetched.data, place, at, end, hidden), at
+                piece = await self._host.work(partial(next, pieces, None))
+                while piece is not None:
+                    (raw, at), piece = piece, await self._host.work(partial(next, pieces, None))
+                    coming = (
+                        await self._asked(place, at, size) if piece is None and at < end and size == FETCHED else None
+                    )
+                    if len(raw):
+                        yield raw
+                if at <= begun:
+                    raise CorruptRecords(f"the answer for offset {begun} of {place} has no whole batch")
+
+    async def _asked(self, place: TopicPartition, offset: Offset, size: int) -> list[Promise[Fetched]]:
+        """Begin a fetch. Its promise is in a list, so that nobody waits for it yet."""
+        core = self._host.core
+
+        async def begin(deadline: float) -> list[Promise[Fetched]]:
+            return [core.loop.spawn(fetch_batches(core.cluster, place, offset, size, deadline))]
+
+        return await self._host.run(begin, self._timeout)
+
+    async def _answer(self, asked: list[Promise[Fetched]]) -> Fetched:
+        async def wait(_deadline: float) -> Fetched:
+            return await asked[0]
+
+        return await self._host.run(wait, self._timeout)
+
+    async def _look_at_all(self, keep: bool) -> list[pa.Table] | None:
+        """Widen the types until they hold all records. With `keep`, returns the tables if that was not needed and none was refused."""
+        kept: list[pa.Table] | None = [] if keep else None
+        self._shape.skipped = 0
+        async for raw in self._raw(self._spans):
+            table = await self._host.work(partial(self._shape.widened, raw))
+            if table is None:
+                kept = None
+            elif kept is not None:
+                kept.append(table)
+        return kept
+
+    async def _whole(self) -> pa.Table:
+        """All as one table. It is read twice only if the sample did not show all types."""
+        tables = await self._look_at_all(keep=True)
+        if tables is None:
+            return pa.Table.from_batches([batch async for batch in self], self.schema)
+        self._tell_skipped()
+        return pa.concat_tables(tables) if tables else self.schema.empty_table()
+
+    async def __aiter__(self) -> AsyncIterator[pa.RecordBatch]:
+        self._shape.skipped, self.failure = 0, None
+        try:
+            async for raw in self._raw(self._spans):
+                table = await self._host.work(partial(self._shape.rows, raw))
+                for batch in table.to_batches():
+                    yield batch
+        except ClientError as failed:
+            self.failure = failed
+            raise
+        self._tell_skipped()
+
+    def _tell_skipped(self) -> None:
+        if self._shape.skipped:
+            log.warning(f"{counted(self._shape.skipped, 'odd record')} of {self._topic} left out")
+
+    def __iter__(self) -> Iterator[pa.RecordBatch]:
+        if not self._host.blocks:
+            raise TypeError("this client's batches are read with `async for`")
+        return _at_once_each(self.__aiter__())
+
+    def __arrow_c_stream__(self, requested_schema: object = None) -> object:
+        return pa.RecordBatchReader.from_batches(self.schema, iter(self)).__arrow_c_stream__(requested_schema)
+
+
+def _at_once_each(batches: AsyncIterator[pa.RecordBatch]) -> Iterator[pa.RecordBatch]:
+    while (batch := at_once(anext(batches, None))) is not None:
+        yield batch

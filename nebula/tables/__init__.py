@@ -1,0 +1,29 @@
+"""Topics as tables of Apache Arrow. This lies below client and broker: both bring the batches, and it knows no network.
+
+- `batches`: record batches become columns of bytes.
+- `shapes`: these get their types, and values become a column for each field.
+- `writing`: tables as Arrow's stream, Parquet, CSV or lines of JSON.
+
+These three need the extra `tables`. `need` says so before they are imported.
+"""
+
+from __future__ import annotations
+
+from importlib.util import find_spec
+
+from nebula.errors.client import TablesMissing
+
+FORMATS = {
+    "arrow": "application/vnd.apache.arrow.stream",
+    "parquet": "application/vnd.apache.parquet",
+    "csv": "text/csv; charset=utf-8",
+    "ndjson": "application/x-ndjson",
+}
+"""What a table can be written as, and the media type of each."""
+
+
+def need(*packages: str) -> None:
+    """:raises TablesMissing: pyarrow, or one of these packages, is not installed."""
+    for package in ("pyarrow", *packages):
+        if find_spec(package) is None:
+            raise TablesMissing(f"the package {package} is not installed")

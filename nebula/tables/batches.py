@@ -1,0 +1,121 @@
+"""Record batches become columns of bytes. With the kernel in C no Python runs for a record, and mostly none for a batch."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from typing import Any
+
+import pyarrow as pa
+
+from nebula import kernel
+from nebula.errors.client import CorruptRecords
+from nebula.model import Buffer, InvalidBatch, Offset, TopicPartition
+from nebula.records.batch import CODEC_MASK, HEADER, HEADER_SIZE, LENGTH_FROM, Header, crc_ok, read_header, walk
+from nebula.records.compression import decompress
+from nebula.records.record import MAX_RECORDS_BYTES, read_records
+
+Hidden = Callable[[memoryview, int, Header], bool]
+"""Says of each batch, in order, whether it belongs to an aborted transaction. It gets the bytes, where the batch is, and its header."""
+PIECE = 8 << 20
+"""Decompressed bytes at which a table ends. A small answer may hold gigabytes."""
+HEADER_PAIR = pa.struct([("name", pa.binary()), ("value", pa.binary())])
+RAW = pa.schema([
+    ("partition", pa.int32()), ("offset", pa.int64()), ("time", pa.int64()), ("key", pa.binary()), ("value", pa.binary()),
+    ("headers", pa.list_(HEADER_PAIR)),
+])  # fmt: skip
+"""Records as they are stored."""
+
+
+def raw_rows(
+    data: Buffer, place: TopicPartition, first: Offset, end: Offset, hidden: Hidden | None = None
+) -> Iterator[tuple[pa.RecordBatch, Offset]]:
+    """The records from `first` to before `end`, as tables of the schema `RAW`, each with the offset behind the batches read so far.
+
+    A table may be empty. The last batch may be cut off; without a whole one nothing comes.
+
+    :raises CorruptRecords: a batch is damaged.
+    """
+    found = kernel.columns(data, first, end, True) if kernel.columns and hidden is None else None
+    if found is not None:
+        if found[0] >= 0:
+            yield _of_buffers(place.partition, found[1]), found[0]
+        return
+    view, at, behind, plain = memoryview(data), 0, -1, bytearray()
+    try:
+        while len(view) - at >= HEADER_SIZE and (header := read_header(view, at)).size <= len(view) - at:
+            if not crc_ok(view, at):
+                raise InvalidBatch("its checksum is wrong")
+            wanted = not (hidden is not None and hidden(view, at, header)) and not header.is_control
+            if wanted and header.base_offset < end and header.end_offset > first:
+                plain += _decompressed(view[at : at + header.size], header)
+            at, behind = at + header.size, header.end_offset
+            if len(plain) >= PIECE:
+                yield _of_plain(plain, place, first, end), behind
+                plain = bytearray()
+    except InvalidBatch as damaged:
+        raise CorruptRecords(f"the batch at offset {max(first, behind)} of {place}: {damaged}") from damaged
+    if at:
+        yield _of_plain(plain, place, first, end), behind
+
+
+def _decompressed(batch: memoryview, header: Header) -> Buffer:
+    """The same batch without compression, and so with a checksum that does not fit."""
+    if not header.codec:
+        return batch
+    records = decompress(header.codec, bytes(batch[HEADER_SIZE:]), MAX_RECORDS_BYTES)
+    length = HEADER_SIZE - LENGTH_FROM + len(records)
+    return HEADER.pack(*header._replace(length=length, attributes=header.attributes & ~CODEC_MASK)) + records
+
+
+def _of_plain(plain: bytearray, place: TopicPartition, first: Offset, end: Offset) -> pa.RecordBatch:
+    """The records of uncompressed batches. Python reads them where there is no kernel in C, or to say which one is damaged."""
+    found = kernel.columns(plain, first, end, False) if kernel.columns else None
+    if found is not None:
+        return _of_buffers(place.partition, found[1])
+    rows: list[Any] = []
+    for at, header in walk(plain):
+        try:
+            some = [record for record in read_records(plain, at) if first <= record.offset < end]
+            if any(not -(1 << 63) <= record.timestamp < 1 << 63 for record in some):
+                raise InvalidBatch("a time beyond 64 bits")
+        except InvalidBatch as damaged:
+            raise CorruptRecords(
+                f"offsets {header.base_offset} to {header.end_offset - 1} of {place}: {damaged}"
+            ) from damaged
+        rows += some
+    return pa.record_batch(
+        [[place.partition] * len(rows), *(zip(*rows, strict=True) if rows else [[]] * 5)], schema=RAW
+    )
+
+
+def _of_buffers(partition: int, made: list[bytes]) -> pa.RecordBatch:
+    """A table of what the kernel has filled: offsets, times, where each record's headers end, and four columns of bytes."""
+    offsets, times, ends, *cells = map(pa.py_buffer, made)
+    count = offsets.size // 8
+    keys, values, names, contents = (
+        pa.Array.from_buffers(pa.binary(), cells[at + 1].size // 4 - 1, cells[at : at + 3]) for at in range(0, 12, 3)
+    )
+    pairs = pa.StructArray.from_arrays([names, contents], fields=list(HEADER_PAIR))
+    numbers = [pa.Array.from_buffers(pa.int64(), count, [None, each]) for each in (offsets, times)]
+    headers = pa.Array.from_buffers(pa.list_(HEADER_PAIR), count, [None, ends], children=[pairs])
+    return pa.record_batch(
+        [pa.repeat(pa.scalar(partition, pa.int32()), count), *numbers, keys, values, headers], schema=RAW
+    )
+
+
+def json_lines(values: pa.Array) -> tuple[bytes, int, int]:
+    """Values as lines for a reader of JSON, how many of them are not between braces (those are `{}`), and the size of the longest.
+
+    A brace that closes and one that opens can follow each other only outside of all objects. So no object can reach over two of these
+    lines, and a reader that finds as many objects as there are lines has found one in each. Line ends within a value become tabs, which
+    JSON allows in the same places.
+    """
+    if kernel.json_lines:
+        _bits, ends, data = values.buffers()
+        return kernel.json_lines(ends.slice(4 * values.offset, 4 * (len(values) + 1)), data or b"")
+    bare = [(value or b"").strip(b" \t\r\n") for value in values.to_pylist()]
+    objects = [
+        each.replace(b"\n", b"\t").replace(b"\r", b"\t") if each[:1] + each[-1:] == b"{}" else None for each in bare
+    ]
+    lines = [each or b"{}" for each in objects]
+    return b"\n".join([*lines, b""]), objects.count(None), max(map(len, lines), default=0)

@@ -1,0 +1,489 @@
+"""Columns of bytes get their types, and values become a column for each field.
+
+pyarrow's reader of JSON is told the types, and does nearly all the work. Where it refuses some rows, they are cut into parts until few are
+left, and Python reads those: it finds wider types, or names the odd record. Values with a schema are always read by Python.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections import Counter
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from datetime import UTC, date, datetime, time, timedelta
+from decimal import Decimal
+from typing import Any
+
+import pyarrow as pa
+import pyarrow.compute as pc
+import pyarrow.json
+
+from nebula.errors.client import InvalidArgument, OddRecord
+from nebula.tables.batches import json_lines
+from nebula.tables.writing import json_text
+
+Registered = Callable[[bytes, str, Sequence[tuple[str, bytes | None]]], Any]
+"""Decodes bytes that name their schema. It also gets "key" or "value", and the record's headers. It raises ValueError if it cannot."""
+VALUES, ODD = ("auto", "json", "schema", "text", "bytes"), ("error", "skip", "keep")
+TEXT, BYTES, WHOLE, REAL, TRUTH, TIME = (
+    pa.string(),
+    pa.binary(),
+    pa.int64(),
+    pa.float64(),
+    pa.bool_(),
+    pa.timestamp("ms", "UTC"),
+)
+FOUND = {
+    str: TEXT, bytes: BYTES, int: WHOLE, float: REAL, bool: TRUTH, datetime: pa.timestamp("us", "UTC"), date: pa.date32(),
+    time: pa.time64("us"), timedelta: pa.duration("us"),
+}  # fmt: skip
+"""The type of a column that has such values. That of all others is text."""
+NAMED = {"text": TEXT, "bytes": BYTES, "int": WHOLE, "float": REAL, "timestamp": TIME, "date": pa.date32()}
+"""Names of types beside Arrow's own."""
+OWN = ("_partition", "_offset", "_time", "_key", "_headers", "_value", "_error")
+MOST_COLUMNS, MOST_FIELDS, DEEPEST = 1000, 200, 16
+"""An object within a value that has more names in all records together, or lies deeper, is text: it would take rows times names."""
+FEW, PARTS = 128, 16
+"""Rows that Python reads, and into how many parts more of them are cut."""
+UNREADABLE = (ValueError, TypeError, ArithmeticError, RecursionError, pa.ArrowException)
+
+
+class Shape:
+    """The columns of one topic's table. `find` looks at a sample; then `schema` holds, and `rows` gives tables that have it."""
+
+    def __init__(
+        self, topic: str, *, values: str | Callable[[bytes], Any] = "auto", types: Mapping[str, Any] | None = None,
+        columns: Mapping[str, Any] | pa.Schema | None = None, odd: str = "error", registered: Registered | None = None,
+        threads: bool = True,
+    ) -> None:  # fmt: skip
+        """`NebulaClient.table` explains the arguments. :param threads: JSON is read on all cores. :raises InvalidArgument: one is wrong."""
+        for name, given, known in (("values", "auto" if callable(values) else values, VALUES), ("odd", odd, ODD)):
+            if given not in known:
+                raise InvalidArgument(f"{name} is {given!r}; it should be one of {', '.join(known)}")
+        if types is not None and columns is not None:
+            raise InvalidArgument("columns states all fields with their types, and types some of them: leave out one")
+        self._stated = _stated("types" if columns is None else "columns", types if columns is None else columns)
+        if self._stated and values in ("text", "bytes"):
+            raise InvalidArgument(f"with values={values!r} there are no fields: leave out their types")
+        self._topic, self._odd, self.registered, self._threads = topic, odd, registered, threads
+        self._asked, self._values = values, values
+        self._finds = columns is None
+        self._found: dict[str, Any] = {}
+        """The fields that were seen: None, a type, a list with the kind of its items, or a dict like this one."""
+        self._plain = {"key": TEXT, "header": TEXT, "value": BYTES if values == "bytes" else TEXT}
+        self._keys_have_schemas = False
+        self.skipped = 0
+        """Odd records that were left out."""
+        self._settle()
+
+    # ── finding ──
+
+    def may_name_schemas(self, sample: Iterable[pa.RecordBatch]) -> bool:
+        """Is `registered` needed for records like these?"""
+        return self._asked == "schema" or any(
+            (data[:1] == b"\0" and len(data) > 4) or any(name.endswith("_schema_id") for name, _value in headers)
+            for raw in sample for part in ("key", "value") for data, headers in _cells(raw, part)
+        )  # fmt: skip
+
+    def find(self, sample: Iterable[pa.RecordBatch]) -> None:
+        """Find in some records what the values are, and their types."""
+        every = list(sample)
+        if self._asked == "auto":
+            kinds = Counter(
+                self._kind(value, "value", headers) for raw in every for value, headers in _cells(raw, "value")
+            )
+            fielded = self._stated or 2 * (kinds["json"] + kinds["schema"]) >= max(1, kinds.total())
+            self._values = "text" if not fielded else "schema" if kinds["schema"] else "json"
+        keys = (self._kind(key, "key", headers) for raw in every for key, headers in _cells(raw, "key"))
+        self._keys_have_schemas = next(keys, "") == "schema" and all(kind == "schema" for kind in keys)
+        self._settle()
+        for raw in every:
+            self.widened(raw)
+
+    def _kind(self, data: bytes, part: str, headers: Sequence[tuple[str, bytes | None]]) -> str:
+        try:
+            if data.lstrip()[:1] == b"{":
+                _json_object(data)
+                return "json"
+            if self.registered is not None:
+                self.registered(data, part, headers)
+                return "schema"
+        except UNREADABLE:
+            pass
+        return "other"
+
+    def _settle(self) -> None:
+        """Make the schema of what is known."""
+        self._fielded = self._values not in ("auto", "text", "bytes")
+        found = {name: _type_of(kind) for name, kind in self._found.items()}
+        self._fields = pa.schema({**found, **self._stated} if self._fielded else {})
+        pair = pa.struct([("name", TEXT), ("value", self._plain["header"])])
+        own = dict(zip(OWN, (pa.int32(), WHOLE, TIME, self._plain["key"], pa.list_(pair)), strict=False))
+        taken = {*OWN, *self._fields.names}
+        for field in self._fields:
+            name = field.name
+            while field.name in OWN and name in taken:
+                name += "_"
+            taken.add(name)
+            own[name] = field.type
+        if not self._fielded:
+            own["_value"] = self._plain["value"]
+        if self._odd == "keep":
+            own |= {"_value": own.get("_value", BYTES), "_error": TEXT}
+        self.schema = pa.schema(own)
+
+    def widened(self, raw: pa.RecordBatch) -> pa.Table | None:
+        """Like `rows`, but types that were found grow with these records. None if they did, or if one is odd that may not be."""
+        before = self.schema
+        pairs = raw["headers"].flatten()
+        for part, column in (("key", raw["key"]), ("header", pairs.field("value")), ("value", raw["value"])):
+            fixed = {"key": self._keys_have_schemas, "header": False, "value": self._fielded or self._asked != "auto"}[
+                part
+            ]
+            if not fixed and self._plain[part] == TEXT and _as_text(column) is None:
+                self._plain[part] = BYTES
+                self._settle()
+        odd: dict[int, str] = {}
+        parts = self._parts(raw, 0, odd, self._finds) if self._fielded else []
+        if self.schema != before:
+            return None
+        try:
+            return self._joined(raw, parts, odd)
+        except OddRecord:
+            return None
+
+    # ── converting ──
+
+    def rows(self, raw: pa.RecordBatch) -> pa.Table:
+        """Records as a table with `schema`. :raises OddRecord: one does not fit, and should neither be skipped nor kept."""
+        odd: dict[int, str] = {}
+        return self._joined(raw, self._parts(raw, 0, odd, False) if self._fielded else [], odd)
+
+    def _parts(self, raw: pa.RecordBatch, at: int, odd: dict[int, str], widen: bool) -> list[pa.Table]:
+        """The fields of records that begin with row `at`. `odd` gets why rows have none."""
+        if not len(raw):
+            return []
+        if self._values == "json":
+            if (table := self._read_by_arrow(raw["value"])) is not None:
+                return [table]
+            if len(raw) > FEW:
+                step = max(FEW, -(-len(raw) // PARTS))
+                starts = range(0, len(raw), step)
+                return [
+                    part for start in starts for part in self._parts(raw.slice(start, step), at + start, odd, widen)
+                ]
+        return [self._read_by_python(raw, at, odd, widen)]
+
+    def _read_by_arrow(self, values: pa.Array) -> pa.Table | None:
+        lines, others, longest = json_lines(values)
+        if others > values.null_count or not self._fields:
+            return None
+        reading = pyarrow.json.ReadOptions(use_threads=self._threads, block_size=(1 << 20) + 2 * longest)
+        parsing = pyarrow.json.ParseOptions(
+            self._fields, unexpected_field_behavior="error" if self._finds else "ignore"
+        )
+        try:
+            table = pyarrow.json.read_json(pa.BufferReader(lines), reading, parsing)
+            table.validate(full=True)  # the reader lets through what is no UTF-8
+        except pa.ArrowException:
+            return None
+        return table if len(table) == len(values) else None
+
+    def _read_by_python(self, raw: pa.RecordBatch, at: int, odd: dict[int, str], widen: bool) -> pa.Table:
+        objects: list[dict[str, Any]] = []
+        for row, (value, headers) in enumerate(zip(raw["value"].to_pylist(), _headers(raw), strict=True), at):
+            try:
+                found = {} if value is None else self._decoded(value, headers)
+                if widen:
+                    self._learn(found)
+            except UNREADABLE as wrong:
+                found, odd[row] = {}, _why(wrong)
+            objects.append(found)
+        if widen:
+            self._settle()
+        fit = _fitter(pa.struct(self._fields), "", self._stated if self._finds else None)
+        for row, found in enumerate(objects):
+            try:
+                objects[row] = fit(found)
+            except UNREADABLE as wrong:
+                objects[row], odd[at + row] = {}, _why(wrong)
+        return pa.Table.from_struct_array(_array(objects, pa.struct(self._fields), at, odd))
+
+    def _decoded(self, value: bytes, headers: Sequence[tuple[str, bytes | None]]) -> dict[str, Any]:
+        if callable(self._values):
+            try:
+                found = self._values(value)
+            except Exception as wrong:  # somebody else's code
+                raise ValueError(f"its value cannot be decoded: {wrong!r}") from wrong
+        elif value[:1] == b"\0" or (headers and any(name == "__value_schema_id" for name, _said in headers)):
+            if self.registered is None:
+                raise ValueError(f"its value {value[:20]!r} is no JSON, and no schema is known that it could name")
+            found = self.registered(value, "value", headers)
+        else:
+            found = _json_object(value)
+        return found if isinstance(found, dict) else {"value": found}
+
+    def _learn(self, found: dict[str, Any]) -> None:
+        if len(self._found) + len(found) > MOST_COLUMNS and len(self._found.keys() | found.keys()) > MOST_COLUMNS:
+            raise ValueError(
+                f"with its fields the table would have more than {MOST_COLUMNS} columns; state those that you need"
+            )
+        for name, value in found.items():
+            if name not in self._found:
+                name.encode()  # JSON can spell half a letter
+            self._found[name] = None if name in self._stated else _merged(self._found.get(name), value, DEEPEST)
+
+    def _joined(self, raw: pa.RecordBatch, parts: list[pa.Table], odd: dict[int, str]) -> pa.Table:
+        """The records' own columns and the fields, with the odd ones treated."""
+        times = raw["time"]
+        if len(raw) and pc.min(times).as_py() < 0:
+            times = pc.if_else(pc.equal(times, -1), None, times)
+        made = [raw["partition"], raw["offset"], times.view(TIME), self._keys(raw, odd), self._header_lists(raw, odd)]
+        if self._fielded:
+            made += pa.concat_tables(parts).columns if parts else self._fields.empty_table().columns
+        else:
+            made.append(self._plain_column(raw["value"], "value", odd))
+        if odd and self._odd == "error":
+            row = min(odd)
+            raise OddRecord(f"offset {raw['offset'][row]} of {self._topic}-{raw['partition'][row]}: {odd[row]}")
+        errors = pa.array([odd.get(row) for row in range(len(raw))], TEXT) if odd else pa.nulls(len(raw), TEXT)
+        if self._odd == "keep":
+            made += [pc.if_else(errors.is_valid(), raw["value"], None), errors][not self._fielded :]
+        table = pa.Table.from_arrays(made, schema=self.schema)
+        if odd and self._odd == "skip":
+            self.skipped += len(odd)
+            return table.filter(errors.is_null())
+        return table
+
+    def _plain_column(self, column: pa.Array, part: str, odd: dict[int, str]) -> pa.Array:
+        """Bytes as they are, or as text."""
+        if self._plain[part] == BYTES:
+            return column
+        if (text := _as_text(column)) is not None:
+            return text
+        return _array(column.to_pylist(), TEXT, 0, odd, f"its {part} is no text, unlike those that were looked at")
+
+    def _keys(self, raw: pa.RecordBatch, odd: dict[int, str]) -> pa.Array:
+        if not self._keys_have_schemas or self.registered is None:
+            return self._plain_column(raw["key"], "key", odd)
+        keys: list[str | None] = []
+        for row, (key, headers) in enumerate(zip(raw["key"].to_pylist(), _headers(raw), strict=True)):
+            try:
+                keys.append(None if key is None else _text(self.registered(key, "key", headers)))
+            except UNREADABLE as wrong:
+                keys.append(None)
+                odd[row] = _why(wrong)
+        return _array(keys, TEXT, 0, odd)
+
+    def _header_lists(self, raw: pa.RecordBatch, odd: dict[int, str]) -> pa.Array:
+        wanted = self.schema.field("_headers").type
+        try:
+            return raw["headers"].cast(wanted)
+        except pa.ArrowInvalid:
+            return _array(_headers(raw), wanted, 0, odd, "a header is no text, unlike those that were looked at")
+
+
+def _headers(raw: pa.RecordBatch) -> list[list[tuple[str, bytes | None]]]:
+    if not len(raw["headers"].flatten()):
+        return [[]] * len(raw)
+    return [
+        [(pair["name"].decode(errors="replace"), pair["value"]) for pair in row] for row in raw["headers"].to_pylist()
+    ]
+
+
+def _cells(raw: pa.RecordBatch, part: str) -> list[tuple[bytes, list[tuple[str, bytes | None]]]]:
+    """The keys or values that are not null, each with its record's headers."""
+    return [each for each in zip(raw[part].to_pylist(), _headers(raw), strict=True) if each[0] is not None]
+
+
+def _as_text(column: pa.Array) -> pa.Array | None:
+    try:
+        return column.cast(TEXT)
+    except pa.ArrowInvalid:
+        return None
+
+
+def _array(objects: list[Any], kind: pa.DataType, at: int, odd: dict[int, str], why: str = "") -> pa.Array:
+    """Objects as a column, with null for those that Arrow refuses. `odd` gets their rows, counted from `at`."""
+    try:
+        return pa.array(objects, kind)
+    except UNREADABLE as wrong:
+        if len(objects) == 1:
+            odd.setdefault(at, why or _why(wrong))
+            return pa.nulls(1, kind)
+    half = len(objects) // 2
+    return pa.concat_arrays(
+        [_array(objects[:half], kind, at, odd, why), _array(objects[half:], kind, at + half, odd, why)]
+    )
+
+
+def _json_object(value: bytes) -> dict[str, Any]:
+    try:
+        found = json.loads(value.decode("utf-8-sig"))
+    except ValueError as wrong:
+        raise ValueError(f"its value {value[:40]!r} is no JSON: {wrong}") from None
+    if not isinstance(found, dict):
+        raise ValueError(f"its value {value[:40]!r} is no object of JSON")
+    return found
+
+
+def _why(wrong: Exception) -> str:
+    said = "its value is nested too deeply" if isinstance(wrong, RecursionError) else str(wrong)[:300]
+    return said.encode(errors="replace").decode()
+
+
+# ── types ───────────────────────────────────────────────────────────────────────────────────────────────────────────
+
+
+def _stated(argument: str, given: Any) -> dict[str, pa.DataType]:
+    """The types that a caller states. :raises InvalidArgument: they are none."""
+    if isinstance(given, pa.Schema):
+        return dict(zip(given.names, given.types, strict=True))
+    if given is not None and not (isinstance(given, Mapping) and all(isinstance(name, str) for name in given)):
+        raise InvalidArgument(
+            f"{argument} is {given!r}; it should be a dict such as {{'id': 'int64'}}, or a schema of Arrow"
+        )
+    found = {}
+    for name, kind in (given or {}).items():
+        try:
+            if isinstance(kind, pa.DataType):
+                found[name] = kind
+            elif isinstance(kind, type):
+                found[name] = FOUND[kind]
+            elif digits := re.fullmatch(r"decimal\((\d+), ?(\d+)\)", kind.lower()):
+                found[name] = pa.decimal128(int(digits[1]), int(digits[2]))
+            else:
+                found[name] = NAMED.get(kind.lower()) or pa.type_for_alias(kind)
+        except (KeyError, ValueError, AttributeError, OverflowError):
+            known = f"{', '.join(NAMED)}, bool, decimal(12,2), or one of Arrow such as int32"
+            raise InvalidArgument(f"the type of {name!r} is {kind!r}; it should be {known}") from None
+    return found
+
+
+def _merged(kind: Any, value: Any, depth: int) -> Any:
+    """The narrowest kind that holds what `kind` holds, and this value. Text holds everything."""
+    if value is None or kind is TEXT:
+        return kind
+    if isinstance(value, dict):
+        if not depth or not (kind is None or isinstance(kind, dict)):
+            return TEXT
+        fields = {} if kind is None else kind
+        for name, each in value.items():
+            if name not in fields and not (isinstance(name, str) and name.isprintable() and len(fields) < MOST_FIELDS):
+                return TEXT
+            fields[name] = _merged(fields.get(name), each, depth - 1)
+        return fields
+    if isinstance(value, list | tuple):
+        if not depth or not (kind is None or isinstance(kind, list)):
+            return TEXT
+        item = kind and kind[0]
+        for each in value:
+            item = _merged(item, each, depth - 1)
+        return [item]
+    own = FOUND.get(type(value), TEXT)
+    if own is WHOLE and not -(1 << 63) <= value < 1 << 63:
+        return TEXT
+    if isinstance(value, Decimal) and value.is_finite():
+        scale = max(-int(value.as_tuple().exponent), getattr(kind, "scale", 0))
+        fits = (kind is None or hasattr(kind, "scale")) and scale + max(value.adjusted(), 0) < 38
+        return pa.decimal128(38, scale) if fits else TEXT
+    if kind is None or kind is own:
+        return own
+    return REAL if (kind is WHOLE and own is REAL) or (kind is REAL and own is WHOLE) else TEXT
+
+
+def _type_of(kind: Any) -> pa.DataType:
+    """Arrow's type of a kind. What has only been null or empty is text: Parquet has no objects without fields."""
+    if isinstance(kind, list):
+        return pa.list_(_type_of(kind[0]))
+    if isinstance(kind, dict):
+        return pa.struct({name: _type_of(each) for name, each in kind.items()}) if kind else TEXT
+    return TEXT if kind is None else kind
+
+
+def _text(value: Any) -> str:
+    """Text as it is, and anything else as JSON."""
+    if isinstance(value, str):
+        return value
+    text = json_text(value)
+    return json.loads(text) if text.startswith('"') else text
+
+
+def _fitter(kind: pa.DataType, path: str, stated: Mapping[str, Any] | None) -> Callable[[Any], Any]:
+    """A function that makes of a value what Arrow takes for this type, or raises ValueError. Arrow itself would cut 1.5 to 1.
+
+    :param stated: the fields whose objects may have names that their types lack; None: all.
+    """
+    convert = _converter(kind, path, stated)
+
+    def fit(value: Any) -> Any:
+        found = None if value is None else convert(value)
+        if found is NotImplemented:
+            raise ValueError(f"its field {path[1:]!r} is {_text(value)[:40]!r}, and the column has the type {kind}")
+        return found
+
+    return fit
+
+
+def _converter(kind: pa.DataType, path: str, stated: Mapping[str, Any] | None) -> Callable[[Any], Any]:
+    """The same for a value that is not None. It returns NotImplemented for one of another type."""
+    is_ = pa.types
+    if is_.is_struct(kind):
+        inner = {
+            each.name: _fitter(each.type, f"{path}.{each.name}", None if stated is None or each.name in stated else {})
+            for each in kind
+        }
+
+        def fields(value: Any) -> Any:
+            if not isinstance(value, dict):
+                return NotImplemented
+            if stated is not None and not value.keys() <= inner.keys():
+                new = next(name for name in value if name not in inner)
+                full = f"and a table has at most {MOST_COLUMNS} columns" if len(inner) >= MOST_COLUMNS else ""
+                raise ValueError(
+                    f"it has a field {f'{path}.{new}'[1:]!r}, {full or 'unlike the records that were looked at'}"
+                )
+            return {name: inner[name](each) for name, each in value.items() if name in inner}
+
+        return fields
+    if is_.is_map(kind):
+        item = _fitter(kind.item_type, path, stated)
+        return lambda value: (
+            [(name, item(each)) for name, each in value.items()] if isinstance(value, dict) else NotImplemented
+        )
+    if is_.is_list(kind) or is_.is_large_list(kind):
+        item = _fitter(kind.value_type, path, stated)
+        return lambda value: [item(each) for each in value] if isinstance(value, list | tuple) else NotImplemented
+    if is_.is_string(kind) or is_.is_large_string(kind):
+        return _text
+    if is_.is_integer(kind):
+        return lambda value: (
+            int(value) if type(value) is int or (type(value) is float and value.is_integer()) else NotImplemented
+        )
+    if is_.is_floating(kind):
+        return lambda value: float(value) if type(value) in (int, float, Decimal) else NotImplemented
+    if is_.is_boolean(kind):
+        return lambda value: value if type(value) is bool else NotImplemented
+    if is_.is_decimal(kind):
+        return _parser(lambda value: Decimal(str(value)), str, int, float, Decimal)
+    if is_.is_timestamp(kind):
+        return _parser(_moment, str, int, datetime)
+    if is_.is_date(kind):
+        return _parser(lambda value: date.fromisoformat(value) if isinstance(value, str) else value, str, int, date)
+    return lambda value: value
+
+
+def _parser(parse: Callable[[Any], Any], *takes: type) -> Callable[[Any], Any]:
+    def convert(value: Any) -> Any:
+        try:
+            return parse(value) if type(value) in takes else NotImplemented
+        except (ValueError, ArithmeticError):
+            return NotImplemented
+
+    return convert
+
+
+def _moment(value: str | int | datetime) -> int | datetime:
+    """A number counts the column's units since 1970. A time without a zone is in UTC, as it is for Arrow's reader."""
+    found = datetime.fromisoformat(value) if isinstance(value, str) else value
+    return found.replace(tzinfo=UTC) if isinstance(found, datetime) and found.tzinfo is None else found
