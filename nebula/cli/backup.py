@@ -9,8 +9,7 @@ import click
 from nebula.cli import names
 from nebula.cli.cluster import brokers_option, connect
 from nebula.cli.command_groups import LazyGroup
-from nebula.cli.output import counted, output_option, show
-from nebula.cli.progress import progress
+from nebula.cli.output import counted, output_option, progress, show
 
 if TYPE_CHECKING:
     from nebula.backup.restoring import Wish

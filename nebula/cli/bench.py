@@ -15,8 +15,7 @@ import click
 
 from nebula.cli.cluster import brokers_option, connect
 from nebula.cli.command_groups import NearGroup
-from nebula.cli.output import output_option, show_one
-from nebula.cli.progress import progress
+from nebula.cli.output import output_option, progress, show_one
 
 if TYPE_CHECKING:
     from concurrent.futures import Future

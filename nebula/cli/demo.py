@@ -7,17 +7,23 @@ was acknowledged with; no process is left behind.
 from __future__ import annotations
 
 import hashlib
+import json
 import logging
+import random
 import signal
+import threading
 import time
+from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass, field
+from functools import partial
 
 import click
 
-from nebula.cli.chaos import Counter
-from nebula.cli.progress import progress
-from nebula.cli.shop import Shop
+from nebula.cli.output import progress
+from nebula.client import NebulaClient
 from nebula.client.lifetime import abandon
+from nebula.errors import ClientError
 from nebula.ports import Ports
 from nebula.testing.breaking import Breaker
 from nebula.testing.processes import ClusterFailed, ProcessCluster, free_base
@@ -212,3 +218,157 @@ def _rss_mb(cluster: ProcessCluster, name: str) -> int:
         return cluster.rss_bytes(name) // (1 << 20)
     except OSError:
         return 0
+
+
+# What becomes of records while a demo's nodes are broken: a publisher numbers them, a reader counts what comes.
+# The console's page for chaos reads the count from a topic.
+
+COUNTED, COUNT = "chaos.counted", "chaos.count"
+"""Topics: numbered records, and what became of them. The console reads the second."""
+COUNTED_EVERY_S = 0.05
+
+
+class Count:
+    """What became of numbered records that one publisher publishes one after the other to one partition."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._last = 0
+        self._skipped: set[int] = set()
+        """Lower numbers that have not come. Those without an answer may come late."""
+        self._awaited: set[int] = set()
+        """Acknowledged, and not yet read."""
+        self.acknowledged = self.lost = self.doubled = 0
+
+    def acknowledge(self, number: int) -> None:
+        """The cluster says that it has the record."""
+        with self._lock:
+            self.acknowledged += 1
+            if number > self._last:
+                self._awaited.add(number)
+
+    def read(self, number: int) -> None:
+        """A reader gets the record. Whatever was acknowledged before it should have come by now."""
+        with self._lock:
+            self.doubled += number <= self._last and number not in self._skipped
+            self._skipped.discard(number)
+            self._skipped.update(range(self._last + 1, number))
+            self._last = max(self._last, number)
+            passed = {each for each in self._awaited if each <= number}
+            self.lost += len(passed - {number})
+            self._awaited -= passed
+
+
+class Counter:
+    """Publishes, reads and tells, on threads that end with the process."""
+
+    def __init__(self, brokers: str) -> None:
+        self.count = Count()
+        self._brokers = brokers
+        self._silence_s = 0.0
+        """The longest time between two acknowledgements in the last half minute or so."""
+
+    def begin(self) -> None:
+        """Create the topics, and begin."""
+        with NebulaClient(self._brokers) as client:
+            for topic in (COUNTED, COUNT):
+                client.create_topic(topic, 1)
+        for work in (self._publish, self._read, self._tell):
+            threading.Thread(target=work, daemon=True).start()
+
+    def _publish(self) -> None:
+        with NebulaClient(self._brokers, client_id="chaos-publisher") as client:
+            number, last = 0, time.monotonic()
+            while True:
+                number += 1
+                with suppress(ClientError):
+                    client.publish(COUNTED, None, str(number))
+                    self.count.acknowledge(number)
+                    now = time.monotonic()
+                    self._silence_s = max(self._silence_s * 0.998, now - last)
+                    last = now
+                time.sleep(COUNTED_EVERY_S)
+
+    def _read(self) -> None:
+        offset = 0
+        while True:
+            with suppress(ClientError), NebulaClient(self._brokers, client_id="chaos-reader") as client:
+                for record in client.consume(COUNTED, 0, offset):
+                    offset = record.offset + 1
+                    self.count.read(int(record.value or 0))
+            time.sleep(0.5)
+
+    def _tell(self) -> None:
+        with NebulaClient(self._brokers, client_id="chaos-count") as client:
+            while True:
+                count = self.count
+                told = {"acknowledged": count.acknowledged, "lost": count.lost, "doubled": count.doubled}
+                with suppress(ClientError):
+                    client.publish(COUNT, None, {**told, "silence_ms": round(self._silence_s * 1000)}, timeout=5)
+                time.sleep(1.0)
+
+
+# A made-up shop for `nebula demo --keep`: traffic and groups, so that the console and the other commands have something to show.
+
+TOPICS = {"clicks": 9, "orders": 6, "payments": 6}
+"""Partitions of each."""
+ROUND_S = 0.2
+"""Between two rounds of records."""
+READERS = {"billing": ("orders", 0.0), "search-index": ("clicks", 0.045)}
+"""Groups: what each reads, and how long it thinks about a record. The slow one falls behind."""
+STATES = ("paid", "paid", "paid", "sent", "sent", "failed")
+
+
+class Shop:
+    """Publishes and reads on threads that end with the process. A node that dies only makes them wait."""
+
+    def __init__(self, brokers: str) -> None:
+        self._brokers = brokers
+        self._order = 1000
+
+    def open(self) -> None:
+        """Create the topics, and begin."""
+        with NebulaClient(self._brokers) as client:
+            for name, partitions in TOPICS.items():
+                client.create_topic(name, partitions)
+        self._begin(self._sell)
+        for group in READERS:
+            self._begin(partial(self._read, group))
+
+    def _begin(self, work: Callable[[], None]) -> None:
+        def forever() -> None:
+            while True:
+                try:
+                    work()
+                except ClientError:
+                    time.sleep(1.0)
+
+        threading.Thread(target=forever, daemon=True).start()
+
+    def _sell(self) -> None:
+        with NebulaClient(self._brokers, client_id="shop-till") as client:
+            while True:
+                for topic, rows in self.round().items():
+                    client.publish_many(topic, rows)
+                time.sleep(ROUND_S)
+
+    def round(self) -> dict[str, list[tuple[str, str]]]:
+        """What people do in a moment: keys and values by topic."""
+        self._order += 1
+        order, customer = self._order, f"c{random.randrange(500)}"
+        total = round(random.uniform(5, 200), 2)
+        sold = {"order": order, "customer": customer, "total": total, "status": random.choice(STATES)}
+        clicks = [
+            (f"c{random.randrange(500)}", json.dumps({"page": f"/item/{random.randrange(90)}"})) for _ in range(5)
+        ]
+        return {
+            "clicks": clicks,
+            "orders": [(customer, json.dumps(sold))],
+            "payments": [(str(order), json.dumps({"order": order, "total": total}))],
+        }
+
+    def _read(self, group: str) -> None:
+        topic, pause = READERS[group]
+        with NebulaClient(self._brokers, client_id=f"shop-{group}") as client:
+            for _record in client.consume(topic, group=group):
+                time.sleep(pause)

@@ -29,7 +29,7 @@ COMMANDS = {
     "doctor": ("nebula.cli.doctor:doctor", "Check the cluster; say what is wrong and what to do."),
     "upgrade": ("nebula.cli.upgrade:upgrade", "Finish an upgrade: let the nodes use all that their release can do."),
     "explain": ("nebula.cli.explain:explain", "Describe the state of a partition or group in sentences."),
-    "log": ("nebula.cli.log:log", "Read the files of a node, running or stopped."),
+    "log": ("nebula.cli.logs:log", "Read the files of a node, running or stopped."),
     "user": ("nebula.cli.users:user", "Add, list and remove users; change their passwords."),
     "secret": ("nebula.cli.secret:secret", "Replace the secret of a secured cluster."),
     "token": ("nebula.cli.tokens:token", "Let new nodes join a secured cluster."),

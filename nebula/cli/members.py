@@ -171,7 +171,7 @@ def remove(node: str, expel: bool, yes: bool, brokers: Any) -> int:
 
 def _expel(node: str, yes: bool, brokers: Any) -> int:
     """Lock a node out, and say what is left to do."""
-    from nebula.cli.secret_rotation import replace
+    from nebula.cli.secret import replace
 
     with connect(brokers) as client:
         which = replica_moves.member(replica_moves.members(client), node)

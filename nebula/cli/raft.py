@@ -2,15 +2,21 @@
 
 from __future__ import annotations
 
-from typing import Any
-from urllib.parse import urlencode
+import json
+import time
+from collections.abc import Callable, Iterator
+from datetime import datetime
+from typing import Any, NoReturn
+from urllib.parse import quote, urlencode
 
 import click
 
+from nebula.broker.console.bundles import Bundle, Bundles
 from nebula.cli import names
 from nebula.cli.cluster import brokers_option, connect, ignored_http, place_of
-from nebula.cli.output import output_option, show
-from nebula.cli.watching import follow
+from nebula.cli.output import cell, output_option, show
+from nebula.errors import ClientError
+from nebula.http.source import Event
 
 PAGE = 500
 
@@ -62,3 +68,87 @@ def _row(partition: dict[str, Any], replica: dict[str, Any]) -> dict[str, Any]:
         "commit": replica["commit"], "behind": None if match is None or commit is None else max(0, commit - match),
         "heard": replica["heard"],
     }  # fmt: skip
+
+
+# What happens in the cluster, as it happens: `nebula raft -w`. It goes on when nodes die, and says so.
+
+PAUSE_S = 0.5
+QUIET_S = 1.0
+"""A cause is told when nothing more has come of it for so long."""
+NAMELESS_S = 6.0
+"""Leaders move within a second of a node's death. It takes gossip some more to say that the node is lost."""
+
+
+class Causes:
+    """Puts events together by their cause, and gives each cause once."""
+
+    def __init__(self) -> None:
+        self._bundles = Bundles()
+
+    def add(self, event: Event) -> None:
+        """Take one event; they come in their order."""
+        self._bundles.add(event)
+
+    def ready(self, now: float) -> Iterator[str]:
+        """The causes of which nothing more comes, as lines."""
+        rows = self._bundles.rows
+        for bundle in [each for each in rows if now - each.newest >= (QUIET_S if each.text else NAMELESS_S)]:
+            rows.remove(bundle)
+            yield self._line(bundle)
+
+    def _line(self, bundle: Bundle) -> str:
+        told = bundle.told()
+        return f"{clock(told['ts'])}  {told['text']}"
+
+
+def clock(moment: float) -> str:
+    """Local time, as all lines begin."""
+    return datetime.fromtimestamp(moment).isoformat(" ", "milliseconds")
+
+
+def as_line(event: Event) -> str:
+    """An event as a line for people: its local time, then the fields that have a value."""
+    rest = {
+        name: value for name, value in event.items() if value not in (None, "") and name not in ("id", "ts", "kind")
+    }
+    return "  ".join((clock(event["ts"]), *(f"{name}={cell(value)}" for name, value in rest.items())))
+
+
+def follow(client: Any, group: str | None, as_json: bool, sleep: Callable[[float], object] = time.sleep) -> NoReturn:
+    """Print what happens until Ctrl-C. With a group, or for programs, event by event; else a line for each cause."""
+    place, causes, states, lost = "", Causes(), dict[str, str](), False
+    while True:
+        try:
+            told = client.report("cluster")
+            news = client.report(f"events?after={quote(place)}")
+        except ClientError as failed:
+            if not lost:
+                click.echo(f"no node answers; still trying ({failed.text or failed.what})", err=True)
+            lost = True
+            sleep(PAUSE_S)
+            continue
+        if lost:
+            click.echo("the cluster answers again", err=True)
+        lost, place = False, news["last_event"]
+        for line in changes(states, told["nodes"]):
+            click.echo(line, err=True)
+        for kind, event in news["entries"]:
+            if kind == "gap":
+                click.echo(f"{event['gap']['node']}: some events were lost", err=True)
+            elif as_json or group is not None:
+                if group is None or event["group"] == group or str(event["group"]).rpartition("-")[0] == group:
+                    click.echo(json.dumps(event) if as_json else as_line(event))
+            else:
+                causes.add(event)
+        for line in causes.ready(time.time()):
+            click.echo(line)
+        sleep(PAUSE_S)
+
+
+def changes(states: dict[str, str], nodes: list[dict[str, Any]]) -> Iterator[str]:
+    """What to say of nodes that are not heard any more, or again. `states` has what was known, and is brought up to date."""
+    for node in nodes:
+        name, state = node["node"], node["state"]
+        before, states[name] = states.get(name, "up"), state
+        if (before == "up") != (state == "up"):
+            yield f"{name}: {'heard again' if state == 'up' else 'not heard any more, nothing of it is shown'}"

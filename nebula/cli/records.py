@@ -21,19 +21,19 @@ import click
 
 from nebula.cli import names
 from nebula.cli.cluster import brokers_option, connect, named, place_of
-from nebula.cli.output import counted, printable
-from nebula.cli.progress import progress
+from nebula.cli.output import counted, printable, progress
 from nebula.cli.record_lines import (
     JsonPublisher,
     LinePublisher,
     TextForm,
     TextPublisher,
+    as_text,
     batches,
+    lines_of_table,
     read_of,
     size_of,
     typed,
 )
-from nebula.cli.record_tables import lines_of_table
 from nebula.cli.tailing import limited, matching, newest, newest_of
 from nebula.text_files import UnclearText
 
@@ -292,8 +292,6 @@ def _value(letter: str, record: Message) -> bytes:
 
 
 def _json(record: Message) -> bytes:
-    from nebula.cli.logs import as_text
-
     row = {
         "topic": record.topic, "partition": record.partition, "offset": record.offset, "timestamp": record.timestamp,
         "key": as_text(record.key), "value": as_text(record.value), "headers": [[k, as_text(v)] for k, v in record.headers],

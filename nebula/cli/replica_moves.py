@@ -13,8 +13,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import click
 
 from nebula.cli.cluster import first_answer, told
-from nebula.cli.output import counted
-from nebula.cli.progress import progress
+from nebula.cli.output import counted, progress
 
 if TYPE_CHECKING:
     from nebula.model import TopicPartition

@@ -2,13 +2,21 @@
 
 from __future__ import annotations
 
-from typing import Any
+import os
+import time
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any
 
 import click
 
-from nebula.cli.cluster import brokers_option, connect
+from nebula.cli import contexts
+from nebula.cli.cluster import TELLS_S, TIMES, brokers_option, connect, together
 from nebula.cli.command_groups import LazyGroup
-from nebula.cli.secret_rotation import replace
+from nebula.errors.client import ClientError
+
+if TYPE_CHECKING:
+    from nebula.broker.trust.secret import Secret
 
 AT = "nebula.cli.secret:"
 COMMANDS = {
@@ -47,3 +55,140 @@ def certificate(brokers: Any) -> None:
     if not said or not said.get("certificate"):
         raise click.ClickException("this cluster has no secret, and so no certificate of its own")
     click.echo(said["certificate"], nl=False)
+
+
+# Replaces the secret of a cluster, and keeps this machine's login as its administrator.
+# The command makes the new secret, so that it can compute the administrator's next password from it. It keeps the secret in a file until
+# all nodes are done: who types the command again goes on with the same one.
+
+NEXT = "secret.next"
+"""The file with the new secret, beside the contexts."""
+PATIENCE_S = 40.0
+"""How long the nodes are watched. It takes a few seconds, unless one is away."""
+PAUSE_S, MAX_PAUSE_S = 0.3, 4.0
+"""Between two looks. It grows while nobody answers."""
+
+
+def replace(brokers: Any, expelled: int | None = None) -> None:
+    """Have the nodes replace their secret, and wait until they have. :param expelled: the id of a node that is not to have it.
+
+    :raises click.ClickException: they are not done yet; or it cannot be done.
+    """
+    path = os.path.join(contexts.folder(), NEXT + (f".without-{expelled}" if expelled else ""))
+    with connect(brokers) as client:
+        new = _order(client, path, expelled)
+    _wait(brokers, new, expelled)
+    with connect(brokers):
+        _keep(new)
+    with suppress(OSError):
+        os.remove(path)
+
+
+def _mine() -> contexts.Context | None:
+    """The context of the administrator, if this command uses it. Other files belong to somebody else."""
+    mine = contexts.load(contexts.ADMIN)
+    ours = mine is not None and mine.ca and os.environ.get("NEBULA_PASSWORD_FILE") == mine.password_file
+    return mine if ours else None
+
+
+def _expect(new: Secret) -> None:
+    """The password of `admin` will be the one of this secret soon, whether this command goes on or not. `connect` finds out when."""
+    from nebula.broker.trust.secret import admin_password
+
+    mine = _mine()
+    if mine is None or not mine.password_file:
+        click.echo(
+            "The password of admin changes with the secret. Type nebula login with a node's secret afterwards.",
+            err=True,
+        )
+    else:
+        now = contexts.passwords(mine.password_file)[0]
+        contexts.write(mine.password_file, f"{now}\n{admin_password(new)}\n")
+
+
+def _keep(secret: Secret) -> None:
+    """Forget the old login and certificate."""
+    from nebula.broker.trust.client_trust import client_authorities
+
+    mine = _mine()
+    if mine is not None and mine.ca and mine.password_file:
+        contexts.write(mine.ca, client_authorities([secret]).decode())
+        contexts.write(mine.password_file, contexts.passwords(mine.password_file)[0] + "\n")
+
+
+def _begun(path: str) -> Secret | None:
+    """The secret of an earlier command that was interrupted; None if there is none."""
+    from nebula.broker.trust.secret import read_secrets
+    from nebula.model import StartRefused
+
+    with suppress(StartRefused):
+        return read_secrets(path)[0]
+    return None
+
+
+def _order(client: Any, path: str, expelled: int | None) -> Secret:
+    """Order it of one node. Returned is the new secret. :raises ClientError: no node takes the order."""
+    from nebula.broker.trust.secret import successor
+
+    told = _standing(client, expelled, TELLS_S) or _standing(client, expelled, TIMES["timeout"])
+    if not told:
+        raise click.ClickException("no node answers that could do it")
+    known, begun = _names(told), _begun(path)
+    goes_on = begun is not None and begun.name in known and (len(known) > 1 or not expelled)  # a node may come back
+    new = begun if begun is not None and goes_on else successor(said["number"] for said in told.values())
+    contexts.write(path, new.reveal() + "\n")
+    if not goes_on and any(said["first_login"] for said in told.values()):
+        _expect(new)
+    client.order(next(iter(told)), f"rotate/{expelled or ''}", new.reveal())
+    return new
+
+
+def _standing(client: Any, expelled: int | None, timeout: float) -> dict[int, Any]:
+    """What each node that answers, and is to stay, says of its secrets."""
+
+    def one(node: Any) -> Any:
+        with suppress(ClientError):
+            return client.report("security", node=node.id, timeout=timeout)
+        return None
+
+    nodes = [node for node in client.nodes() if node.id != expelled]
+    return {node.id: said for node, said in zip(nodes, together(one, nodes), strict=True) if said}
+
+
+def _names(told: Mapping[int, Any]) -> set[str]:
+    """All secrets that count anywhere."""
+    return {name for said in told.values() for name in (said["secret"], *said["accepts"])}
+
+
+def _wait(brokers: Any, new: Secret, expelled: int | None) -> None:
+    """Wait until all nodes have one secret. :raises click.ClickException: it takes too long."""
+    until, pause, missing = time.monotonic() + PATIENCE_S, PAUSE_S, ""
+    while time.monotonic() < until:
+        time.sleep(pause)
+        try:
+            with connect(brokers) as client:
+                told = _standing(client, expelled, TELLS_S)
+                waits = {name: why for said in told.values() for name, why in said["waits"].items()}
+                if not waits and _names(told) == {new.name}:
+                    return
+                if told and new.name not in _names(told):
+                    _again(client, new, expelled, told)
+            missing = ", ".join(f"{name} ({why})" if why else name for name, why in sorted(waits.items()))
+            pause = PAUSE_S
+        except ClientError as error:  # perhaps a login too early or too late: who fails too often is made to wait
+            missing, pause = f"an answer ({error})", min(2 * pause, MAX_PAUSE_S)
+    raise click.ClickException(
+        f"the old secret may still count: this command waits for {missing or 'an answer'}. The nodes go on by themselves. Type this again"
+        " to see how far they are"
+    )
+
+
+def _again(client: Any, new: Secret, expelled: int | None, told: Mapping[int, Any]) -> None:
+    """The node that had the order ended before it told another one: order it again.
+
+    :raises click.ClickException: somebody else has replaced the secret."""
+    if max(said["number"] for said in told.values()) >= new.number:
+        raise click.ClickException(
+            "somebody else replaces the secret at the same time. When that is done, type nebula login with the secret of a node"
+        )
+    client.order(next(iter(told)), f"rotate/{expelled or ''}", new.reveal())

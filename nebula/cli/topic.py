@@ -17,7 +17,7 @@ COMMANDS = {
     "move": (AT + "move", "Choose the nodes that have the replicas."),
     "produce": ("nebula.cli.records:produce", "Publish lines of text."),
     "consume": ("nebula.cli.records:consume", "Print records."),
-    "resend": ("nebula.cli.dead_letters:resend", "Send dead letters back to where they came from."),
+    "resend": (AT + "resend", "Send dead letters back to where they came from."),
 }
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.cli import chaos
+from nebula.cli.demo import Count
 
 
 class CountTests(SynchronousTestCase):
@@ -12,7 +12,7 @@ class CountTests(SynchronousTestCase):
 
     def counted(self, story: str) -> tuple[int, int, int]:
         """`a3` acknowledges 3, `r3` reads it."""
-        count = chaos.Count()
+        count = Count()
         for word in story.split():
             (count.acknowledge if word[0] == "a" else count.read)(int(word[1:]))
         return count.acknowledged, count.lost, count.doubled

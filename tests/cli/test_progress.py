@@ -12,7 +12,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 SCRIPT = """
 import sys, time
-from nebula.cli.progress import progress
+from nebula.cli.output import progress
 print("data")
 with progress("copying", 4_000_000, sys.argv[1]) as done:
     for _ in range(4):
