@@ -55,7 +55,7 @@ Where to look
     who leads, as clients hear it                   `control/view.py`
     elections after a node's death                  `replicas/presence.py`, then `replicas/dormancy.py`
     a replica that moves, or is to move             `control/replica_mover.py`
-    a consumer group's rebalance                    `coordinators/group_shard.py`, then `nebula.cluster.groups`
+    a consumer group's rebalance                    `coordinators/consumer_groups.py`, then `nebula.cluster.groups`
     a transaction that does not end                 `coordinators/transaction_coordinators.py`, then `nebula.cluster.transactions`
     records that are deleted or compacted           `upkeep/retention.py`, `upkeep/compaction.py`
     a full or failing disk                          `disk/space.py`, `disk/commit.py`

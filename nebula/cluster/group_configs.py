@@ -171,10 +171,10 @@ def validate_group(
             names = f"{cluster_name(each.name, 'min')} and {cluster_name(each.name, 'max')}"
             raise BadConfig(f"{each.name} is {own[each.name]}; it must be between {low} and {high} ({names})")
     values = {**usual, **in_effect(own, cluster)}
-    for names in ((f"{kind}.session.timeout.ms", f"{kind}.heartbeat.interval.ms") for kind in KINDS):
-        session, beat = (int(values.get(name, GROUPS[name].default)) for name in names)
-        if session <= beat and not changed.isdisjoint(names):
-            text = f"{names[0]} ({session}) must be greater than {names[1]} ({beat})"
+    for pair in ((f"{kind}.session.timeout.ms", f"{kind}.heartbeat.interval.ms") for kind in KINDS):
+        session, beat = (int(values.get(name, GROUPS[name].default)) for name in pair)
+        if session <= beat and not changed.isdisjoint(pair):
+            text = f"{pair[0]} ({session}) must be greater than {pair[1]} ({beat})"
             raise BadConfig(f"{text}, or members are given up between two heartbeats: set both at once")
 
 

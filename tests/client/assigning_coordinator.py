@@ -79,9 +79,9 @@ class AssigningCoordinator(Coordinator):
         self.calls.append((68, body))
         names = body["subscribed_topic_names"]
         ask = ConsumerHeartbeat(
-            body["member_id"], body["member_epoch"], body["instance_id"], None, body["rebalance_timeout_ms"],
-            None if names is None else frozenset(names), body["subscribed_topic_regex"], body["server_assignor"],
-            None if owned is None else frozenset(
+            body["member_id"], body["member_epoch"], instance_id=body["instance_id"], rebalance_ms=body["rebalance_timeout_ms"],
+            topics=None if names is None else frozenset(names), pattern=body["subscribed_topic_regex"], assignor=body["server_assignor"],
+            owned=None if owned is None else frozenset(
                 TopicIdPartition(bytes(row["topic_id"]), number) for row in owned for number in row["partitions"]
             ),
         )  # fmt: skip

@@ -8,7 +8,7 @@ from nebula.broker.control.cluster_formation import decide_formation
 from nebula.broker.control.replica_mover import ReplicaMover
 from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.consumed_offsets import ConsumedOffsets
-from nebula.broker.coordinators.group_shard import GroupShard
+from nebula.broker.coordinators.consumer_groups import GroupShard
 from nebula.broker.coordinators.shard import Shard
 from nebula.broker.coordinators.transaction_coordinators import MarkerSender, TransactionCoordinators
 from nebula.broker.disk.commit import GroupCommit

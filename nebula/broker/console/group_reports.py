@@ -9,8 +9,7 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
 from nebula.broker.console.report_types import GroupNumbers, GroupPortrait, GroupReport
-from nebula.broker.coordinators.consumer_groups import Coordinators
-from nebula.broker.coordinators.group_shard import AnyGroup
+from nebula.broker.coordinators.consumer_groups import AnyGroup, Coordinators
 from nebula.broker.coordinators.lag import ROUND_S, LagWatch, PartitionLag
 from nebula.broker.process.turns import Pace
 from nebula.broker.watch.troubles import unread

@@ -6,8 +6,7 @@ it when the leadership goes.
 
 - `shard`: that life, whatever the records mean, and which keys this node answers for. A state machine's own shard says what a record means
   (`Shard.take_up`) and what happens when the leadership is lost (`Shard.abandon`).
-- `group_shard`, `group_shards`: the state machine of consumer groups. `group_topics`: the topics whose partitions they share.
-- `consumer_groups`: which groups this node coordinates. Kafka's calls about groups begin there.
+- `consumer_groups`: the groups that this node coordinates. Kafka's calls about groups begin there.
 - `transaction_coordinators`: the state machine of transactional ids (`nebula.cluster.transactions`). Kafka's calls about transactions
   begin there, and partitions are told from there how transactions have ended.
 - `marker_writer`: writes those ends into the partitions of this node.

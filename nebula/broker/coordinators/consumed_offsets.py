@@ -16,8 +16,7 @@ from twisted.internet.defer import DeferredList
 
 from nebula.broker.control.links import Links
 from nebula.broker.control.view import ClusterView
-from nebula.broker.coordinators.consumer_groups import Coordinators
-from nebula.broker.coordinators.group_shard import GroupShard
+from nebula.broker.coordinators.consumer_groups import Coordinators, GroupShard
 from nebula.broker.coordinators.share_states import ShareStates, ShareStateShard
 from nebula.broker.process.clock import DatedClock, pause, within
 from nebula.broker.upkeep.retention import Question

@@ -1,25 +1,425 @@
-"""Coordinators: the consumer groups that this node coordinates. They are loaded from their log before anything about them is answered."""
+"""The groups that this node coordinates. They are loaded from their log before anything about them is answered.
+
+`Coordinators` finds the `GroupShard` of a group, which has the groups of one partition of ``__consumer_offsets``. `GroupShards` is what all
+shards share. Calls hear of every refusal by a `GroupError`: raised, or as the failure of a Deferred. The groups themselves know no
+Deferred, and are told by an error code whether their records are committed.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from typing import Any
+import heapq
+from collections import Counter, deque
+from collections.abc import Callable, Container, Generator, Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
+from functools import partial
+from itertools import islice
+from typing import Any, NamedTuple, TypeVar
+
+from twisted.internet.defer import Deferred, fail, succeed
+from twisted.logger import Logger
+from twisted.python.failure import Failure
 
 from nebula.broker.control.view import ClusterView
-from nebula.broker.coordinators.group_shard import GroupShard
-from nebula.broker.coordinators.group_shards import GroupShards
-from nebula.broker.coordinators.shard import CoordinatedTopic
+from nebula.broker.coordinators.shard import CoordinatedTopic, KeyedRow, OnCommit, Shard, Shards
+from nebula.broker.coordinators.share_states import ShareGroupStates
+from nebula.broker.process.clock import DatedClock
 from nebula.broker.process.counters import Sample
+from nebula.broker.process.jobs import Job, JobRunner
+from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas
 from nebula.broker.settings import NodeSettings
-from nebula.cluster.groups import Cause, GroupError, GroupSettings, describe_group
-from nebula.cluster.groups.assigned import AssignedGroup
-from nebula.cluster.groups.consumer import ConsumerGroupSettings
-from nebula.cluster.groups.description import describe_assigned_group
+from nebula.cluster.group_configs import in_effect
+from nebula.cluster.groups import (
+    Cause,
+    Committed,
+    Group,
+    GroupError,
+    GroupSettings,
+    Rebalance,
+    RebalanceLog,
+    describe_group,
+    restore,
+)
+from nebula.cluster.groups import records as formats
+from nebula.cluster.groups.assigned import AssignedGroup, ConsumedTopic
+from nebula.cluster.groups.assigned.group import AnySettings, AssignmentTask
+from nebula.cluster.groups.assigned.member import AnyPlace, MemberHeartbeat, MembershipAnswer
+from nebula.cluster.groups.classic.group import DEAD, EMPTY, record
+from nebula.cluster.groups.consumer import ConsumerGroup, ConsumerGroupSettings
+from nebula.cluster.groups.description import EpochHistory, describe_assigned_group
+from nebula.cluster.groups.migration import classic_record, upgraded_members
+from nebula.cluster.groups.offsets import PartitionKey, expired
 from nebula.cluster.groups.records import TOPIC
-from nebula.cluster.groups.streams import StreamsGroupSettings
-from nebula.model import TopicPartition
+from nebula.cluster.groups.share import NewState, ShareGroup, ShareGroupSettings
+from nebula.cluster.groups.streams import StreamsGroup, StreamsGroupSettings
+from nebula.cluster.transactions import ProducerEpoch
+from nebula.model import DecodeError, TopicPartition
 from nebula.wire import errors
+
+AnyGroup = Group | AssignedGroup[Any, Any, Any]
+"""A group of any protocol."""
+NewGroup = TypeVar("NewGroup", bound=AnyGroup)
+SHARE_SETTINGS = ShareGroupSettings()
+GROUP = 1_000
+"""Bytes that a group takes beside its members and offsets. This was measured."""
+NEW_MOST = 512 << 20
+"""A node makes no new groups while those that it coordinates take more bytes: 350,000 groups with one offset each. Expiry keeps a
+cluster far below."""
+MOST = 1 << 30
+"""Up to so many bytes, groups that are already there may still grow. So a flood of new groups does not stop them."""
+
+MEMBERS = 64 << 20
+"""Bytes that members of all groups take: 40,000 with 700 bytes each. Beyond, only clients at addresses that have less than their share may
+still join. One address has half of it at most: whoever sends half a megabyte about each of many members must not keep others out."""
+
+
+class GroupShard(Shard):
+    """The consumer groups of one partition of ``__consumer_offsets``.
+
+    The `Host` of its groups.
+    """
+
+    def __init__(self, owner: GroupShards, index: int, replica: Replica) -> None:
+        super().__init__(index, replica, owner.wall_ms)
+        self._owner = owner
+        self.doubt_ms = owner.doubt_ms
+        self.groups: dict[str, AnyGroup] = {}
+        self.nbytes = 0
+        """What they take, about."""
+        self.members_bytes: Counter[str] = Counter()
+        """The part of it that is for members, by the addresses of their clients."""
+        self._outdated: dict[str, list[bytes]] = {}
+        """Keys of the records that a group has left which another one of its name has replaced. They go with the first record of that."""
+        self._epochs = EpochHistory(owner.rebalances)
+        self._in_transactions: dict[int, set[str]] = {}
+        """Producer id → the groups with offsets in its open transaction."""
+        self.rebalances, self.settings, self.consumer_settings = (
+            owner.rebalances,
+            owner.settings,
+            owner.consumer_settings,
+        )
+        self.now, self.new_id, self.alarm = owner.now, owner.new_id, owner.alarm
+        self.topic, self.topics_version, self.assign = owner.topics.topic, owner.topics.version, owner.topics.assign
+        self.configured = owner.topics.configured
+        self.states = owner.states
+        self._kinds: Mapping[type[AssignedGroup[Any, Any, Any]], Callable[[str], AssignedGroup[Any, Any, Any]]] = {
+            ConsumerGroup: self.consumer_group,
+            ShareGroup: self.share_group,
+            StreamsGroup: self.streams_group,
+        }
+        """How the group of a record is found, by the kind of group that has such records."""
+
+    def load(self, budget: int) -> int:
+        """As in `Shard`."""
+        before = self.loaded
+        used = super().load(budget)
+        if self.loaded and not before:
+            for group in self.groups.values():
+                if isinstance(group, AssignedGroup):
+                    self._epochs.remember(group)
+        return used
+
+    def take_up(self, key: bytes, value: bytes) -> None:
+        try:
+            self._take_up(key, value)
+        except GroupError as refused:  # records of both protocols; only a client can have written them
+            raise DecodeError(str(refused)) from refused
+
+    def _take_up(self, key: bytes, value: bytes) -> None:
+        what = formats.read_key(key)
+        if isinstance(what, formats.OffsetKey):
+            committed = formats.read_offset(value)
+            self.any_group(what.group).offsets.keep({(what.topic, what.partition): committed})
+        elif what is not None:
+            restore(self.group(what.group), formats.read_group(value), self.now())
+        else:
+            for kind, find in self._kinds.items():
+                if (found := kind.records.decode_key(key)) is not None:
+                    name, record = found
+                    find(name).take_record(record, kind.records.decode_value(record.kind, value), self.now())
+
+    def take_up_open(self, producer_id: int, key: bytes, value: bytes | None) -> None:
+        what = formats.read_key(key)
+        if isinstance(what, formats.OffsetKey):
+            committed = formats.read_offset(value) if value is not None else None
+            self._wait(self.any_group(what.group), producer_id, {(what.topic, what.partition): committed})
+
+    def abandon(self) -> None:
+        for group in self.groups.values():
+            group.abandon(errors.NOT_COORDINATOR)
+
+    # ── groups ──────────────────────────────────────────────────────────────────────────────────────────────────────
+
+    def any_group(self, name: str) -> AnyGroup:
+        """The group, made if it is not known.
+
+        :raises GroupError: there are too many.
+        """
+        found = self.groups.get(name)
+        return found if found is not None else self.group(name)
+
+    def group(self, name: str) -> Group:
+        """The group with the classic protocol, made if it is not known.
+
+        :raises GroupError: there are too many, or it has members with another protocol.
+        """
+        found = self.groups.get(name)
+        return found if isinstance(found, Group) else self._begin(Group(name, self.settings, self))
+
+    def consumer_group(self, name: str) -> ConsumerGroup:
+        """The group with the consumer protocol, made if it is not known. A running classic group is upgraded with its members.
+
+        :raises GroupError: there are too many, or it cannot be upgraded.
+        """
+        found = self.groups.get(name)
+        if isinstance(found, ConsumerGroup):
+            return found
+        if found is not None and found.state == DEAD:
+            raise GroupError(errors.COORDINATOR_NOT_AVAILABLE)
+        if isinstance(found, AssignedGroup):
+            raise GroupError(errors.GROUP_ID_NOT_FOUND, f"Group {name} is not a consumer group.")
+        made, now = ConsumerGroup(name, self._owner.consumer_settings, self), self.now()
+        if found is None or found.state == EMPTY or not self.loaded:
+            return self._begin(made)
+        members = upgraded_members(found, made, now)
+        self._begin(made, running=True).begin(members, found.generation)
+        return made
+
+    def share_group(self, name: str) -> ShareGroup:
+        """The share group, made if no group has this name.
+
+        :raises GroupError: there are too many, or a group of another kind has it.
+        """
+        found = self.groups.get(name)
+        if isinstance(found, ShareGroup):
+            return found
+        if found is not None and not found.blank:
+            raise GroupError(errors.GROUP_ID_NOT_FOUND, f"Group {name} is not a share group.")
+        return self._begin(ShareGroup(name, SHARE_SETTINGS, self))
+
+    def streams_group(self, name: str) -> StreamsGroup:
+        """The group of an application of Kafka Streams, made if it is not known. It takes the place of an empty classic one.
+
+        :raises GroupError: there are too many, or the group is of another kind.
+        """
+        found = self.groups.get(name)
+        if isinstance(found, StreamsGroup):
+            return found
+        if found is not None and found.state == DEAD:
+            raise GroupError(errors.COORDINATOR_NOT_AVAILABLE)
+        if isinstance(found, AssignedGroup) or (found is not None and found.state != EMPTY):
+            raise GroupError(errors.GROUP_ID_NOT_FOUND, f"Group {name} is not a streams group.")
+        return self._begin(StreamsGroup(name, self._owner.streams_settings, self))
+
+    def downgrade(self, group: ConsumerGroup) -> None:
+        """All members speak the classic protocol: from now on they decide themselves who reads what."""
+        if self.groups.get(group.name) is group:
+            body = classic_record(group, self.wall_ms())
+            made = self._begin(Group(group.name, self.settings, self), running=True)
+            restore(made, body, self.now())
+            text = "no member of the consumer protocol is left"
+            made.prepare(Cause.OTHER, text, self.now())
+
+    def _begin(self, group: NewGroup, *, running: bool = False) -> NewGroup:
+        """Put a new group into its place. One of another protocol gives it its offsets. `running`: that one has members, and the new one
+        will have them."""
+        before = self.groups.get(group.name)
+        if before is None:
+            if self.loaded and self._owner.nbytes > NEW_MOST:
+                raise GroupError(errors.GROUP_MAX_SIZE_REACHED, f"the groups take more than {NEW_MOST >> 20} MiB")
+        elif (before.state != EMPTY or (isinstance(before, ShareGroup) and not before.blank)) and not running:
+            text = f"Group {group.name} has members that speak another group protocol."
+            raise GroupError(errors.INCONSISTENT_GROUP_PROTOCOL, text)
+        else:
+            if self.loaded and not before.blank:
+                self._outdated[group.name] = self._keys(before)
+            before.abandon(errors.REBALANCE_IN_PROGRESS)
+            if isinstance(before, Group):
+                before.roster.clear()
+            else:
+                before.forget_members()
+            self._drop(before)
+        self.groups[group.name] = group
+        self.nbytes += GROUP + len(group.name)
+        if before is not None:
+            group.inherit(before)
+        return group
+
+    def _keys(self, group: AnyGroup) -> list[bytes]:
+        """The keys of all records about a group, those of its offsets apart."""
+        own = group.keys if isinstance(group, AssignedGroup) else [formats.group_key(group.name)]
+        return own + self._outdated.get(group.name, [])
+
+    def _drop(self, group: AnyGroup) -> None:
+        if self.groups.get(group.name) is group:
+            del self.groups[group.name]
+            self.nbytes -= GROUP + len(group.name) + group.nbytes
+
+    def grown(self, group: AnyGroup, nbytes: int, client_host: str = "") -> None:
+        """A group takes so much more memory, or less. One that was deleted does not count any more."""
+        if self.groups.get(group.name) is group:
+            self.nbytes += nbytes
+            if client_host:
+                self.members_bytes[client_host] += nbytes
+                if not self.members_bytes[client_host]:
+                    del self.members_bytes[client_host]
+
+    def has_room(self, nbytes: int, client_host: str = "") -> bool:
+        """May existing groups take so many more bytes?"""
+        whole = self._owner.nbytes + nbytes
+        if not client_host or whole > MOST or whole <= MEMBERS // 4:
+            return whole <= MOST
+        taken = self._owner.members_bytes()
+        own = taken[client_host] + nbytes
+        return own <= MEMBERS // max(2, len(taken) + 1) or (own <= MEMBERS // 2 and taken.total() + nbytes <= MEMBERS)
+
+    def tidy(self, group: AnyGroup) -> None:
+        """Drop the group if it is still empty: a refused request must not leave one behind."""
+        if group.blank:
+            self._drop(group)
+
+    # ── writing ─────────────────────────────────────────────────────────────────────────────────────────────────────
+
+    def persist(self, group: Group, then: OnCommit) -> None:
+        """Commit a group's metadata."""
+        group.since_ms = self.wall_ms()
+        self.save(group, [(formats.group_key(group.name), record(group, group.since_ms))], then)
+
+    def save(self, group: AnyGroup, rows: Sequence[KeyedRow], then: OnCommit) -> None:
+        """Commit records of a group, and delete those that another one has left under its name."""
+        if isinstance(group, AssignedGroup):
+            self._epochs.look(group, self.now())
+        outdated = self._outdated.pop(group.name, [])
+
+        def stored(code: int) -> None:
+            if code and outdated:
+                self._outdated[group.name] = outdated
+            then(code)
+
+        self.write([*((key, None) for key in outdated), *rows], stored)
+
+    def _written(self, rows: Sequence[KeyedRow], producer: ProducerEpoch | None = None) -> Deferred[None]:
+        done: Deferred[None] = Deferred()
+        self.write(rows, partial(_settle, done), producer)
+        return done
+
+    def heartbeat(
+        self, group: AssignedGroup[Any, Any, AnyPlace], ask: MemberHeartbeat[Any, AnyPlace]
+    ) -> Deferred[MembershipAnswer[AnyPlace]]:
+        """Fires with the answer when all that it tells is committed. :raises GroupError: (as failure) the member is refused."""
+        done: Deferred[MembershipAnswer[AnyPlace]] = Deferred()
+
+        def reply(answer: MembershipAnswer[AnyPlace]) -> None:
+            self.tidy(group)
+            if answer.error:
+                done.errback(GroupError(answer.error, answer.text))
+            else:
+                done.callback(answer)
+
+        group.heartbeat(ask, self.now(), reply)
+        return done
+
+    def saved(self, group: ShareGroup) -> Deferred[None]:
+        """Fires when all that the group did until now is committed. :raises GroupError: (as failure) it is not."""
+        done: Deferred[None] = Deferred()
+        group.save(partial(_settle, done))
+        return done
+
+    def begin_states(self, group: ShareGroup, rows: Sequence[NewState], then: Callable[[Sequence[int]], None]) -> None:
+        """As in `ShareGroupHost`."""
+        self.states.begin(group, rows).addCallback(then)
+
+    def commit(
+        self, group: AnyGroup, offsets: dict[PartitionKey, Committed], producer: ProducerEpoch | None = None
+    ) -> Deferred[None]:
+        """Commit offsets of a group. They can be read once they are committed.
+
+        `producer`: they belong to its transaction, and can be read when that is committed too.
+
+        :raises GroupError: (as failure) they are not committed.
+        """
+        more = group.offsets.growth(offsets)
+        if more > 0 and not self.has_room(more):
+            return fail(GroupError(errors.INVALID_COMMIT_OFFSET_SIZE))
+        rows: list[KeyedRow] = [
+            (formats.offset_key(group.name, *place), formats.offset_value(committed))
+            for place, committed in offsets.items()
+        ]
+        group.offsets.flying.update(offsets.keys())
+
+        def committed(_none: None) -> None:
+            group.offsets.land(offsets.keys())
+            if producer is None:
+                group.offsets.keep(offsets)
+            else:
+                self._wait(group, producer.producer_id, offsets)
+
+        def refused(failure: Failure) -> None:
+            group.offsets.land(offsets.keys())
+            if getattr(failure.value, "kafka_code", 0) == errors.MESSAGE_TOO_LARGE:
+                raise GroupError(errors.INVALID_COMMIT_OFFSET_SIZE)
+            failure.raiseException()
+
+        return self._written(rows, producer).addCallbacks(committed, refused)
+
+    def _wait(self, group: AnyGroup, producer_id: int, offsets: Mapping[PartitionKey, Committed | None]) -> None:
+        group.offsets.wait(producer_id, offsets)
+        self._in_transactions.setdefault(producer_id, set()).add(group.name)
+
+    def end_transaction(self, producer_id: int, committed: bool) -> None:
+        """The marker of a producer's transaction is committed: its offsets count, or are forgotten."""
+        for name in self._in_transactions.pop(producer_id, ()):
+            group = self.groups[name]
+            group.offsets.end_transaction(producer_id, committed)
+            self.tidy(group)
+
+    def forget(self, group: AnyGroup, places: Iterable[PartitionKey]) -> Deferred[None]:
+        """Delete some of a group's offsets, also if they are not committed yet. :raises GroupError: (as failure) they stay."""
+        known = [place for place in places if place in group.offsets or group.offsets.flying[place]]
+        if not known:
+            return succeed(None)
+        group.offsets.flying.update(known)
+
+        def over(failure: Failure | None) -> Failure | None:
+            group.offsets.land(known)
+            if failure is None:
+                group.offsets.drop(known)
+            return failure
+
+        return self._written([(formats.offset_key(group.name, *place), None) for place in known]).addBoth(over)
+
+    def end_deleted(self, group: ShareGroup, topic_ids: Container[bytes]) -> int:
+        """A share group forgets those of these topics that were deleted. Returns how many it has read."""
+        gone = [topic_id for topic_id in group.begun if topic_id in topic_ids]
+        if gone:
+            self.states.end(group, [place for place in group.begun_places() if place.topic_id in topic_ids])
+            group.end_topics(gone)
+            self.saved(group).addErrback(_passed)
+        return len(gone)
+
+    def delete(self, group: AnyGroup) -> Deferred[None]:
+        """Delete a group with its offsets. Until that is committed, clients are told to ask again.
+
+        :raises GroupError: (as failure) it stays.
+        """
+        if group.offsets.waiting:
+            return fail(GroupError(errors.NON_EMPTY_GROUP))
+        if not group.seal():  # somebody else's deletion is on its way: asked again, there is no group
+            return fail(GroupError(errors.COORDINATOR_NOT_AVAILABLE if group.state == DEAD else errors.NON_EMPTY_GROUP))
+        keys = [formats.offset_key(group.name, *place) for place in {*group.offsets, *group.offsets.flying}]
+
+        def over(failure: Failure | None) -> Failure | None:
+            if failure is None:
+                self._drop(group)
+                self._outdated.pop(group.name, None)
+                if isinstance(group, ShareGroup):
+                    self.states.end(group, group.begun_places())
+            elif self.alive:
+                group.unseal()
+            return failure
+
+        return self._written([(key, None) for key in (*keys, *self._keys(group))]).addBoth(over)
+
 
 REBALANCES = 5
 """A description has so many of the latest."""
@@ -126,3 +526,245 @@ def usual_configs(settings: NodeSettings) -> dict[str, str]:
         for limits in (consumer_limits(settings), streams_limits(settings))
         for name, (field, unit) in limits.CONFIGS.items()
     }
+
+
+CONSUMER_DEFAULTS, STREAMS_DEFAULTS = ConsumerGroupSettings(), StreamsGroupSettings()
+NO_STATES = ShareGroupStates()
+
+
+class GroupShards(Shards[GroupShard]):
+    """All consumer groups that this node coordinates, with what they share: time, ids, limits, a memory of rebalances."""
+
+    log = Logger()
+
+    def __init__(
+        self, settings: GroupSettings, clock: DatedClock, new_id: Callable[[], str],
+        heard: Callable[[Rebalance], None] = lambda _rebalance: None, topics: GroupTopics | None = None,
+        consumer_settings: ConsumerGroupSettings = CONSUMER_DEFAULTS, states: ShareGroupStates = NO_STATES,
+        streams_settings: StreamsGroupSettings = STREAMS_DEFAULTS,
+    ) -> None:  # fmt: skip
+        """`heard` is called with every rebalance when it begins and when it is over. Groups whose coordinator assigns need `topics`, and
+        share groups need `states`."""
+        super().__init__(lambda index, replica: GroupShard(self, index, replica), clock)
+        self.settings, self.consumer_settings, self.streams_settings = settings, consumer_settings, streams_settings
+        self.topics = topics or GroupTopics()
+        self.rebalances = RebalanceLog(self._rebalanced)
+        self._heard = heard
+        self.causes: Counter[Cause] = Counter()
+        """How often each ended a generation since this node's start."""
+        self.wall_ms, self.doubt_ms, self.new_id = clock.wall_ms, clock.doubt_ms, new_id
+        self._alarms: list[tuple[float, int, AnyGroup]] = []
+        """One for each change of a group's `wake_at`. An alarm that is out of date does nothing."""
+        self._serial = 0
+        self.sweeps = Sweeps(settings.sweep_s, self.now())
+        self.states = states
+
+    @property
+    def nbytes(self) -> int:
+        """What the groups of all shards take, about."""
+        return sum(shard.nbytes for shard in self._shards.values())
+
+    def members_bytes(self) -> Counter[str]:
+        """What members take, by the addresses of their clients."""
+        taken: Counter[str] = Counter()
+        for shard in self._shards.values():
+            taken.update(shard.members_bytes)
+        return taken
+
+    def alarm(self, group: AnyGroup, at: float) -> None:
+        """Tick `group` at a time."""
+        self._serial += 1
+        heapq.heappush(self._alarms, (at, self._serial, group))
+
+    def tick(self) -> None:
+        """Let time pass for those groups that have something to do."""
+        super().tick()
+        now = self.now()
+        while self._alarms and self._alarms[0][0] <= now:
+            heapq.heappop(self._alarms)[2].tick(now)
+        self.sweeps.look(now, self.all)
+
+    def _rebalanced(self, row: Rebalance) -> None:
+        if row.over is None:
+            self.causes[row.cause] += 1
+            self.log.info(
+                "group {group}: generation {generation} of {members} ends: {cause}",
+                group=row.group, generation=row.generation, members=row.members, cause=row.text,
+            )  # fmt: skip
+        else:
+            self.log.info(
+                "group {group}: rebalanced in {seconds:.1f} s, {members} members",
+                group=row.group, seconds=row.over - row.began, members=row.ended_with,
+            )  # fmt: skip
+        self._heard(row)
+
+
+# Sweep: deletes what groups no longer need from their log, a little at each tick.
+#
+# Offsets expire, topics are deleted, and groups are left with nothing. This may concern ten thousand groups at once, and each takes a
+# batch in the log. So the work is spread over many turns.
+
+UNITS = 1_000
+"""Units of work in one tick, each some 10 µs."""
+WRITE = 15
+"""Units of a batch; and one more for each of its records, or for twenty offsets looked at."""
+EXPIRED_MAX = 1_000
+"""Offsets that expire in one batch: some milliseconds to write."""
+
+
+class DeletedTopics(NamedTuple):
+    """Topics whose offsets are still to be deleted."""
+
+    ids: set[bytes]
+    until_ms: dict[str, int]
+    """When each name was deleted last."""
+
+    def had(self, name: str, row: Committed) -> bool:
+        """Was this offset committed for one of them?"""
+        return row.topic_id in self.ids if any(row.topic_id) else row.time_ms <= self.until_ms.get(name, -1)
+
+
+class Sweeps:
+    """`look` is to be called at every tick, with the shards that are led and loaded here."""
+
+    def __init__(self, every_s: float, now: float) -> None:
+        self._every_s = every_s
+        self._next = now + every_s
+        self._work: deque[Iterator[int]] = deque()
+        self._deleted = DeletedTopics(set(), {})
+
+    def topic_deleted(self, name: str, topic_id: bytes, now_ms: int) -> None:
+        """Delete the offsets that were committed for this topic. A later topic of the same name has its own.
+
+        `now_ms`: of offsets that do not say for which topic they are, as the first release wrote them, those until then go.
+        """
+        self._deleted.ids.add(topic_id)
+        self._deleted.until_ms[name] = now_ms
+
+    def look(self, now: float, shards: Callable[[], Iterable[GroupShard]]) -> None:
+        """Do some of what there is to do."""
+        if not self._work and self._deleted.ids:
+            self._work.extend(_forget(shard, self._deleted) for shard in shards())
+            self._deleted = DeletedTopics(set(), {})
+        elif not self._work and now >= self._next:
+            self._next = now + self._every_s
+            self._work.extend(_sweep(shard) for shard in shards())
+        left = UNITS
+        while self._work and left > 0:
+            units = next(self._work[0], None)
+            if units is None:
+                self._work.popleft()
+            else:
+                left -= units
+
+
+def _forget(shard: GroupShard, deleted: DeletedTopics) -> Iterator[int]:
+    """Delete the offsets of deleted topics."""
+    for name in list(shard.groups):
+        group = shard.groups.get(name)
+        if group is None or not shard.alive:
+            continue
+        yield 1 + len(group.offsets) // 20
+        gone = [place for place, row in group.offsets.items() if deleted.had(place[0], row)]
+        if gone:
+            shard.forget(group, gone).addErrback(_passed)  # else they expire
+            yield WRITE + len(gone)
+        if isinstance(group, ShareGroup):
+            yield WRITE * shard.end_deleted(group, deleted.ids)
+
+
+def _sweep(shard: GroupShard) -> Iterator[int]:
+    """Delete offsets that have expired, and groups of which nothing is left."""
+    for name in list(shard.groups):
+        while shard.alive and name in shard.groups and (yield from _expire(shard, shard.groups[name])):
+            pass
+
+
+def _expire(shard: GroupShard, group: AnyGroup) -> Generator[int, None, bool]:
+    """Delete one batch of a group's expired offsets. True if there are more, and they can be deleted now."""
+    yield 1 + len(group.offsets) // 20
+    before_ms = shard.wall_ms() - shard.doubt_ms() - shard.settings.retention_ms
+    old = list(islice(expired(group, before_ms), EXPIRED_MAX))
+    if not old and not group.idle:
+        return False
+    refused: list[Failure] = []
+    if not group.unused or len(old) < len(group.offsets):
+        shard.forget(group, old).addErrback(_passed, refused)
+    elif group.blank:
+        shard.tidy(group)
+    else:
+        shard.delete(group).addErrback(_passed, refused)
+    yield WRITE + len(old)
+    return len(old) == EXPIRED_MAX and not refused
+
+
+def _settle(done: Deferred[None], code: int) -> None:
+    if code:
+        done.errback(GroupError(code))
+    else:
+        done.callback(None)
+
+
+def _passed(failure: Failure, refused: list[Failure] | None = None) -> None:
+    """What a sweep could not delete, the next one will."""
+    failure.trap(GroupError)
+    if refused is not None:
+        refused.append(failure)
+
+
+BESIDE = 5_000
+"""The size of a task from which on an assignment is computed on a thread. Smaller ones take some milliseconds."""
+
+
+class GroupTopics:
+    """Topics and the groups' own configs, for a coordinator that decides itself who reads what (KIP-848).
+
+    Answers for all groups of a node. Without a view there are no topics.
+    """
+
+    log = Logger()
+
+    def __init__(self, cluster: ClusterView | None = None, jobs: JobRunner | None = None) -> None:
+        self._cluster = cluster
+        self._jobs = jobs
+
+    def topic(self, name: str) -> ConsumedTopic | None:
+        """The topic of this name, if it exists."""
+        topic = self._cluster.topic(name) if self._cluster is not None else None
+        return ConsumedTopic(bytes.fromhex(topic.topic_id), len(topic.partitions)) if topic is not None else None
+
+    def version(self) -> int:
+        """Another number whenever a topic is made, is deleted or gets partitions."""
+        return self._cluster.state.topics.version if self._cluster is not None else 0
+
+    def configured(self, group: str, settings: AnySettings) -> AnySettings:
+        """The settings with what was set for this group, or for all groups."""
+        state = self._cluster.state if self._cluster is not None else None
+        mine = in_effect(state.group_configs.get(group, {}), state.cluster_configs) if state is not None else None
+        if not mine:
+            return settings
+        changes: dict[str, Any] = {
+            field: int(mine[name]) / unit if unit > 1 else int(mine[name])
+            for name, (field, unit) in settings.CONFIGS.items()
+            if mine.get(name)
+        }
+        found = replace(settings, **changes) if changes else settings
+        # Configs are checked when they are set, but a default or a bound may have changed since.
+        return found if found.heartbeat_s < found.session_s else replace(found, heartbeat_s=found.session_s / 3)
+
+    def assign(self, task: AssignmentTask[AnyPlace], then: Callable[[dict[str, frozenset[AnyPlace]]], None]) -> None:
+        """Compute an assignment, on a thread if that takes long."""
+        if self._jobs is None or task.size < BESIDE:
+            then(task.run())
+            return
+
+        def job() -> Job[dict[str, frozenset[AnyPlace]]]:
+            yield
+            return task.run()
+
+        def done(goals: dict[str, frozenset[AnyPlace]] | None, error: BaseException | None) -> None:
+            if goals is None:
+                self.log.error("the assignment of a group failed, and stays as it is: {error}", error=error)
+            then(goals or {})
+
+        self._jobs.run(job(), done)

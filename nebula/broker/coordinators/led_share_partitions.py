@@ -76,8 +76,9 @@ class LedSharePartitions:
                 led.end(errors.NOT_LEADER_OR_FOLLOWER)
             outcomes = self._outcomes.setdefault(GroupTopic(key.group, key.topic_id), Counter())
             led = LedSharePartition(
-                key, replica, self.states, self._clock, lambda: self.settings(key.group), self._write_letters, outcomes
-            )
+                key, replica, self.states, self._clock, lambda: self.settings(key.group), self._write_letters, outcomes,
+                partial(self._cluster.wait_for_controller, patient=True),
+            )  # fmt: skip
             self._led[key] = led
         led.used_at = self._clock.seconds()
         return led
@@ -155,10 +156,10 @@ class LedSharePartition:
 
     def __init__(
         self, key: ShareKey, replica: Replica, states: ShareStates, clock: DatedClock, settings: Callable[[], ShareSettings],
-        write_letters: WriteLetters, outcomes: Counter[ShareOutcome],
+        write_letters: WriteLetters, outcomes: Counter[ShareOutcome], catch_up: Callable[[], Awaitable[None]],
     ) -> None:  # fmt: skip
         self.key = key
-        self._outcomes = outcomes
+        self._outcomes, self._catch_up = outcomes, catch_up
         self.replica = replica
         self.term = replica.term
         self._states = states
@@ -222,10 +223,10 @@ class LedSharePartition:
     # ── the state ───────────────────────────────────────────────────────────────────────────────────────────────────
 
     def _load(self) -> None:
-        loaded = Deferred.fromCoroutine(self._read())
-        loaded.addErrback(partial(self.log.failure, "the state of a share group cannot be read"))
+        Deferred.fromCoroutine(self._read()).addErrback(self._failed)
 
     async def _read(self) -> None:
+        end: Offset | None = None
         while self.alive:
             if self._clock.seconds() - self.used_at > UNUSED_S:
                 self.end(errors.NOT_LEADER_OR_FOLLOWER)
@@ -233,8 +234,13 @@ class LedSharePartition:
             try:
                 if not self.replica.serving:
                     raise ShareRefused(errors.NOT_LEADER_OR_FOLLOWER)
+                end = (
+                    self.replica.high_watermark if end is None else end
+                )  # what comes while the member waits is new to it
                 self._state = await self._states.read(self.key, self.term)
-                start = self._state.start if self._state.start != UNKNOWN else self._first()
+                if self._state.start == UNKNOWN:  # another node may just have taken a config that says where to begin
+                    await self._catch_up()
+                start = self._state.start if self._state.start != UNKNOWN else self._first(end)
             except ShareRefused as refused:
                 if refused.kafka_code == errors.FENCED_LEADER_EPOCH:
                     self.end(errors.NOT_LEADER_OR_FOLLOWER)
@@ -257,15 +263,15 @@ class LedSharePartition:
     def _moment(self) -> tuple[float, int]:
         return self._clock.seconds(), self._clock.wall_ms()
 
-    def _first(self) -> Offset:
+    def _first(self, end: Offset) -> Offset:
         """Where the group begins that has not read the partition before. :raises DamagedLog, OSError: the log cannot be read."""
         reset, replica = self.settings.reset, self.replica
         if reset == EARLIEST:
             return replica.log_start
         if reset.startswith(BY_DURATION):
             found = replica.log.offset_for_time(self._clock.wall_ms() - duration_ms(reset.removeprefix(BY_DURATION)))
-            return max(found[1], replica.log_start) if found is not None else replica.high_watermark
-        return replica.high_watermark
+            return max(found[1], replica.log_start) if found is not None else end
+        return end
 
     async def _begin(self, machine: SharePartition) -> None:
         """Store where the group begins, before anybody gets a record."""
@@ -335,7 +341,9 @@ class LedSharePartition:
         return errors.NOT_LEADER_OR_FOLLOWER
 
     def _failed(self, failure: object) -> None:
-        self.log.error("the state of share group {group} cannot be written: {why}", group=self.key.group, why=failure)
+        self.log.error(
+            "the state of share group {group} cannot be read or written: {why}", group=self.key.group, why=failure
+        )
         self._writing = False
         self.end(errors.UNKNOWN_SERVER_ERROR)
 
@@ -504,7 +512,7 @@ class Giving:
         """Give out what some batches have of a portion, until the member has `most` records. `aborted` is in the order of first offsets."""
         ahead, ends = aborted[::-1], dict[int, Offset]()
         seen = done = portion.first  # between the two lies nothing for the group: holes, markers, aborted records
-        for chunk, place, header in ((view, *found) for view in map(memoryview, chunks) for found in walk(view)):
+        for chunk, place, header in ((memoryview(each), *found) for each in chunks for found in walk(each)):
             if self.records >= most or self.looks <= 0 or seen >= portion.end:
                 break
             self.looks -= 1

@@ -278,8 +278,6 @@ S = TypeVar("S", bound=Shard)
 class Shards(Generic[S]):
     """The partitions of one internal topic that this node leads: taken up, loaded in slices, let go.
 
-    Its clock comes from outside, so the simulator runs this very code.
-
     `follow` is to be called for every partition whose leader may have changed, and `tick` every few tens of milliseconds.
     """
 

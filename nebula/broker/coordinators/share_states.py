@@ -7,10 +7,10 @@ to the node that has the state.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Sequence
-from typing import Any, Protocol
+from collections.abc import Iterable, Sequence
+from typing import Any
 
-from twisted.internet.defer import Deferred, fail, maybeDeferred
+from twisted.internet.defer import Deferred, fail, maybeDeferred, succeed
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
@@ -199,15 +199,6 @@ class ShareStates(CoordinatedTopic[ShareStateShard]):
         """Store what a partition's leader says."""
         await self._one("write", [*key, _sent(state)])
 
-    async def begin(self, rows: Sequence[tuple[ShareKey, Offset]], epoch: int) -> list[int]:
-        """Let a group begin with partitions, each at an offset, also where it has begun before. Returns Kafka's error code for each."""
-        answers = await self.ask("begin", [[*key, epoch, start] for key, start in rows])
-        return [code for code, _state in answers]
-
-    async def end(self, keys: Sequence[ShareKey]) -> list[int]:
-        """Delete the states of partitions. Returns Kafka's error code for each."""
-        return [code for code, _state in await self.ask("end", [list(key) for key in keys])]
-
     async def look(
         self, rows: Sequence[tuple[ShareKey, Offset]], patience_s: float = PATIENCE_S
     ) -> list[ShareState | None]:
@@ -310,59 +301,32 @@ def _refused(failure: Failure) -> StateAnswer:
     return refused.kafka_code, None
 
 
-OnCodes = Callable[[Sequence[int]], None]
-"""Called with an error code for each partition, or 0."""
-
-
-class StateKeeper(Protocol):
-    """Who keeps the states of share groups."""
-
-    def begin(self, group: ShareGroup, rows: Sequence[NewState], then: OnCodes) -> None:
-        """Let a group begin with partitions, also with those that it has read before."""
-
-    def end(self, group: ShareGroup, places: Iterable[TopicIdPartition], then: OnCodes) -> None:
-        """The group has nothing to do with these partitions any more."""
-
-
-class NoStates:
-    """Nobody keeps them."""
-
-    def begin(self, _group: ShareGroup, rows: Sequence[NewState], then: OnCodes) -> None:
-        """See `StateKeeper`."""
-        then([errors.COORDINATOR_NOT_AVAILABLE] * len(rows))
-
-    def end(self, _group: ShareGroup, places: Iterable[TopicIdPartition], then: OnCodes) -> None:
-        """See `StateKeeper`."""
-        then([errors.COORDINATOR_NOT_AVAILABLE for _place in places])
-
-
 class ShareGroupStates:
-    """Lets share groups begin and end with partitions, for the coordinators of those groups.
-
-    A `StateKeeper` that asks `ShareStates`.
-    """
+    """Lets share groups begin and end with partitions, for the coordinators of those groups. Both tell an error code for each, or 0."""
 
     log = Logger()
 
-    def __init__(self, states: ShareStates) -> None:
+    def __init__(self, states: ShareStates | None = None) -> None:
+        """Without `states` nobody keeps them."""
         self._states = states
 
-    def begin(self, group: ShareGroup, rows: Sequence[NewState], then: OnCodes) -> None:
-        """See `StateKeeper`."""
-        keys = [(_key(group, row.place), row.start) for row in rows]
-        self._tell(Deferred.fromCoroutine(self._states.begin(keys, group.epoch)), len(rows), then)
+    def begin(self, group: ShareGroup, rows: Sequence[NewState]) -> Deferred[list[int]]:
+        """Let a group begin with partitions, each at an offset, also with those that it has read before."""
+        return self._ask("begin", [[*_key(group, row.place), group.epoch, row.start] for row in rows])
 
-    def end(self, group: ShareGroup, places: Iterable[TopicIdPartition], then: OnCodes) -> None:
-        """See `StateKeeper`."""
-        keys = [_key(group, place) for place in places]
-        self._tell(Deferred.fromCoroutine(self._states.end(keys)), len(keys), then)
+    def end(self, group: ShareGroup, places: Iterable[TopicIdPartition]) -> Deferred[list[int]]:
+        """The group has nothing to do with these partitions any more."""
+        return self._ask("end", [[*_key(group, place)] for place in places])
 
-    def _tell(self, done: Deferred[list[int]], count: int, then: OnCodes) -> None:
+    def _ask(self, what: str, rows: Sequence[StateRow]) -> Deferred[list[int]]:
         def failed(failure: Failure) -> list[int]:
             self.log.failure("the states of a share group cannot be changed", failure)
-            return [errors.UNKNOWN_SERVER_ERROR] * count
+            return [errors.UNKNOWN_SERVER_ERROR] * len(rows)
 
-        done.addErrback(failed).addCallback(then)
+        if self._states is None:
+            return succeed([errors.COORDINATOR_NOT_AVAILABLE] * len(rows))
+        asked = Deferred.fromCoroutine(self._states.ask(what, rows))
+        return asked.addCallbacks(lambda answers: [code for code, _state in answers], failed)
 
 
 def _key(group: ShareGroup, place: TopicIdPartition) -> ShareKey:

@@ -15,9 +15,14 @@ from nebula.broker.control.identity import Identity
 from nebula.broker.control.links import Addresses, Links
 from nebula.broker.control.producer_ids import ProducerIds
 from nebula.broker.control.view import ClusterView
-from nebula.broker.coordinators.consumer_groups import Coordinators, consumer_limits, limits, streams_limits
-from nebula.broker.coordinators.group_shards import GroupShards
-from nebula.broker.coordinators.group_topics import GroupTopics
+from nebula.broker.coordinators.consumer_groups import (
+    Coordinators,
+    GroupShards,
+    GroupTopics,
+    consumer_limits,
+    limits,
+    streams_limits,
+)
 from nebula.broker.coordinators.led_share_partitions import LedSharePartitions
 from nebula.broker.coordinators.share_states import ShareGroupStates, ShareStates
 from nebula.broker.coordinators.transaction_coordinators import TransactionCoordinators

@@ -17,8 +17,7 @@ from typing import NamedTuple
 
 from nebula.broker.control.links import Links
 from nebula.broker.control.view import ClusterView
-from nebula.broker.coordinators.consumer_groups import Coordinators
-from nebula.broker.coordinators.group_shard import AnyGroup
+from nebula.broker.coordinators.consumer_groups import AnyGroup, Coordinators
 from nebula.broker.coordinators.lag import LagWatch, PartitionLag
 from nebula.broker.coordinators.transaction_coordinators import TIMEOUT_MOST_MS
 from nebula.broker.process.counters import Sample

@@ -131,9 +131,10 @@ def describe_group(group: Group, rebalances: Iterable[Rebalance], now: float, wa
     rebalance is under way.
     """
     missing = awaited(group)
+    late = {member.member_id for member in missing}
     return {
         "group": group.name, "protocol": "classic", "state": group.state, "generation": group.generation,
-        "members": [_classic_member(group, member, member in missing, now) for member in group.members.values()],
+        "members": [_classic_member(group, member, member.member_id in late, now) for member in group.members.values()],
         "waits_for": [member.member_id for member in missing],
         "waits_s": _rounded(_until(group, missing) - now) if group.state in (PREPARING, COMPLETING) else None,
         "rebalances": [describe_rebalance(row, now, wall_s) for row in rebalances],

@@ -48,7 +48,7 @@ def classic_record(group: ConsumerGroup, wall_ms: int) -> dict[str, Any]:
     """The group as the record of a classic one, if all of its members speak that protocol."""
     members = [(member, member.classic) for member in group.roster if member.classic is not None]
     known = [[name for name, _metadata in classic.protocols] for _member, classic in members]
-    protocol = next(name for name in known[0] if all(name in names for names in known))
+    protocol = next(filter(set(known[0]).intersection(*known).__contains__, known[0]))
     rows = [
         {
             "member_id": member.member_id, "group_instance_id": member.instance_id, "client_id": member.client_id,
@@ -105,8 +105,9 @@ def _as_heartbeat(group: ConsumerGroup, ask: JoinRequest, member_id: str) -> Con
     except DecodeError as bad:
         raise GroupError(errors.INCONSISTENT_GROUP_PROTOCOL, str(bad)) from bad
     return ConsumerHeartbeat(
-        member_id, JOINS, ask.instance_id, None, ask.rebalance_ms, frozenset(subscription.topics), "", None,
-        group.identified(subscription.owned), ask.client_id, ask.client_host, ClassicPart(ask.session_ms, ask.protocols),
+        member_id, JOINS, instance_id=ask.instance_id, rebalance_ms=ask.rebalance_ms, topics=frozenset(subscription.topics), pattern="",
+        owned=group.identified(subscription.owned), client_id=ask.client_id, client_host=ask.client_host,
+        classic=ClassicPart(ask.session_ms, ask.protocols),
     )  # fmt: skip
 
 

@@ -150,10 +150,7 @@ class GroupOffsets(dict[PartitionKey, Committed]):
 
 
 class OffsetsOwner(ABC):
-    """What groups of every kind are, whatever protocol their members speak: a name, offsets, and memory that both take.
-
-    A group, as its offsets see it.
-    """
+    """What groups of every kind are, whatever protocol their members speak: a name, offsets, and memory that both take."""
 
     commits = True
     """Do its members commit offsets?"""
@@ -189,10 +186,7 @@ class OffsetsOwner(ABC):
 
 @dataclass(frozen=True, slots=True)
 class OffsetLimits:
-    """How long offsets are kept, and how much may be stored with one.
-
-    Limits of offsets in groups of every kind; the names are Kafka's broker settings.
-    """
+    """How long offsets are kept, and how much may be stored with one. The names are Kafka's broker settings."""
 
     metadata_max: int = 4096
     """offset.metadata.max.bytes: characters stored with an offset."""

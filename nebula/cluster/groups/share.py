@@ -28,6 +28,7 @@ from nebula.cluster.groups.assigned.member import (
     PLACE_BYTES,
     AssignedMember,
     AssignedRoster,
+    MemberHeartbeat,
     MembershipReply,
     check_names,
     leaves,
@@ -43,10 +44,7 @@ NOTHING: frozenset[TopicIdPartition] = frozenset()
 
 @dataclass(slots=True, eq=False)
 class ShareMember(AssignedMember[TopicIdPartition]):
-    """What the coordinator knows of a member of a share group. ShareHeartbeat: what the member asks.
-
-    A member that reads partitions, perhaps together with others.
-    """
+    """What the coordinator knows of a member of a share group."""
 
     topics: frozenset[str] = frozenset()
 
@@ -61,37 +59,25 @@ class ShareMember(AssignedMember[TopicIdPartition]):
         return 60 * len(self.topics) + sum(map(len, self.topics))
 
 
-class ShareHeartbeat(NamedTuple):
+@dataclass(slots=True, kw_only=True)
+class ShareHeartbeat(MemberHeartbeat[ShareMember, TopicIdPartition]):
     """A ShareGroupHeartbeat request. What is None has not changed."""
 
-    member_id: str
-    epoch: int
-    """The member's, or `JOINS` or `LEAVES`."""
-    rack: str | None = None
     topics: frozenset[str] | None = None
-    client_id: str = ""
-    client_host: str = ""
     from_start: bool = False
     """The group reads topics that are new to it from their start."""
-    instance_id: str | None = None
-    """Share groups have no static members."""
-    owned: frozenset[TopicIdPartition] = NOTHING
+    owned: frozenset[TopicIdPartition] | None = NOTHING
     """Nobody waits for what a member reads."""
 
     @property
     def full(self) -> bool:
-        """Does it say everything? Then the member is told everything."""
         return self.epoch == JOINS or self.topics is not None
 
     @property
     def nbytes(self) -> int:
-        """How many characters of it the coordinator has to keep."""
         return sum(map(len, self.topics or ()))
 
-    def tell(self, member: ShareMember) -> None:
-        """Write into a member's entry what it says of itself."""
-        member.client_id, member.client_host = self.client_id, self.client_host
-        member.rack = self.rack if self.rack is not None else member.rack
+    def _tell_wants(self, member: ShareMember) -> None:
         member.topics = self.topics if self.topics is not None else member.topics
 
 

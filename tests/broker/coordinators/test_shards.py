@@ -7,12 +7,12 @@ from functools import partial
 from typing import Any
 
 from crc32c import crc32c
+from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.coordinators import group_shard, group_shards
+from nebula.broker.coordinators import consumer_groups
 from nebula.broker.coordinators import shard as shards_module
-from nebula.broker.coordinators.group_shard import GroupShard
-from nebula.broker.coordinators.group_shards import GroupShards
+from nebula.broker.coordinators.consumer_groups import GroupShard, GroupShards
 from nebula.broker.coordinators.shard import RETRY_S
 from nebula.broker.replicas.appends import ReplicasLost
 from nebula.broker.replicas.replica import Replica
@@ -32,6 +32,11 @@ from tests.simulator.host import HostInHand
 SWEEP_S = GroupSettings().sweep_s
 WEEK_MS = GroupSettings().retention_ms
 Offsets = dict[str, dict[tuple[str, int], Committed]]
+
+
+def note(done: Deferred[None], codes: list[int]) -> None:
+    """Add Kafka's error code to `codes` when it is over, or 0."""
+    done.addCallbacks(lambda _none: codes.append(0), lambda failure: codes.append(failure.value.kafka_code))
 
 
 class ShardTestCase(SynchronousTestCase):
@@ -81,7 +86,7 @@ class ShardTestCase(SynchronousTestCase):
 
     def commit(self, shard: GroupShard, group: str, offset: int, partition: int = 0, drain: bool = True) -> list[int]:
         codes: list[int] = []
-        shard.commit(shard.group(group), {("t", partition): Committed(offset, -1, "", self.wall)}, codes.append)
+        note(shard.commit(shard.group(group), {("t", partition): Committed(offset, -1, "", self.wall)}), codes)
         if drain:
             self.node.run()
         return codes
@@ -113,8 +118,8 @@ class LoadingTests(ShardTestCase):
         done: list[Any] = []
         shard.group("c").sync(joined.member_id, None, 1, (None, None), {joined.member_id: b"x"}, 0.0, done.append)
         self.node.run()
-        shard.forget(shard.group("a"), [("t", 1)], lambda _code: None)
-        shard.delete(shard.group("b"), lambda _code: None)
+        shard.forget(shard.group("a"), [("t", 1)])
+        shard.delete(shard.group("b"))
         self.node.run()
         self.assertEqual(set(shard.groups), {"a", "c"})
         self.assertEqual(self.state(self.loaded(self.fresh())), self.state(shard))
@@ -294,7 +299,7 @@ class DeletionTests(ShardTestCase):
         shard = self.loaded()
         self.commit(shard, "g", 1, drain=False)
         codes: list[int] = []
-        shard.delete(shard.group("g"), codes.append)
+        note(shard.delete(shard.group("g")), codes)
         self.assertEqual(shard.group("g").state, "Dead")
         self.node.run()
         self.assertEqual((codes, shard.groups), ([0], {}))
@@ -306,7 +311,7 @@ class DeletionTests(ShardTestCase):
         self.commit(shard, "g", 1)
         codes: list[int] = []
         for _ in range(2):
-            shard.delete(shard.group("g"), codes.append)
+            note(shard.delete(shard.group("g")), codes)
         self.node.run()
         self.assertEqual(codes, [errors.COORDINATOR_NOT_AVAILABLE, 0])
 
@@ -315,7 +320,7 @@ class DeletionTests(ShardTestCase):
         shard = self.loaded()
         self.join(shard, "g")
         codes: list[int] = []
-        shard.delete(shard.group("g"), codes.append)
+        note(shard.delete(shard.group("g")), codes)
         self.assertEqual((codes, len(shard.group("g").members)), ([errors.NON_EMPTY_GROUP], 1))
 
     def test_nothing_is_left_of_nothing(self) -> None:
@@ -357,7 +362,7 @@ class DeletionTests(ShardTestCase):
         """If this failed, a node that starts, and applies old deletions again, would take the offsets of the topics that were made since:
         their groups would read everything again."""
         shard, place = self.loaded(), ("t", 0)
-        shard.commit(shard.group("g"), {place: Committed(7, -1, "", self.wall, b"2" * 16)}, lambda _code: None)
+        shard.commit(shard.group("g"), {place: Committed(7, -1, "", self.wall, b"2" * 16)})
         self.node.run()
         for topic_id, left in ((b"1" * 16, [place]), (b"2" * 16, [])):
             self.shards.sweeps.topic_deleted("t", topic_id, self.wall + 1000)
@@ -373,7 +378,7 @@ class DeletionTests(ShardTestCase):
             (joined,) = self.join(shard, f"g{number}")
             shard.group(f"g{number}").leave(joined.member_id, None, self.time)
         self.node.run()
-        self.patch(group_shards, "UNITS", 20)
+        self.patch(consumer_groups, "UNITS", 20)
         self.time += SWEEP_S
         for left in (3, 1, 0, 0):
             self.shards.tick()
@@ -438,7 +443,7 @@ class ExpiryTests(ShardTestCase):
 
     def test_more_than_a_batch(self) -> None:
         """If this failed, a group of many partitions would stop the node when it expires, or never be gone."""
-        self.patch(group_shards, "EXPIRED_MAX", 3)
+        self.patch(consumer_groups, "EXPIRED_MAX", 3)
         shard = self.loaded()
         for partition in range(8):
             self.commit(shard, "g", 1, partition)
@@ -449,7 +454,7 @@ class ExpiryTests(ShardTestCase):
 
     def test_while_nothing_can_be_written(self) -> None:
         """If this failed, a sweep without a majority would try the same offsets again and again within one turn."""
-        self.patch(group_shards, "EXPIRED_MAX", 1)
+        self.patch(consumer_groups, "EXPIRED_MAX", 1)
         shard = self.loaded()
         self.commit(shard, "g", 1, 0)
         self.commit(shard, "g", 1, 1)
@@ -477,14 +482,14 @@ class MemoryTests(ShardTestCase):
         for partition in range(3):
             self.commit(shard, "g", 1, partition)
             self.commit(shard, "simple", 1, partition)
-        shard.forget(shard.group("g"), [("t", 1)], lambda _code: None)
+        shard.forget(shard.group("g"), [("t", 1)])
         self.node.run()
         self.assertEqual(self.loaded(self.fresh()).nbytes, shard.nbytes)
         shard.group("g").leave(joined.member_id, None, self.time)
         self.node.run()
         self.commit(shard, "g", 2, drain=False)  # on its way while the group is deleted
         for name in ("g", "simple"):
-            shard.delete(shard.group(name), lambda _code: None)
+            shard.delete(shard.group(name))
         self.node.run()
         self.assertEqual((shard.groups, shard.nbytes), ({}, 0))
 
@@ -492,18 +497,18 @@ class MemoryTests(ShardTestCase):
         """If this failed, strangers could fill a node with groups until it ends, or end the commits of those that were there."""
         shard = self.loaded()
         self.commit(shard, "g", 1)
-        self.patch(group_shard, "NEW_MOST", shard.nbytes - 1)
+        self.patch(consumer_groups, "NEW_MOST", shard.nbytes - 1)
         refused = self.assertRaises(GroupError, shard.group, "new")
         self.assertEqual(refused.kafka_code, errors.GROUP_MAX_SIZE_REACHED)
         self.assertEqual(self.commit(shard, "g", 1, partition=1), [0])
-        self.patch(group_shard, "MOST", shard.nbytes)
+        self.patch(consumer_groups, "MOST", shard.nbytes)
         self.assertEqual(self.commit(shard, "g", 1, partition=2), [errors.INVALID_COMMIT_OFFSET_SIZE])
         self.assertEqual(self.commit(shard, "g", 2, partition=1), [0])
         self.assertEqual(self.join(shard, "g")[0].error, errors.GROUP_MAX_SIZE_REACHED)
 
     def test_one_address_does_not_take_all(self) -> None:
         """Broken: whoever joins hundreds of groups with half a megabyte each takes the node's memory, or keeps other members out."""
-        self.patch(group_shard, "MEMBERS", 100_000)
+        self.patch(consumer_groups, "MEMBERS", 100_000)
         shard = self.loaded()
 
         def accepted(host: str) -> int:
@@ -569,7 +574,7 @@ class BothProtocolsTests(ShardTestCase):
         self.commit(shard, "other", 1)
         shard.group("g").leave(joined.member_id, None, self.time)
         self.node.run()
-        shard.commit(shard.any_group("g"), {("t", 0): Committed(5, -1, "", 7)}, lambda _code: None)
+        shard.commit(shard.any_group("g"), {("t", 0): Committed(5, -1, "", 7)})
         self.node.run()
         self.assertEqual(self.kinds(), {2})
         self.begin(shard)
@@ -592,9 +597,9 @@ class BothProtocolsTests(ShardTestCase):
         shard = self.loaded()
         self.begin(shard)
         codes: list[int] = []
-        shard.delete(shard.groups["g"], codes.append)
+        note(shard.delete(shard.groups["g"]), codes)
         self.assertEqual(codes, [errors.NON_EMPTY_GROUP])
         shard.consumer_group("g").heartbeat(ConsumerHeartbeat("a", -1), self.time, lambda _answer: None)
-        shard.delete(shard.groups["g"], codes.append)
+        note(shard.delete(shard.groups["g"]), codes)
         self.node.run()
         self.assertEqual((codes[1:], self.kinds(), shard.nbytes, +shard.members_bytes), ([0], set(), 0, {}))

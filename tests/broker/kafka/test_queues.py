@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
+from twisted.internet.defer import Deferred
+
 from nebula.broker.coordinators import share_states
 from nebula.cluster.commands import EditConfigs
 from nebula.cluster.needed_levels import needed_level
@@ -134,6 +136,30 @@ class StartTests(QueueTestCase):
         self.assertEqual(self.first("told", from_start=True), [])
         self.alter("", group_share_auto_offset_reset="earliest")
         self.assertEqual(self.first("by default"), [("early", 1)])
+
+    def test_a_leader_that_lags(self) -> None:
+        """If this failed, a slow node that has not heard of `earliest` yet would skip all that is in its partitions, for good."""
+        self.publish("early")
+        self.alter("g", share_auto_offset_reset=None)
+        self.beat("m", 0, ["t"])
+        current: Deferred[None] = Deferred()
+        lagging = self.patch(self.node.cluster, "wait_for_controller", lambda patient: current)
+        waiting = self.begin("ShareFetch", 2, self.request("m", 0))
+        lagging.restore()
+        self.config("share.auto.offset.reset", "earliest")
+        current.callback(None)
+        self.node.run()
+        self.assertEqual(self.got(self.successResultOf(waiting)), [("early", 1)])
+
+    def test_what_comes_while_the_group_begins(self) -> None:
+        """If this failed, a group that begins at the end would skip what was published while its first member waited already."""
+        self.publish("early")
+        self.alter("g", share_auto_offset_reset=None)
+        waiting = self.begin("ShareFetch", 2, self.request("m", 0, max_wait_ms=5000))
+        self.publish("meanwhile")
+        self.beat("m", 0, ["t"])
+        self.node.step_on(0.2)
+        self.assertEqual(self.got(self.successResultOf(waiting)), [("meanwhile", 1)])
 
 
 class ConfigTests(QueueTestCase):

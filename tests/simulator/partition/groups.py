@@ -17,9 +17,7 @@ from typing import Any, cast
 from twisted.internet.defer import Deferred
 
 from nebula.broker.control.view import ClusterView
-from nebula.broker.coordinators.consumer_groups import Coordinators
-from nebula.broker.coordinators.group_shard import GroupShard
-from nebula.broker.coordinators.group_shards import GroupShards
+from nebula.broker.coordinators.consumer_groups import Coordinators, GroupShard, GroupShards
 from nebula.broker.kafka.apis.group_offsets import OffsetApi
 from nebula.broker.kafka.apis.groups import GroupApi
 from nebula.broker.kafka.calls import bound

@@ -9,14 +9,12 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any, TypeVar
 
-from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
 from nebula.assignors import SERVER_ASSIGNORS
 from nebula.broker.control.creation import TopicCreation
 from nebula.broker.control.view import ClusterView
-from nebula.broker.coordinators.consumer_groups import Coordinators
-from nebula.broker.coordinators.group_shard import GroupShard
+from nebula.broker.coordinators.consumer_groups import Coordinators, GroupShard
 from nebula.broker.coordinators.led_share_partitions import LedSharePartitions
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.pattern_topics import PatternTopics, compile_pattern
@@ -75,9 +73,9 @@ class AssignedGroupApi:
     patterns: PatternTopics
     internal_topics: InternalTopics
 
-    def consumer_group_heartbeat(
+    async def consumer_group_heartbeat(
         self, body: bodies.ConsumerGroupHeartbeatRequest, version: int, caller: Caller
-    ) -> bodies.ConsumerGroupHeartbeatAnswer | Deferred[bodies.ConsumerGroupHeartbeatAnswer]:
+    ) -> bodies.ConsumerGroupHeartbeatAnswer:
         """ConsumerGroupHeartbeat; answered when what it tells the member is committed."""
         try:
             ask = self._consumer_asks(body, version, caller)
@@ -88,19 +86,14 @@ class AssignedGroupApi:
                 compile_pattern(ask.pattern)
             shard = self.groups.shard(body["group_id"])
             group = _consumer_group(shard, body["group_id"], ask)
+            done = shard.heartbeat(group, ask)
+            member = group.members.get(ask.member_id)
+            if member is not None and member.pattern:
+                self.patterns.look(group, member.pattern, caller)
+            answer: bodies.ConsumerGroupHeartbeatAnswer = heartbeat_answer(await done, group)
         except (GroupError, CallRefused) as refused:
             return {"error_code": code_of(refused), "error_message": str(refused), "member_id": body["member_id"]}
-        done: Deferred[bodies.ConsumerGroupHeartbeatAnswer] = Deferred()
-
-        def reply(answer: MembershipAnswer[TopicIdPartition]) -> None:
-            done.callback(heartbeat_answer(answer, group))
-
-        group.heartbeat(ask, self.groups.now(), reply)
-        member = group.members.get(ask.member_id)
-        if member is not None and member.pattern:
-            self.patterns.look(group, member.pattern, caller)
-        shard.tidy(group)
-        return done
+        return answer
 
     def _consumer_asks(
         self, body: bodies.ConsumerGroupHeartbeatRequest, version: int, caller: Caller
@@ -119,9 +112,10 @@ class AssignedGroupApi:
                 TopicIdPartition(bytes(row["topic_id"]), number) for row in owned for number in row["partitions"]
             )
         return ConsumerHeartbeat(
-            member_id, body["member_epoch"], body["instance_id"], body["rack_id"], body["rebalance_timeout_ms"],
-            frozenset(names) if names is not None else None, body.get("subscribed_topic_regex"), body["server_assignor"], places,
-            caller.client_id or "", caller.host,
+            member_id, body["member_epoch"], instance_id=body["instance_id"], rack=body["rack_id"],
+            rebalance_ms=body["rebalance_timeout_ms"], topics=frozenset(names) if names is not None else None,
+            pattern=body.get("subscribed_topic_regex"), assignor=body["server_assignor"], owned=places,
+            client_id=caller.client_id or "", client_host=caller.host,
         )  # fmt: skip
 
     def consumer_group_describe(
@@ -163,16 +157,17 @@ class AssignedGroupApi:
             self.groups.shard(name)
             if ask.epoch == JOINS and self.cluster.topic(TOPIC) is None:
                 await self.topics.ensure(TOPIC)
+            if body.get("from_start") and ask.epoch == JOINS:
+                await (
+                    self.cluster.wait_for_controller()
+                )  # another node may just have taken a config that says where to begin
+            ask.from_start = bool(body.get("from_start")) and not self.shares.has_start(name)
             shard = self.groups.shard(name)
             group = known_group(shard, name) if ask.epoch != JOINS else shard.share_group(name)
+            answer: bodies.ShareGroupHeartbeatAnswer = heartbeat_answer(await shard.heartbeat(group, ask), group)
         except (GroupError, CallRefused) as refused:
             return {"error_code": code_of(refused), "error_message": str(refused), "member_id": body["member_id"]}
-        done: Deferred[MembershipAnswer[TopicIdPartition]] = Deferred()
-        group.heartbeat(ask, self.groups.now(), done.callback)
-        answer = await done
-        shard.tidy(group)
-        told: bodies.ShareGroupHeartbeatAnswer = heartbeat_answer(answer, group)
-        return told
+        return answer
 
     def _share_asks(self, body: bodies.ShareGroupHeartbeatRequest, caller: Caller) -> ShareHeartbeat:
         """The request as groups know it. :raises GroupError: it cannot be served."""
@@ -182,16 +177,10 @@ class AssignedGroupApi:
         names = body["subscribed_topic_names"]
         self.rights.require(caller, Operation.DESCRIBE, Resource.TOPIC, *names or ())
         topics = frozenset(names) if names is not None else None
-        from_start = bool(body.get("from_start")) and not self.shares.has_start(body["group_id"])
         return ShareHeartbeat(
-            body["member_id"],
-            body["member_epoch"],
-            body["rack_id"],
-            topics,
-            caller.client_id or "",
-            caller.host,
-            from_start,
-        )
+            body["member_id"], body["member_epoch"], rack=body["rack_id"], topics=topics, client_id=caller.client_id or "",
+            client_host=caller.host,
+        )  # fmt: skip
 
     def share_group_describe(
         self, body: bodies.ShareGroupDescribeRequest, version: int, caller: Caller
@@ -210,28 +199,19 @@ class AssignedGroupApi:
             "assignment": self._assignment(member.assigned),
         }  # fmt: skip
 
-    def streams_group_heartbeat(
+    async def streams_group_heartbeat(
         self, body: bodies.StreamsGroupHeartbeatRequest, version: int, caller: Caller
-    ) -> bodies.StreamsGroupHeartbeatAnswer | Deferred[bodies.StreamsGroupHeartbeatAnswer]:
+    ) -> bodies.StreamsGroupHeartbeatAnswer:
         """StreamsGroupHeartbeat; answered when what it tells the member is committed."""
         name = body["group_id"]
         try:
             ask = self._streams_asks(body, caller)
             shard = self.groups.shard(name)
             group = _streams_group(shard, name, ask)
+            answer = await shard.heartbeat(group, ask)
         except (GroupError, CallRefused) as refused:
-            return _streams_refusal(code_of(refused), str(refused))
-        done: Deferred[bodies.StreamsGroupHeartbeatAnswer] = Deferred()
-
-        def reply(answer: MembershipAnswer[StreamsTask]) -> None:
-            if answer.error:
-                done.callback(_streams_refusal(answer.error, answer.text))
-            else:
-                done.callback(self._streams_answer(answer, group, body["endpoint_information_epoch"], caller))
-
-        group.heartbeat(ask, self.groups.now(), reply)
-        shard.tidy(group)
-        return done
+            return {"error_code": code_of(refused), "error_message": str(refused), "member_id": "", "status": []}
+        return self._streams_answer(answer, group, body["endpoint_information_epoch"], caller)
 
     def _streams_asks(self, body: bodies.StreamsGroupHeartbeatRequest, caller: Caller) -> StreamsHeartbeat:
         """The request as groups know it. :raises GroupError: it cannot be served."""
@@ -245,11 +225,11 @@ class AssignedGroupApi:
             raise GroupError(errors.INVALID_REQUEST, "WarmupTasks are not supported yet.")
         endpoint, tags = body["user_endpoint"], body["client_tags"]
         ask = StreamsHeartbeat(
-            body["member_id"], body["member_epoch"], body["instance_id"], body["rack_id"], body["rebalance_timeout_ms"], topology,
-            _owned(body), body["process_id"],
-            StreamsEndpoint(endpoint["host"], endpoint["port"]) if endpoint is not None else None,
-            tuple(sorted((row["key"], row["value"]) for row in tags)) if tags is not None else None,
-            body["shutdown_application"], caller.client_id or "", caller.host,
+            body["member_id"], body["member_epoch"], instance_id=body["instance_id"], rack=body["rack_id"],
+            rebalance_ms=body["rebalance_timeout_ms"], topology=topology, owned=_owned(body), process_id=body["process_id"],
+            endpoint=StreamsEndpoint(endpoint["host"], endpoint["port"]) if endpoint is not None else None,
+            tags=tuple(sorted((row["key"], row["value"]) for row in tags)) if tags is not None else None,
+            shutdown=body["shutdown_application"], client_id=caller.client_id or "", client_host=caller.host,
         )  # fmt: skip
         if not body["group_id"]:
             raise GroupError(errors.INVALID_REQUEST, "GroupId can't be empty.")
@@ -382,10 +362,6 @@ def known_group(shard: GroupShard, name: str) -> ShareGroup:
     return group_of_kind(shard, name, ShareGroup, "share")
 
 
-def _streams_refusal(code: int, text: str) -> bodies.StreamsGroupHeartbeatAnswer:
-    return {"error_code": code, "error_message": text or None, "member_id": "", "status": []}
-
-
 def _owned(body: bodies.StreamsGroupHeartbeatRequest) -> frozenset[StreamsTask] | None:
     """The tasks that the member has. :raises GroupError: it says that of some roles only."""
     told: dict[TaskRole, Sequence[Any] | None] = {
@@ -489,9 +465,8 @@ def heartbeat_answer(
         rows = [{"topic_id": key, "partitions": numbers} for key, numbers in topics.items()]
         assignment = {"topic_partitions": rows}
     return {
-        "error_code": answer.error, "error_message": answer.text or None,
-        "member_id": answer.member_id, "member_epoch": answer.epoch,
-        "heartbeat_interval_ms": 0 if answer.error or answer.epoch < 0 else round(group.settings.heartbeat_s * 1000),
+        "error_code": 0, "error_message": None, "member_id": answer.member_id, "member_epoch": answer.epoch,
+        "heartbeat_interval_ms": 0 if answer.epoch < 0 else round(group.settings.heartbeat_s * 1000),
         "assignment": assignment,
     }  # fmt: skip
 

@@ -12,11 +12,8 @@ from itertools import groupby
 from operator import itemgetter
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
-from twisted.internet.defer import Deferred
-
 from nebula.broker.control.view import ClusterView
-from nebula.broker.coordinators.consumer_groups import Coordinators
-from nebula.broker.coordinators.group_shard import AnyGroup, GroupShard
+from nebula.broker.coordinators.consumer_groups import AnyGroup, Coordinators, GroupShard
 from nebula.broker.coordinators.transaction_coordinators import TransactionCoordinators
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.partition_servers import NO_ID, PartitionServers
@@ -102,11 +99,11 @@ class OffsetApi:
         if not offsets:
             shard.tidy(group)
             return topics
-        done: Deferred[int] = Deferred()
-        shard.commit(group, offsets, done.callback, producer)
-        code = await done
-        for row in (row for topic in topics for row in topic["partitions"]):
-            row["error_code"] = row["error_code"] or code
+        try:
+            await shard.commit(group, offsets, producer)
+        except GroupError as refused:
+            for row in (row for topic in topics for row in topic["partitions"]):
+                row["error_code"] = row["error_code"] or code_of(refused)
         return topics
 
     def _refusal(self, topic: Topic | None, part: bodies.OffsetCommitRequestPartitions, metadata_max: int) -> int:
@@ -220,16 +217,12 @@ class OffsetApi:
                 {"partition_index": index, "error_code": self._unknown(topic, index) or subscribed} for index in indexes
             ]
             topics.append({"name": wanted["name"], "partitions": rows})
-        gone = [
-            (each["name"], row["partition_index"])
-            for each in topics
-            for row in each["partitions"]
-            if not row["error_code"]
-        ]
-        done: Deferred[int] = Deferred()
-        shard.forget(group, gone, done.callback)
-        code = await done
-        return refused(code) if code else {"error_code": 0, "topics": topics}
+        places = [(t["name"], p["partition_index"]) for t in topics for p in t["partitions"] if not p["error_code"]]
+        try:
+            await shard.forget(group, places)
+        except GroupError as error:
+            return refused(code_of(error))
+        return {"error_code": 0, "topics": topics}
 
     def _named(self, topics: list[OffsetsOfTopics]) -> tuple[list[OffsetsOfTopics], list[OffsetsOfTopics]]:
         """The topics that exist, with their names; those that do not, as they are."""

@@ -8,8 +8,7 @@ from typing import Any
 
 from twisted.internet.defer import Deferred
 
-from nebula.broker.coordinators.consumer_groups import Coordinators
-from nebula.broker.coordinators.group_shard import AnyGroup, GroupShard
+from nebula.broker.coordinators.consumer_groups import AnyGroup, Coordinators, GroupShard
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.refusals import code_of
 from nebula.broker.kafka.rights import NOT_ASKED, Authorizer
@@ -199,12 +198,11 @@ class GroupApi:
     async def delete_groups(self, body: bodies.DeleteGroupsRequest, version: int, caller: Caller) -> Any:
         """DeleteGroups: groups without members, with their offsets."""
 
-        async def delete(name: str) -> bodies.DeleteGroupsAnswerResults:
-            shard, done = self.groups.shard(name, nameless=True), Deferred[int]()
+        async def delete(name: str) -> None:
+            shard = self.groups.shard(name, nameless=True)
             if name not in shard.groups:
                 raise GroupError(errors.GROUP_ID_NOT_FOUND)
-            shard.delete(shard.groups[name], done.callback)
-            return {"error_code": await done}
+            await shard.delete(shard.groups[name])
 
         return await self.DELETED.each(body, delete)
 

@@ -7,13 +7,10 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
-from twisted.internet.defer import Deferred
-
 from nebula.broker.control.creation import TopicCreation
 from nebula.broker.control.links import Links
 from nebula.broker.control.view import ClusterView
-from nebula.broker.coordinators.consumer_groups import Coordinators
-from nebula.broker.coordinators.group_shard import GroupShard
+from nebula.broker.coordinators.consumer_groups import Coordinators, GroupShard
 from nebula.broker.coordinators.led_share_partitions import LedSharePartitions
 from nebula.broker.kafka.apis.assigned_groups import known_group
 from nebula.broker.kafka.connection import Caller
@@ -139,11 +136,12 @@ class ShareOffsetApi:
                 else:
                     state = TopicIdPartition(bytes.fromhex(topic.topic_id), place.partition)
                     new.append(NewState(place.topic, state, row["start_offset"]))
-        done: Deferred[Sequence[int]] = Deferred()
-        shard.states.begin(group, new, done.callback)
-        outcomes = await done
+        outcomes, saved = await shard.states.begin(group, new), 0
         group.set_begun([row for row, code in zip(new, outcomes, strict=True) if not code])
-        saved = await _saved(group)
+        try:
+            await shard.saved(group)
+        except GroupError as refused:
+            saved = code_of(refused)
         shard.tidy(group)
         codes |= {
             TopicPartition(row.topic, row.place.partition): code or saved
@@ -174,12 +172,10 @@ class ShareOffsetApi:
             shard = self._shard(name)
             group = known_group(shard, name)
             _empty(group)
+            rows = [await self._forgotten(shard, group, asked["topic_name"]) for asked in body["topics"]]
+            await shard.saved(group)
         except GroupError as refused:
             return {"error_code": code_of(refused), "error_message": str(refused), "responses": []}
-        rows = [await self._forgotten(shard, group, asked["topic_name"]) for asked in body["topics"]]
-        code = await _saved(group)
-        if code:
-            return {"error_code": code, "error_message": None, "responses": []}
         return {"error_code": 0, "error_message": None, "responses": rows}
 
     async def _forgotten(self, shard: GroupShard, group: ShareGroup, name: str) -> Any:
@@ -190,9 +186,7 @@ class ShareOffsetApi:
         if begun is None:
             text = f"Group {group.name} has not read topic {name}."
             return {**row, "error_code": errors.UNKNOWN_TOPIC_OR_PARTITION, "error_message": text}
-        done: Deferred[Sequence[int]] = Deferred()
-        shard.states.end(group, map(partial(TopicIdPartition, topic_id), begun.partitions), done.callback)
-        code = max(await done)
+        code = max(await shard.states.end(group, map(partial(TopicIdPartition, topic_id), begun.partitions)))
         if not code:
             group.end_topics([topic_id])
         return {**row, "error_code": code}
@@ -211,10 +205,3 @@ def _empty(group: ShareGroup) -> None:
     """:raises GroupError: the group has members, and may not be changed under their hands."""
     if group.live:
         raise GroupError(errors.NON_EMPTY_GROUP, f"Group {group.name} has members. Stop them first.")
-
-
-async def _saved(group: ShareGroup) -> int:
-    """0 once all that the group did until now is committed, else an error code."""
-    done: Deferred[int] = Deferred()
-    group.save(done.callback)
-    return await done

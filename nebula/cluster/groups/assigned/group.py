@@ -636,8 +636,6 @@ class RecordFormats:
 
     A key begins with the number of its kind. Then come the group's name and, where a kind has one record for each member or pattern, the
     member's id or the pattern. Values have version 0. A record without a value deletes its key.
-
-    The formats of one kind of group.
     """
 
     def __init__(self, values: str, detailed: Collection[int]) -> None:

@@ -5,11 +5,11 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator
 from collections.abc import Set as AbstractSet
-from dataclasses import dataclass, field
+from dataclasses import KW_ONLY, dataclass, field
 from enum import IntEnum
 from functools import partial
 from hashlib import blake2b
-from typing import Any, Generic, NamedTuple, Protocol, TypeVar
+from typing import Any, Generic, NamedTuple, TypeVar
 
 from nebula.cluster.groups.group_error import GroupError
 from nebula.wire import errors
@@ -214,46 +214,43 @@ def reconcile(
 
 # Heartbeats: the one request with which members join, stay and leave; and its answer.
 
-Owned = TypeVar("Owned", covariant=True)
-Telling = TypeVar("Telling", bound=AssignedMember, contravariant=True)  # type: ignore[type-arg]
 
+@dataclass(slots=True)
+class MemberHeartbeat(ABC, Generic[AnyMember, AnyPlace]):
+    """What members of every kind say in a heartbeat. What is None has not changed."""
 
-class MemberHeartbeat(Protocol[Telling, Owned]):
-    """What groups of every kind need of a heartbeat. What is None has not changed."""
-
-    @property
-    def member_id(self) -> str: ...
-
-    @property
-    def epoch(self) -> int:
-        """The member's, or `JOINS`, `LEAVES` or `PAUSES`."""
-
-    @property
-    def instance_id(self) -> str | None: ...
-
-    @property
-    def rack(self) -> str | None: ...
+    member_id: str
+    epoch: int
+    """The member's, or `JOINS`, `LEAVES` or `PAUSES`."""
+    _: KW_ONLY
+    instance_id: str | None = None
+    rack: str | None = None
+    rebalance_ms: int = -1
+    owned: frozenset[AnyPlace] | None = None
+    """The places that the member has now."""
+    client_id: str = ""
+    client_host: str = ""
 
     @property
-    def owned(self) -> frozenset[Owned] | None:
-        """The places that the member has now."""
-
-    @property
-    def client_id(self) -> str: ...
-
-    @property
-    def client_host(self) -> str: ...
-
-    @property
+    @abstractmethod
     def full(self) -> bool:
         """Does it say everything? Then the member may have missed an answer, and is told everything."""
 
     @property
+    @abstractmethod
     def nbytes(self) -> int:
         """How many characters of it the coordinator has to keep."""
 
-    def tell(self, member: Telling) -> None:
+    @abstractmethod
+    def _tell_wants(self, member: AnyMember) -> None:
+        """Write into a member's entry what is special to the kind of group."""
+
+    def tell(self, member: AnyMember) -> None:
         """Write into a member's entry what it says of itself."""
+        member.client_id, member.client_host = self.client_id, self.client_host
+        member.rack = self.rack if self.rack is not None else member.rack
+        member.rebalance_ms = self.rebalance_ms if self.rebalance_ms >= 0 else member.rebalance_ms
+        self._tell_wants(member)
 
 
 Ask = TypeVar("Ask", bound=MemberHeartbeat[Any, Any])
@@ -291,10 +288,7 @@ def leaves(ask: MemberHeartbeat[Any, Any]) -> bool:
 
 
 class ConsumedTopic(NamedTuple):
-    """A topic as groups see it; and a hash of many, which changes when a group needs a new assignment.
-
-    What assignments depend on.
-    """
+    """A topic as groups see it: what assignments depend on."""
 
     topic_id: bytes
     partitions: int

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from enum import IntEnum
 from typing import NamedTuple
 
-from nebula.cluster.groups.assigned.member import JOINS, AssignedMember, check_names
+from nebula.cluster.groups.assigned.member import JOINS, AssignedMember, MemberHeartbeat, check_names
 from nebula.cluster.groups.group_error import GroupError
 from nebula.cluster.groups.streams.topology import StreamsTopology, check_topology
 from nebula.wire import errors
@@ -72,46 +72,28 @@ def by_subtopology(tasks: Iterable[StreamsTask], role: TaskRole) -> dict[str, li
     return found
 
 
-class StreamsHeartbeat(NamedTuple):
-    """What members of streams groups ask. What is None has not changed.
+@dataclass(slots=True, kw_only=True)
+class StreamsHeartbeat(MemberHeartbeat[StreamsMember, StreamsTask]):
+    """A StreamsGroupHeartbeat request. What is None has not changed."""
 
-    A StreamsGroupHeartbeat request.
-    """
-
-    member_id: str
-    epoch: int
-    """The member's, or `JOINS`, `LEAVES` or `PAUSES`."""
-    instance_id: str | None = None
-    rack: str | None = None
-    rebalance_ms: int = -1
     topology: StreamsTopology | None = None
     """Only members that join say it."""
-    owned: frozenset[StreamsTask] | None = None
-    """The tasks that it has now."""
     process_id: str | None = None
     endpoint: StreamsEndpoint | None = None
     tags: tuple[tuple[str, str], ...] | None = None
     shutdown: bool = False
     """Must all instances of the application end?"""
-    client_id: str = ""
-    client_host: str = ""
 
     @property
     def full(self) -> bool:
-        """Does it say everything? Then the member may have missed an answer, and is told everything."""
         return self.epoch == JOINS or (self.rebalance_ms >= 0 and self.owned is not None)
 
     @property
     def nbytes(self) -> int:
-        """How many characters of it the coordinator has to keep."""
         tags = sum(len(key) + len(value) for key, value in self.tags or ())
         return tags + len(self.process_id or "") + (self.topology.nbytes if self.topology is not None else 0)
 
-    def tell(self, member: StreamsMember) -> None:
-        """Write into a member's entry what it says of itself."""
-        member.client_id, member.client_host = self.client_id, self.client_host
-        member.rack = self.rack if self.rack is not None else member.rack
-        member.rebalance_ms = self.rebalance_ms if self.rebalance_ms >= 0 else member.rebalance_ms
+    def _tell_wants(self, member: StreamsMember) -> None:
         member.topology_epoch = self.topology.epoch if self.topology is not None else member.topology_epoch
         member.process_id = self.process_id if self.process_id is not None else member.process_id
         member.endpoint = self.endpoint if self.endpoint is not None else member.endpoint
