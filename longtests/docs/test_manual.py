@@ -16,7 +16,9 @@ DOCS = ROOT / "docs"
 FIRST = (ROOT / "README.md", DOCS / "start.md")
 ELSEWHERE = {"console-api.md", "errors.md", "metrics.md", "configs.md", "troubleshooting.md"}
 """Most are made from the code; the commands of the last need clusters that are broken in a certain way (`test_troubleshooting`)."""
-PROGRAMS = tuple(DOCS / name for name in ("client.md", "clients.md", "differences.md", "examples.md", "tests.md"))
+PROGRAMS = tuple(
+    DOCS / name for name in ("client.md", "clients.md", "differences.md", "examples.md", "queues.md", "tests.md")
+)
 BEFORE = {"differences.md": Block("console", "$ seq 3 | nebula topic produce orders")}
 """What a page takes for granted."""
 

@@ -6,6 +6,9 @@ import os
 import re
 import subprocess
 import tempfile
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import IO, Any, Self
 
@@ -120,6 +123,47 @@ class QueueTests(SynchronousTestCase):
                 eventually("the others handle each record", done, 240)
                 eventually("each record is settled", lambda: lags(cluster) == [0] * PARTITIONS, 240)
                 self.assertNotRegex(second.said, "(?m)^ended ")
+
+
+class OwnClientTests(SynchronousTestCase):
+    """Nebula's client on three nodes."""
+
+    def test_workers_share_one_batch(self) -> None:
+        """If this failed, one worker would do thirty jobs while two stand idle."""
+        with ProcessCluster(3) as cluster, client(cluster) as nebula, ThreadPoolExecutor(3) as pool:
+            nebula.create_topic("work", partitions=3)
+            workers = [nebula.consume("work", group="g", protocol="share") for _ in range(3)]
+            together, done = threading.Barrier(3), list[str]()
+
+            def work(jobs: Any) -> None:
+                for number, job in enumerate(jobs):
+                    if not number:
+                        together.wait(120)  # until each has a job
+                    done.append(job.text())
+
+            running = [pool.submit(work, jobs) for jobs in workers]
+            try:
+                nebula.publish_many("work", [("key", str(number)) for number in range(30)])
+                eventually("all jobs are done", lambda: len(done) >= 30, 120)
+            finally:
+                for jobs in workers:
+                    jobs.close()
+            self.assertEqual(([each.result() for each in running], sorted(map(int, done))), ([None] * 3, [*range(30)]))
+
+    def test_a_delay_outlives_worker_and_leader(self) -> None:
+        """If this failed, a job that was given back for later would come at once after a fail-over, or never. Java's worker gets it."""
+        with ProcessCluster(3) as cluster, client(cluster) as nebula:
+            nebula.create_topic("work", partitions=1)
+            nebula.publish("work", None, "later")
+            with nebula.consume("work", group="g", protocol="share", timeout=120) as jobs:
+                job, due = next(jobs), time.monotonic() + 12
+                jobs.release(job, delay=12)
+            cluster.kill(cluster.leader_of("work", 0))
+            nebula.publish("work", None, "now")
+            with Workers(cluster, 1) as java:
+                eventually("the job comes again", lambda: "later" in java.taken, 240)
+                self.assertGreater(time.monotonic(), due)
+                self.assertEqual(sorted(java.taken), ["later", "now"])
 
 
 class AnswersTests(SynchronousTestCase):

@@ -1,14 +1,18 @@
-"""`nebula group lag` in a cluster with many groups."""
+"""`nebula group lag` in a cluster with many groups, and `nebula group alter`."""
 
 from __future__ import annotations
 
+import json
 from types import SimpleNamespace
 from typing import Any
 
+from click.testing import CliRunner
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.cli import groups
 from nebula.cli.groups import ASKED, sums
+from nebula.errors import InvalidConfig
+from nebula.testing import Broker
 
 
 class Cluster:
@@ -30,6 +34,34 @@ class Cluster:
     def group_lag(self, name: str, seconds: bool) -> list[Any]:
         self.asked.append(name)
         return [SimpleNamespace(lag=7, seconds=2.0)]
+
+
+class AlterTests(SynchronousTestCase):
+    """`nebula group alter`, at a real broker."""
+
+    def test_configs_and_defaults(self) -> None:
+        """If this failed, only Kafka's tools could configure a group, or a wrong value would pass without a word."""
+        with Broker() as broker:
+            client, at = broker.client(), ["-b", broker.bootstrap]
+
+            def run(*words: str) -> Any:
+                return CliRunner().invoke(groups.group, [*words, *at])
+
+            lock, limit = "share.record.lock.duration.ms", "share.delivery.count.limit"
+            self.assertEqual(run("alter", "g", "-c", f"{limit}=10").exit_code, 0)
+            self.assertEqual(
+                run("alter", "--defaults", "-c", f"{lock}=60s", "-c", "share.max.delivery.count.limit=12").exit_code, 0
+            )
+            rows = {
+                row["config"]: (row["value"], row["set_here"])
+                for row in json.loads(run("describe", "g", "-c", "-o", "json").stdout)
+            }
+            self.assertEqual((rows[limit], rows[lock]), (("10", True), ("60000", False)))
+            self.assertIsInstance(run("alter", "g", "-c", f"{limit}=13").exception, InvalidConfig)
+            for words in (["g"], ["-c", f"{limit}=3"], ["g", "--defaults", "-c", f"{limit}=3"]):
+                self.assertEqual(run("alter", *words).exit_code, 2)
+            run("alter", "g", "--unset", limit)
+            self.assertEqual(client.group_configs("g")[limit][1:3], ("5", True))
 
 
 class GroupLagTests(SynchronousTestCase):

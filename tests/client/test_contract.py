@@ -72,6 +72,24 @@ class Contract:
         return [record.text() for record in self.other.consume(topic, until_end=True)]
 
     @program
+    async def test_a_job_is_given_back(self: Any) -> None:
+        """If this failed, a queue would skip the jobs before its first worker, or one could not be given back or up."""
+        self.other.publish_many("out", [(None, "later"), (None, "never"), (None, "now")])
+        seen = []
+        async with (
+            self.client() as client,
+            self.block(await got(client.consume("out", group="g", protocol="share", timeout=PATIENCE))) as jobs,
+        ):
+            async for job in self.each(jobs):
+                seen.append((job.text(), job.deliveries))
+                if len(seen) == 4:
+                    break
+                if job.text() != "now":
+                    await got(jobs.release(job, delay=0.2) if job.text() == "later" else jobs.reject(job))
+        self.assertEqual(sorted(seen), [("later", 1), ("later", 2), ("never", 1), ("now", 1)])
+        self.assertEqual([each.lag for each in self.other.group_lag("g")], [0])
+
+    @program
     async def test_records_keep_the_order_of_the_calls(self: Any) -> None:
         """If this failed, a record would be overtaken by a later call, or be left behind by `flush` or `close`."""
         async with self.client() as client:

@@ -250,7 +250,7 @@ class CallsTests(ShareGroupTestCase):
         lag.rows()
         node.run()
         self.assertIn(("nebula_group_lag_records", ("g", "t", "0"), 3), [*lag.samples()])
-        told = GroupReports(node.groups, lag).one("g")
+        told = GroupReports(node.groups, lag, node.clock.wall_ms).one("g")
         assert told is not None
         self.assertEqual((told["lag"], told["topics"]["t"]), (3, (3, 0.0)))
         parts = [(row["partition"], row["committed"], row["lag"], row["member"]) for row in told["partitions"]]
