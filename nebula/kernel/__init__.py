@@ -51,4 +51,4 @@ LANGUAGE = "Python" if _functions is reference else "C"
 follow, remember, take, take_all = _functions.follow, _functions.remember, _functions.take, _functions.take_all
 receive, answer = _functions.receive, _functions.answer
 columns, json_lines = getattr(_functions, "columns", None), getattr(_functions, "json_lines", None)
-"""These two fill the buffers of Arrow (`columns.h`). Without the kernel in C they are None, and `nebula.tables.batches` does their work."""
+"""These two fill the buffers of Arrow (`columns.h`). Without the kernel in C they are None, and `nebula/tables/batches.py` stands in."""
