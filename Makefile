@@ -39,11 +39,11 @@ release: $(VENV)/complete  ## build the packages of a release in dist, and try t
 manual: $(VENV)/complete  ## make the manual in build/docs
 	$(BIN)/sphinx-build -W docs build/docs
 
-reference: $(VENV)/complete  ## write the tables of settings, configs and rights from the code
+reference: $(VENV)/complete  ## write the tables of settings, configs, calls and rights from the code
 	$(BIN)/python -m nebula.cli.settings_reference > docs/settings.md
 	$(BIN)/python -m nebula.cluster.config_reference > docs/configs.md
 	$(BIN)/python -m nebula.wire.differences docs/differences.md
-	$(BIN)/python -m nebula.broker.kafka.rights_reference > docs/rights.md
+	$(BIN)/python -m nebula.broker.kafka.reference docs
 
 pictures: $(VENV)/complete  ## make the manual's pictures again
 	$(BIN)/python docs/images/draw.py

@@ -8,12 +8,12 @@ from __future__ import annotations
 
 import dataclasses
 import json
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Any, get_args
+from typing import get_args
 
-from nebula.cluster.access import acls, quotas, tokens, users
 from nebula.cluster.access.register import AccessCommand
+from nebula.cluster.json_forms import from_json
 from nebula.levels import NEWEST, Level
 from nebula.model import DecodeError, GroupID, NodeName
 
@@ -140,6 +140,7 @@ Command = (
     CreateTopic | DeleteTopic | RegisterNode | AllocateProducerIds | SetConfigs | EditConfigs | AddPartitions | Reassign
     | FinishReassign | UnregisterNode | FinalizeLevel | AccessCommand
 )  # fmt: skip
+_KINDS: dict[str, type[Command]] = {kind.__name__: kind for kind in get_args(Command)}
 
 
 def encode(command: Command) -> bytes:
@@ -155,7 +156,11 @@ def decode(encoded: bytes) -> Command:
     """
     try:
         fields = json.loads(encoded)
-        return _DECODERS[fields["kind"]](fields)
+        command = from_json(_KINDS[fields["kind"]], fields)
+        level = command.level if isinstance(command, FinalizeLevel) else getattr(command, "founded", 0)
+        if level > NEWEST:
+            raise ValueError(f"the cluster uses level {level}, and this release of Nebula knows level {NEWEST} at most")
+        return command
     except (ValueError, KeyError, TypeError, AttributeError) as bad:
         raise DecodeError(f"not a controller command: {shown(encoded)} ({bad!r})") from bad
 
@@ -164,65 +169,8 @@ def shown(encoded: bytes) -> str:
     """A command for people: without what passwords are checked with, and whatever else its class does not show."""
     try:
         fields = json.loads(encoded)
-        kind = {each.__name__: each for each in get_args(Command)}[fields["kind"]]
+        kind = _KINDS[fields["kind"]]
         public = {each.name for each in dataclasses.fields(kind) if each.repr} | {"kind"}
         return json.dumps({name: value if name in public else "***" for name, value in fields.items()})
     except (ValueError, KeyError, TypeError, AttributeError):
         return f"{len(encoded)} bytes of no known kind"
-
-
-def _names(given: Any) -> tuple[NodeName, ...]:
-    return tuple(map(str, given))
-
-
-def _assignments(given: Any) -> tuple[ReplicaAssignment, ...]:
-    return tuple((int(group), _names(names)) for group, names in given)
-
-
-def _create(f: Any) -> Command:
-    return CreateTopic(str(f["name"]), str(f["topic_id"]), _assignments(f["partitions"]), _configs(f["configs"]))
-
-
-def _edit(f: Any) -> Command:
-    rows = ((str(name), str(op), None if value is None else str(value)) for name, op, value in f["edits"])
-    return EditConfigs(str(f["scope"]), str(f["name"]), tuple(rows), bool(f["replace"]))
-
-
-def _register(f: Any) -> Command:
-    clients = tuple((str(host), int(port)) for host, port in f.get("clients", ()))
-    wish = int(f.get("wish", 0))
-    raft = None if f.get("raft") is None else (str(f["raft"][0]), int(f["raft"][1]))
-    founded = _level(f.get("founded", 0))
-    return RegisterNode(
-        str(f["name"]), str(f["incarnation"]), str(f["host"]), int(f["port"]), clients, wish, raft, founded,
-        str(f.get("rack", "")),
-    )  # fmt: skip
-
-
-def _level(given: Any) -> Level:
-    if int(given) > NEWEST:
-        raise ValueError(f"the cluster uses level {given}, and this release of Nebula knows level {NEWEST} at most")
-    return int(given)
-
-
-def _configs(given: Any) -> dict[str, str]:
-    return {str(name): str(value) for name, value in given.items()}
-
-
-_DECODERS: dict[str, Callable[[Any], Command]] = {
-    "CreateTopic": _create,
-    "DeleteTopic": lambda f: DeleteTopic(str(f["name"]), str(f.get("topic_id", "")), int(f.get("term", 0))),
-    "RegisterNode": _register,
-    "FinalizeLevel": lambda f: FinalizeLevel(_level(f["level"])),
-    "UnregisterNode": lambda f: UnregisterNode(str(f["name"])),
-    "AllocateProducerIds": lambda f: AllocateProducerIds(str(f["node"]), int(f["count"])),
-    "SetConfigs": lambda f: SetConfigs(str(f["topic"]), _configs(f["configs"])),
-    "EditConfigs": _edit,
-    "AddPartitions": lambda f: AddPartitions(str(f["topic"]), int(f["before"]), _assignments(f["partitions"])),
-    "Reassign": lambda f: Reassign(str(f["topic"]), int(f["index"]), _names(f["replicas"])),
-    "FinishReassign": lambda f: FinishReassign(int(f["group"]), _names(f["goal"])),
-    **users.DECODERS,
-    **acls.DECODERS,
-    **quotas.DECODERS,
-    **tokens.DECODERS,
-}

@@ -303,10 +303,7 @@ _FOR_TOOLS = (
 )  # fmt: skip
 """Configs that tools and frameworks set or copy by themselves."""
 
-_MINE = {definition.name for definition in _ALL}
-DEFINITIONS: dict[str, Definition] = {
-    definition.name: definition for definition in (*_ALL, *(d for d in _FOR_TOOLS if d.name not in _MINE))
-}
+DEFINITIONS: dict[str, Definition] = {definition.name: definition for definition in (*_ALL, *_FOR_TOOLS)}
 
 
 def find(name: str, known: Mapping[str, Definition] = DEFINITIONS) -> Definition:

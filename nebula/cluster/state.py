@@ -26,6 +26,7 @@ from nebula.cluster.commands import (
 from nebula.cluster.config_edits import BROKER, CLUSTER, edited, topic_defaults
 from nebula.cluster.configs import BadConfig, restored, validated
 from nebula.cluster.group_configs import GROUPS
+from nebula.cluster.json_forms import from_json
 from nebula.cluster.results import Result, refused
 from nebula.cluster.topics import BadTopicName, PartitionPlacement, Topic, TopicManager, validate_name
 from nebula.levels import FIRST, FOURTH, NEWEST, SECOND, THIRD, Level
@@ -64,16 +65,6 @@ class NodeInfo:
     @property
     def raft_address(self) -> tuple[str, int]:
         return self.raft or (self.host, Ports.of(self.port).raft)
-
-
-def _node_info(
-    name: str, node_id: int, incarnation: str, host: str, port: int, clients: Any = (), raft: Any = None, rack: str = ""
-) -> NodeInfo:
-    """A node from a row of a snapshot. Older snapshots have no `clients`, `raft` or `rack`."""
-    addresses = tuple((str(h), int(p)) for h, p in clients)
-    return NodeInfo(
-        name, node_id, incarnation, host, port, addresses, (str(raft[0]), int(raft[1])) if raft else None, str(rack)
-    )
 
 
 def _node_row(info: NodeInfo) -> list[Any]:
@@ -365,7 +356,7 @@ class ClusterState:
                 )
             state = cls(fields["cluster_id"])
             state.level = fields.get("level") or (SECOND if "former_term" in fields else FIRST)
-            state.nodes = {row[0]: _node_info(*row) for row in fields["nodes"]}
+            state.nodes = {row[0]: from_json(NodeInfo, row) for row in fields["nodes"]}
             state.former = {str(name): int(number) for name, number in fields.get("former", {}).items()}
             state.topics = TopicManager.from_json(fields["topics"])
             state.cluster_configs = restored(fields.get("cluster_configs", {}), CLUSTER)

@@ -9,6 +9,7 @@ from itertools import count
 from typing import Any
 
 from nebula.cluster.configs import restored
+from nebula.cluster.json_forms import from_json
 from nebula.model import GroupID, NebulaError, NodeName, Term, Voter
 
 MAX_NAME = 249
@@ -165,7 +166,7 @@ class TopicManager:
     def from_json(cls, rows: Any) -> TopicManager:
         """The topics from what `to_json` returned."""
         return cls(
-            Topic(name, topic_id, tuple(_info(*row) for row in partitions), {}, restored(own))
+            Topic(name, topic_id, tuple(from_json(PartitionPlacement, row) for row in partitions), {}, restored(own))
             for name, topic_id, partitions, own in rows
         )
 
@@ -173,10 +174,3 @@ class TopicManager:
 def _row(info: PartitionPlacement) -> list[Any]:
     row = [info.group, list(info.replicas), list(map(list, info.founders)), list(info.target), list(info.leaving)]
     return [*row, info.term] if info.term else row
-
-
-def _info(
-    group: GroupID, replicas: Any, founders: Any, target: Any, leaving: Any, term: Term = 0
-) -> PartitionPlacement:
-    voters = tuple(Voter(*row) for row in founders)
-    return PartitionPlacement(group, tuple(replicas), voters, tuple(target), tuple(leaving), term)

@@ -63,6 +63,9 @@ DIFFERENCES = (
         "no cluster is open by mistake",
     ),
     Difference(
+        "others' tokens", "DescribeDelegationToken", "are told with their HMAC", "without it", "whoever has it can log in",
+    ),
+    Difference(
         "internal topics", "Produce DeleteTopics CreatePartitions",
         "can be deleted or grown", "refused", "groups would lose their offsets",
     ),

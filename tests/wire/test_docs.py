@@ -9,27 +9,26 @@ from kafka.protocol.broker_version_data import BROKER_API_VERSIONS
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import wire
+from nebula.broker.kafka.reference import with_calls
 
 DOCS = Path(__file__).parents[2] / "docs" / "protocol.md"
 ROW = re.compile(r"^\| (\d+) \| (\w+) \| (\d+)-(\d+) \|", re.M)
 
 
 class DocsTests(SynchronousTestCase):
-    """The table of calls. A call added to `nebula.wire.versions` needs a row there."""
+    """The table of calls."""
 
     def setUp(self) -> None:
         self.rows = [(int(k), name, (int(a), int(b))) for k, name, a, b in ROW.findall(DOCS.read_text())]
 
     def test_versions(self) -> None:
-        """If this failed, the docs would promise calls that close the connection, or hide some: add or correct the row."""
+        """If this failed, the docs would promise calls that close the connection, or hide some."""
         self.assertEqual({key: versions for key, _, versions in self.rows}, wire.SERVED)
         self.assertEqual([key for key, *_ in self.rows], sorted(wire.SERVED))
 
-    def test_names(self) -> None:
-        """If this failed, a row would stand beside the number of another call."""
-        self.assertEqual(
-            {key: name for key, name, *_ in self.rows}, {key: wire.SCHEMAS["request", key].name for key in wire.SERVED}
-        )
+    def test_it_is_the_code_s(self) -> None:
+        """If this failed, the table would tell of other calls or differences than there are: `make reference` writes it."""
+        self.assertEqual(DOCS.read_text(), with_calls(DOCS.read_text()))
 
     def test_a_real_release(self) -> None:
         """If this failed, a client pinned to Kafka 4.3 would send a version that is not served (gotcha 37)."""

@@ -70,8 +70,8 @@ class TopicCreation:
 
         `load` counts leaders per node, for many topics at once.
 
-        :raises ClusterChangeRefused: the topic exists, or cannot be as asked. :raises InvalidTopic: or its name is not legal.
-        :raises InvalidConfig: or one of its configs is not.
+        :raises ClusterChangeRefused: the topic exists, or cannot be as asked. :raises BadTopicName: or its name is not legal.
+        :raises BadConfig: or one of its configs is not.
         """
         state, asked = self._view.state, configs or {}
         if not self._view.formed:

@@ -16,9 +16,9 @@ from nebula.broker.control.identity import Identity
 from nebula.broker.control.securing import beyond_loopback, secret_path
 from nebula.broker.control.view import ClusterView
 from nebula.broker.guard.rotation import Rotation, RotationOrder
-from nebula.broker.kafka.connection import ANONYMOUS, Caller
+from nebula.broker.kafka.connection import ANONYMOUS, Caller, KafkaConnection
 from nebula.broker.kafka.login.logins import Logins
-from nebula.broker.kafka.server import ClientProtocol, NodeServer
+from nebula.broker.kafka.server import NodeServer
 from nebula.broker.network.changeover import Changeover
 from nebula.broker.network.gossip import GossipProtocol
 from nebula.broker.network.listeners import Listeners
@@ -359,7 +359,7 @@ SHOWN = 3
 
 
 def security_report(
-    trust: NodeTrust | None, others: Mapping[NodeName, SecurityStage], clients: Iterable[ClientProtocol], *, guarded: bool, reached_at: str
+    trust: NodeTrust | None, others: Mapping[NodeName, SecurityStage], clients: Iterable[KafkaConnection], *, guarded: bool, reached_at: str
 ) -> dict[str, Any]:  # fmt: skip
     """``{"stage", "secret", "accepts", "number", "certificate", "authority", "without", "guarded", "open_clients", "from", "reached_at"}``.
 

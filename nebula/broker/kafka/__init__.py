@@ -9,7 +9,7 @@ that it uses, and gets a `Caller` (who asks). It raises what is wrong, and `refu
   one call. `produce_runs`: everyday publishes, all that were read of a connection at once.
 - `login`: who a client is. `rights`: what it may do, and the gate that asks. `quotas`: how much it has had, and how long it has to wait.
 - `rows`: the lists in requests, each row by itself, and long ones in slices.
-- `audited`: what calls have changed, for the audit log. `rights_reference`: the manual's page of rights.
+- `reference`: the manual's tables of calls and rights.
 - `partition_servers`: which replica may serve what. `long_poll`: requests that wait for records.
 - `pattern_topics`: topics that consumers subscribe to by a regular expression.
 - `publish`: publishing from within the process. `dead_letters`: what share groups give up.

@@ -2,20 +2,48 @@
 
 from __future__ import annotations
 
+from collections import deque
 from time import perf_counter
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any, Protocol
 
 from nebula import wire
+from nebula.broker.kafka.connection import Caller, KafkaConnection
 from nebula.broker.kafka.refusals import code_of
 from nebula.model import Buffer
 from nebula.records.batch import HEADER_SIZE, read_header
 
 if TYPE_CHECKING:
-    from nebula.broker.kafka.client_sockets import ClientSockets
-    from nebula.broker.kafka.server import ClientProtocol
     from nebula.broker.replicas.open_runs import OpenRun
     from nebula.kernel.reference import Answers
     from nebula.wire.bodies.core import ProduceAnswer
+
+
+class AnsweredConnection(KafkaConnection, Protocol):
+    """What those must know of a connection who owe it answers. `server.py` explains the members."""
+
+    row: deque[Any]
+    owed: int
+    most_owed: int
+    asked: float
+    paused: bool
+    transport: Any
+    writable: Any
+
+    @property
+    def free_places(self) -> int: ...
+    @property
+    def shares_reads(self) -> bool: ...
+    def caller(self, client_id: str | None) -> Caller: ...
+    def dataReceived(self, data: bytes) -> None: ...
+    def owe(self, slot: AnswerSlot) -> AnswerSlot: ...
+    def slot_filled(self, slot: AnswerSlot, seconds: float) -> None: ...
+    def flush(self) -> None: ...
+
+
+class AnswerSender(Protocol):
+    """Sends the answers of several clients together (`client_sockets.py`)."""
+
+    def answered(self, answers: dict[AnsweredConnection, Answers], seconds: float) -> None: ...
 
 
 class AnswerSlot:
@@ -23,7 +51,7 @@ class AnswerSlot:
 
     __slots__ = ("api", "began", "chunks", "connection", "count", "done")
 
-    def __init__(self, connection: ClientProtocol, count: int = 1) -> None:
+    def __init__(self, connection: AnsweredConnection, count: int = 1) -> None:
         self.connection = connection
         self.count = count
         """Requests that are answered here."""
@@ -47,7 +75,7 @@ class RunAnswers(AnswerSlot):
 
     __slots__ = ("_headers", "_left", "_runs", "_version")
 
-    def __init__(self, connection: ClientProtocol, answers: Answers, left: int = 0) -> None:
+    def __init__(self, connection: AnsweredConnection, answers: Answers, left: int = 0) -> None:
         """`left`: runs that are not committed yet; all, unless it is said. Each has to tell this slot."""
         frames, count, self._runs, self._version, self._headers = answers
         super().__init__(connection, count)
@@ -96,8 +124,8 @@ class SharedAnswers:
     done = False
     """It is replaced before its answers leave."""
 
-    def __init__(self, sockets: ClientSockets, runs: int, began: float) -> None:
-        self.answers: dict[ClientProtocol, Answers] = {}
+    def __init__(self, sockets: AnswerSender, runs: int, began: float) -> None:
+        self.answers: dict[AnsweredConnection, Answers] = {}
         self._sockets = sockets
         self._began = began
         self._left = runs
@@ -119,7 +147,7 @@ class SharedAnswers:
             slot.lost(run, error)
         self._left -= 1
 
-    def _part(self, connection: ClientProtocol, answers: Answers) -> RunAnswers:
+    def _part(self, connection: AnsweredConnection, answers: Answers) -> RunAnswers:
         """A slot for one client, in the place of this."""
         slot = connection.row[0] = RunAnswers(connection, answers, self._left)
         slot.began = self._began

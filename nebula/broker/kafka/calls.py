@@ -7,7 +7,8 @@ and are read from there. In a guarded cluster a call's rights are asked for befo
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Sequence
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
 from enum import Enum
 from functools import partial
@@ -18,7 +19,7 @@ from twisted.internet.defer import Deferred
 
 from nebula import wire
 from nebula.broker.control.view import ClusterView
-from nebula.broker.kafka.apis.acls import AclApi, QuotaApi
+from nebula.broker.kafka.apis.acls import ALLOW, AclApi, QuotaApi
 from nebula.broker.kafka.apis.assigned_groups import AssignedGroupApi
 from nebula.broker.kafka.apis.cluster import ClusterApi, CoordinatorApi, QuorumApi
 from nebula.broker.kafka.apis.configs import ConfigApi
@@ -33,18 +34,6 @@ from nebula.broker.kafka.apis.share_offsets import ShareOffsetApi
 from nebula.broker.kafka.apis.topics import PlacementApi, TopicApi
 from nebula.broker.kafka.apis.transactions import TransactionApi
 from nebula.broker.kafka.apis.users import TokenApi, UserApi
-from nebula.broker.kafka.audited import (
-    Changes,
-    added_rules,
-    changed_partitions,
-    changed_quotas,
-    changed_rows,
-    changed_token,
-    made_token,
-    removed_node,
-    removed_rules,
-    tell_changes,
-)
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.quotas import ClientQuotas
 from nebula.broker.kafka.rights import (
@@ -86,9 +75,91 @@ from nebula.broker.kafka.rights import (
     unadded,
 )
 from nebula.broker.kafka.rows import NO_ROWS, Rows, parts
+from nebula.broker.process.audit import Audit
 from nebula.broker.process.clock import Clock
 from nebula.broker.replicas.replicas import Replicas
 from nebula.cluster.access.acls import Operation, Resource
+from nebula.wire import errors
+
+# How answers say what became of each change, for the audit log. What a call was given is not written, only the names.
+
+Change = tuple[str, int]
+"""What was to be changed, and Kafka's code for the outcome."""
+Changes = Callable[[Rows, Any, Any], Iterable[Change]]
+"""Finds the changes in the request's body and the answer's."""
+NAMES = {code: name for name, code in vars(errors).items() if isinstance(code, int)}
+
+
+def changed_rows(rows: Rows, _asked: Any, answer: Any) -> Iterable[Change]:
+    """What the rows of the answer name; ids of topics are left out."""
+    names = [name for name in rows.named if name != "topic_id"]
+    return [(":".join(str(row[name]) for name in names), row["error_code"]) for row in answer[rows.answered]]
+
+
+def changed_partitions(rows: Rows, _asked: Any, answer: Any) -> Iterable[Change]:
+    """The partitions below the rows of the answer."""
+    topics = answer[rows.answered]
+    return [
+        (f"{topic['name']}:{row['partition_index']}", row["error_code"])
+        for topic in topics
+        for row in topic["partitions"]
+    ]
+
+
+def _rule(asked: Any) -> str:
+    """An ACL in words: "User:alice ALLOW READ TOPIC:orders"."""
+    deed, thing = (
+        kind(number).name if number in kind._value2member_map_ else str(number)
+        for kind, number in ((Operation, asked["operation"]), (Resource, asked["resource_type"]))
+    )
+    permission = "ALLOW" if asked["permission_type"] == ALLOW else "DENY"
+    return f"{asked['principal']} {permission} {deed} {thing}:{asked['resource_name']}"
+
+
+def changed_quotas(_rows: Rows, _asked: Any, answer: Any) -> Iterable[Change]:
+    """Whom a quota is for."""
+    return [
+        (
+            ",".join(f"{part['entity_type']}={part['entity_name'] or '<default>'}" for part in row["entity"]),
+            row["error_code"],
+        )
+        for row in answer["entries"]
+    ]
+
+
+def added_rules(_rows: Rows, asked: Any, answer: Any) -> Iterable[Change]:
+    """ACLs, in words."""
+    return [(_rule(rule), row["error_code"]) for rule, row in zip(asked["creations"], answer["results"], strict=True)]
+
+
+def removed_rules(_rows: Rows, _asked: Any, answer: Any) -> Iterable[Change]:
+    """ACLs, in words."""
+    return [(_rule(rule), row["error_code"]) for row in answer["filter_results"] for rule in row["matching_acls"]]
+
+
+def made_token(_rows: Rows, _asked: Any, answer: Any) -> Iterable[Change]:
+    """A delegation token, and whose it is."""
+    return [(f"{answer['principal_name']}:{answer.get('token_id', '')}", answer["error_code"])]
+
+
+def changed_token(_rows: Rows, _asked: Any, answer: Any) -> Iterable[Change]:
+    """A delegation token."""
+    return [(answer["token_id"], answer["error_code"])]
+
+
+def removed_node(_rows: Rows, asked: Any, answer: Any) -> Iterable[Change]:
+    """A node's id."""
+    return [(str(asked["broker_id"]), answer["error_code"])]
+
+
+def tell_changes(audit: Audit, caller: Caller, call: str, changes: Iterable[Change]) -> None:
+    """Tell the audit log what a call has changed: one line for each outcome."""
+    outcomes: dict[int, list[str]] = defaultdict(list)
+    for changed, code in changes:
+        outcomes[code].append(changed)
+    for code, names in outcomes.items():
+        audit.changed(caller, call, names, NAMES.get(code, str(code)) if code else "")
+
 
 CallMethod = Callable[[Any, Any, int, Caller], Any]
 """A method of a class in `apis`, which gets the request's body (see `nebula.wire.bodies`), its version and its caller. It may be a

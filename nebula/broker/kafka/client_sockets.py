@@ -14,7 +14,7 @@ from functools import partial
 from itertools import accumulate
 from typing import TYPE_CHECKING, Any
 
-from nebula.broker.kafka.answer_slots import AnswerSlot
+from nebula.broker.kafka.answer_slots import AnsweredConnection, AnswerSlot
 from nebula.broker.network.transport import GatherTransport
 from nebula.broker.process.clock import Clock
 from nebula.broker.process.counters import Histogram
@@ -24,7 +24,6 @@ from nebula.model import Buffer
 
 if TYPE_CHECKING:
     from nebula.broker.kafka.produce_runs import ProduceRuns
-    from nebula.broker.kafka.server import ClientProtocol
     from nebula.kernel.reference import Answers
 
 BLOCK = 256 << 10
@@ -40,9 +39,9 @@ class ClientSockets:
         self._runs = runs
         self._timings = timings
         self._block = bytearray(BLOCK)
-        self._ready: dict[ClientProtocol, None] = {}
+        self._ready: dict[AnsweredConnection, None] = {}
         """Clients whose answers may leave, as far as they are at the head of their rows."""
-        self._answered: list[dict[ClientProtocol, Answers]] = []
+        self._answered: list[dict[AnsweredConnection, Answers]] = []
 
     def read(self, transports: Iterable[GatherTransport]) -> list[tuple[GatherTransport, Callable[[], Any]]]:
         """Read clients' connections, and take their everyday publishes. Returns what is left to do, one connection at a time."""
@@ -50,9 +49,9 @@ class ClientSockets:
         if runs is None or runs.off:
             return [(transport, transport.doRead) for transport in transports]
         left: list[tuple[GatherTransport, Callable[[], Any]]] = []
-        connections: list[ClientProtocol] = []
+        connections: list[AnsweredConnection] = []
         for transport in transports:
-            connection: ClientProtocol = transport.protocol  # type: ignore[assignment]  # only they are read together
+            connection: AnsweredConnection = transport.protocol  # type: ignore[assignment]  # only they are read together
             if connection.shares_reads:
                 connections.append(connection)
             else:
@@ -69,12 +68,12 @@ class ClientSockets:
                     left.append((connection.transport, partial(connection.dataReceived, bytes(self._block[rest:end]))))
         return left
 
-    def ready(self, connection: ClientProtocol) -> None:
+    def ready(self, connection: AnsweredConnection) -> None:
         """Let `connection` send at the end of the turn: pipelined publishes are answered together."""
         self._send_later()
         self._ready[connection] = None
 
-    def answered(self, answers: dict[ClientProtocol, Answers], seconds: float) -> None:
+    def answered(self, answers: dict[AnsweredConnection, Answers], seconds: float) -> None:
         """These answers are true now: let them leave at the end of the turn. Their requests took so long."""
         self._timings.observe(seconds, sum([count for _frame, count, *_ in answers.values()]))
         self._send_later()

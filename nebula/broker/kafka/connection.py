@@ -91,6 +91,8 @@ class KafkaConnection(Protocol):
     gate: ConnectionLogin | None
     """Asked about every frame, unless it is None."""
     principal: str
+    client_id: str | None
+    """What the client has called itself last."""
 
     @property
     def address(self) -> str:

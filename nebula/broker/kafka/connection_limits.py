@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from socket import IPPROTO_TCP, TCP_USER_TIMEOUT
 from time import perf_counter
-from typing import TYPE_CHECKING, Any
+from typing import Any, Protocol
 from weakref import WeakSet
 
 from twisted.logger import Logger
@@ -21,8 +21,21 @@ from nebula import wire
 from nebula.broker.kafka.connection import KafkaConnection
 from nebula.broker.process.clock import Clock, Timer, pause
 
-if TYPE_CHECKING:
-    from nebula.broker.kafka.server import ClientProtocol
+
+class LimitedConnection(KafkaConnection, Protocol):
+    """What the bounds must know of a connection. `server.py` explains the members."""
+
+    made: float
+    asked: float
+    transport: Any
+
+    @property
+    def is_quiet(self) -> bool: ...
+    @property
+    def pending_bytes(self) -> int: ...
+    def task(self) -> tuple[object, int] | None: ...
+    def give_up(self, why: str = ...) -> None: ...
+    def finish(self, looks: bool) -> bool: ...
 
 
 class ConnectionLimits:
@@ -33,9 +46,9 @@ class ConnectionLimits:
         :param refused: why an address may not connect now, or nothing. Quotas say it."""
         self.most = most
         self.most_each = most_each or max(1, most // 2)
-        self._taken: dict[ClientProtocol, str] = {}
+        self._taken: dict[LimitedConnection, str] = {}
         """Their addresses, the oldest client first."""
-        self._silent: dict[ClientProtocol, None] = {}
+        self._silent: dict[LimitedConnection, None] = {}
         """Those that have not asked for anything."""
         self._each: Counter[str] = Counter()
         self.closed = ""
@@ -45,10 +58,10 @@ class ConnectionLimits:
     def __len__(self) -> int:
         return len(self._taken)
 
-    def __iter__(self) -> Iterator[ClientProtocol]:
+    def __iter__(self) -> Iterator[LimitedConnection]:
         return iter(list(self._taken))
 
-    def take(self, client: ClientProtocol, address: str) -> str:
+    def take(self, client: LimitedConnection, address: str) -> str:
         """Give `client` a place. Returned is why it gets none, or nothing. `address` is empty for clients that have none."""
         if self.closed:
             return self.closed
@@ -60,9 +73,7 @@ class ConnectionLimits:
         if len(self._taken) >= self.most:
             if not self._silent:
                 return f"{self.most} clients are connected. Raise the limit of open files (ulimit -n) for more"
-            goes = max(
-                self._silent, key=lambda each: self._each[self._taken[each]]
-            )  # the first of those, so the oldest
+            goes = max(self._silent, key=lambda each: self._each[self._taken[each]])  # of several the oldest
             self.leave(goes)
             goes.abort()
         self._taken[client] = address
@@ -70,11 +81,11 @@ class ConnectionLimits:
         self._each[address] += 1
         return ""
 
-    def spoke(self, client: ClientProtocol) -> None:
+    def spoke(self, client: LimitedConnection) -> None:
         """`client` has made its first request."""
         self._silent.pop(client, None)
 
-    def leave(self, client: ClientProtocol) -> None:
+    def leave(self, client: LimitedConnection) -> None:
         """The connection has ended, or will at once."""
         address = self._taken.pop(client, None)
         self._silent.pop(client, None)
@@ -123,13 +134,13 @@ class IdleClients:
 
     log = Logger()
 
-    def __init__(self, connections: Iterable[ClientProtocol], after_s: float) -> None:
+    def __init__(self, connections: Iterable[LimitedConnection], after_s: float) -> None:
         self._connections = connections
         self._after = after_s
         self._next = perf_counter()
-        self._held: WeakSet[ClientProtocol] = WeakSet()
+        self._held: WeakSet[LimitedConnection] = WeakSet()
         """Clients for which answers waited at the last look."""
-        self._moving: dict[ClientProtocol, tuple[object, int, float]] = {}
+        self._moving: dict[LimitedConnection, tuple[object, int, float]] = {}
         """What each client is in the middle of, how many bytes were left of it, and when that was seen first."""
 
     def look(self) -> None:
@@ -151,14 +162,14 @@ class IdleClients:
         if idle:
             self.log.info("{count} client connections were idle and are closed", count=len(idle))
 
-    def _limit(self, connection: ClientProtocol) -> None:
+    def _limit(self, connection: LimitedConnection) -> None:
         """A client for which answers wait may be silent for less long."""
         waits = bool(connection.pending_bytes)
         if waits != (connection in self._held):
             (self._held.add if waits else self._held.discard)(connection)
             limit_silence(connection.transport, HELD_MS if waits else UNTAKEN_MS)
 
-    def _close_slow(self, connections: Iterable[ClientProtocol], now: float) -> None:
+    def _close_slow(self, connections: Iterable[LimitedConnection], now: float) -> None:
         before, self._moving = self._moving, {}
         unread = 0
         for connection in connections:
@@ -195,8 +206,6 @@ class RequestMemory:
 
     A client that sends half a request and then nothing would keep others waiting. So while anybody waits, a connection on which
     nothing has moved for STUCK_S is closed.
-
-    The large requests of one node.
     """
 
     def __init__(self, reactor: Clock) -> None:
@@ -255,7 +264,7 @@ class RequestMemory:
                 self._seen[connection] = movement, since
 
 
-# LastAnswers: a node that stops gives its clients all answers, and closes their connections in order.
+# A node that stops gives its clients all answers, and closes their connections in order.
 #
 # By then other nodes lead what they can. So most requests that still come are only told who leads now, and the connections fall silent. A
 # client whose publish was taken and not answered would send it again, and without idempotence it would be stored twice.

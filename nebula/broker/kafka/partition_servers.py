@@ -183,8 +183,6 @@ class FollowerReads:
 
     Followers hear of a commit with the next records or heartbeat, a tenth of a second later on a quiet topic. So a follower that is read
     from says so to its leader, now and then, and is told of each commit at once. That costs the leader a message for each commit.
-
-    Those of one node: it may lead some partitions, and follow in others.
     """
 
     def __init__(self, replicas: Replicas, call: CallPeer, serve: ServeCall, seconds: Callable[[], float]) -> None:

@@ -11,7 +11,7 @@ from time import perf_counter
 from typing import TYPE_CHECKING, Any
 
 from nebula.broker.control.view import ClusterView
-from nebula.broker.kafka.answer_slots import RunAnswers, SharedAnswers
+from nebula.broker.kafka.answer_slots import AnsweredConnection, AnswerSender, RunAnswers, SharedAnswers
 from nebula.broker.kafka.quotas import ClientQuotas
 from nebula.broker.kafka.rights import Authorizer
 from nebula.broker.replicas.replicas import Replicas
@@ -21,8 +21,6 @@ from nebula.kernel import take, take_all
 from nebula.model import Buffer
 
 if TYPE_CHECKING:
-    from nebula.broker.kafka.client_sockets import ClientSockets
-    from nebula.broker.kafka.server import ClientProtocol
     from nebula.broker.replicas.open_runs import Runs
     from nebula.broker.replicas.replica import Replica
     from nebula.kernel.reference import Answers
@@ -92,7 +90,7 @@ class ProduceRuns:
         """Is nothing everyday now? With quotas, each publish is charged by itself."""
         return self._quotas.on
 
-    def take(self, connection: ClientProtocol, data: Buffer, at: int, end: int, bare: bool) -> int:
+    def take(self, connection: AnsweredConnection, data: Buffer, at: int, end: int, bare: bool) -> int:
         """Take the everyday publishes between `at` and `end`, and owe `connection` their answers. `bare`: there is one, without its length.
 
         Returns where the first other request begins.
@@ -110,7 +108,7 @@ class ProduceRuns:
                 return at
 
     def take_all(
-        self, sockets: ClientSockets, connections: Sequence[ClientProtocol], data: Buffer, ends: list[int]
+        self, sockets: AnswerSender, connections: Sequence[AnsweredConnection], data: Buffer, ends: list[int]
     ) -> list[int]:
         """Take the everyday publishes of several connections, whose bytes stand one behind the other, and owe each its answers.
 
@@ -135,7 +133,7 @@ class ProduceRuns:
             else:
                 at = ends[last]
 
-    def _open(self, connection: ClientProtocol, writable: Writable, key: bytes, index: int) -> bool:
+    def _open(self, connection: AnsweredConnection, writable: Writable, key: bytes, index: int) -> bool:
         """Open a run of the partition that a client calls so. False: the generic call has to look at the request."""
         topics = self._cluster.state.topics
         by_id = key[:1] == BY_ID
@@ -151,7 +149,7 @@ class ProduceRuns:
             return True  # it was opened under the topic's other name
         return replica.appends.open_run(runs, index, self._wall_ms())
 
-    def everyday_replica(self, connection: ClientProtocol, topic: Topic | None, index: int) -> Replica | None:
+    def everyday_replica(self, connection: AnsweredConnection, topic: Topic | None, index: int) -> Replica | None:
         """The replica that takes a client's everyday publishes to a partition. None: the generic call has to look at them."""
         if topic is None or not self._may_write(connection, topic):
             return None
@@ -162,7 +160,7 @@ class ProduceRuns:
             replica.admit(topic.configs)
         return replica if replica.admission.plain else None
 
-    def _may_write(self, connection: ClientProtocol, topic: Topic) -> bool:
+    def _may_write(self, connection: AnsweredConnection, topic: Topic) -> bool:
         """Has the client the right to write there? It is judged again only when a rule has changed."""
         if not self._rights.guarded or connection.writable.allows(topic, self._cluster.state.access.acls.version):
             return True
@@ -173,7 +171,7 @@ class ProduceRuns:
         return True
 
 
-def owe(connection: ClientProtocol, answers: Answers) -> None:
+def owe(connection: AnsweredConnection, answers: Answers) -> None:
     """Owe a client answers that become true by the commit of their runs."""
     slot = RunAnswers(connection, answers)
     for run in answers[2]:
@@ -182,7 +180,7 @@ def owe(connection: ClientProtocol, answers: Answers) -> None:
 
 
 def owe_all(
-    sockets: ClientSockets, connections: Iterable[ClientProtocol], found: Iterable[tuple[int, list[Answers]]]
+    sockets: AnswerSender, connections: Iterable[AnsweredConnection], found: Iterable[tuple[int, list[Answers]]]
 ) -> None:
     """Owe several clients what `take_all` has found for them. Those that wait for the same runs, and for nothing else, share a slot."""
     slots: dict[tuple[Any, ...], SharedAnswers] = {}

@@ -230,10 +230,7 @@ def requester(caller: Caller) -> Requester:
 
 
 class Authorizer:
-    """May this caller do that? Decided from this node's own copy of the ACLs, and remembered until they change.
-
-    One node's.
-    """
+    """May this caller do that? Decided from this node's own copy of the ACLs, and remembered until they change."""
 
     def __init__(self, cluster: ClusterView, settings: NodeSettings, identity: Identity, audit: Audit) -> None:
         self.cluster, self.audit = cluster, audit

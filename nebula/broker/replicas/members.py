@@ -85,7 +85,7 @@ class Members:
     def change(self, voters: set[Voter], learners: set[Voter]) -> Position:
         """Begin a change of members, one voter at a time; the place in the log that says so.
 
-        :raises NotLeader, ChangeRefused: not now.
+        :raises NotLeading, ChangeRefused: not now.
         """
         self._replica.wake()
         self._replica.appends.close_run()

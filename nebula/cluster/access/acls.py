@@ -14,12 +14,13 @@ allow. A rule that denies reading does not deny seeing.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Container, Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator
 from dataclasses import dataclass
 from enum import IntEnum
 from itertools import chain, count
 from typing import Any, NamedTuple, TypeVar
 
+from nebula.cluster.json_forms import from_json
 from nebula.cluster.results import Result, refused
 from nebula.errors.rights import deed, thing, user
 
@@ -173,27 +174,9 @@ class RemoveRules:
 AclCommand = AddRules | RemoveRules
 
 
-def _rule(row: Any) -> Rule:
-    principal, host, operation, resource, pattern, name, allow = row
-    return Rule(
-        str(principal), str(host), Operation(operation), Resource(resource), Pattern(pattern), str(name), bool(allow)
-    )
-
-
-def _filter(row: Any) -> Filter:
-    principal, host, operation, resource, pattern, name, allow = row
-    return Filter(principal, host, Operation(operation), Resource(resource), Pattern(pattern), name, allow)
-
-
-DECODERS: dict[str, Callable[[Any], AclCommand]] = {
-    "AddRules": lambda f: AddRules(tuple(map(_rule, f["rules"]))),
-    "RemoveRules": lambda f: RemoveRules(tuple(map(_filter, f["filters"]))),
-}
-
-
 def removed(outcome: Result) -> list[list[Rule]]:
     """The rules that `RemoveRules` removed, for each of its filters."""
-    return [list(map(_rule, rows)) for rows in outcome["removed"]]
+    return [[from_json(Rule, row) for row in rows] for rows in outcome["removed"]]
 
 
 def told(rule: Rule) -> str:
@@ -367,7 +350,7 @@ class Acls:
     def from_json(cls, rows: Any) -> Acls:
         acls = cls()
         for row in rows:
-            acls._add(_rule(row))
+            acls._add(from_json(Rule, row))
         return acls
 
 

@@ -7,11 +7,12 @@ quota of their own. Of all quotas that fit a client, the most exact one counts.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
 from nebula.addresses import plain_if_address
+from nebula.cluster.json_forms import from_json
 from nebula.cluster.results import Result, refused
 
 USER, CLIENT, IP = "user", "client-id", "ip"
@@ -38,14 +39,6 @@ class AlterQuotas:
 
     entity: Entity
     values: tuple[tuple[str, float | None], ...]
-
-
-DECODERS: dict[str, Callable[[Any], AlterQuotas]] = {
-    "AlterQuotas": lambda f: AlterQuotas(
-        tuple((str(kind), None if name is None else str(name)) for kind, name in f["entity"]),
-        tuple((str(key), None if value is None else float(value)) for key, value in f["values"]),
-    ),
-}
 
 
 def plain_entity(entity: Entity) -> Entity:
@@ -111,6 +104,6 @@ class Quotas:
     @classmethod
     def from_json(cls, rows: Any) -> Quotas:
         quotas = cls()
-        for entity, values in rows:
-            quotas.apply(DECODERS["AlterQuotas"]({"entity": entity, "values": values}))
+        for row in rows:
+            quotas.apply(from_json(AlterQuotas, row))
         return quotas

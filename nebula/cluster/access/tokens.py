@@ -7,10 +7,10 @@ since all nodes must come to the same result.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
+from nebula.cluster.json_forms import from_json
 from nebula.cluster.results import Result, refused
 
 MAX_TOKENS, MAX_EACH = 10_000, 1000
@@ -59,18 +59,6 @@ class EndToken:
 TokenCommand = MakeToken | EndToken
 
 
-def _token(row: Any) -> DelegationToken:
-    id_, owner, requester, renewers, made_ms, most_ms, ends_ms, secret = row
-    times = int(made_ms), int(most_ms), int(ends_ms)
-    return DelegationToken(str(id_), str(owner), str(requester), tuple(map(str, renewers)), *times, str(secret))
-
-
-DECODERS: dict[str, Callable[[Any], TokenCommand]] = {
-    "MakeToken": lambda f: MakeToken(_token(f["token"])),
-    "EndToken": lambda f: EndToken(str(f["token_id"]), int(f["ends_ms"]), int(f["now_ms"])),
-}
-
-
 class DelegationTokens:
     """All tokens of the cluster, by id."""
 
@@ -108,5 +96,5 @@ class DelegationTokens:
     @classmethod
     def from_json(cls, rows: Any) -> DelegationTokens:
         tokens = cls()
-        tokens.rows = {token.id: token for token in map(_token, rows)}
+        tokens.rows = {token.id: token for token in (from_json(DelegationToken, row) for row in rows)}
         return tokens

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from dataclasses import dataclass, field
 from hashlib import sha256
 from typing import Any
 
+from nebula.cluster.json_forms import from_json
 from nebula.cluster.results import Result, refused
 
 
@@ -35,18 +35,6 @@ class DropCredential:
 
 
 UserCommand = SetCredential | DropCredential
-DECODERS: dict[str, Callable[[Any], UserCommand]] = {
-    "SetCredential": lambda f: SetCredential(
-        str(f["user"]),
-        str(f["mechanism"]),
-        int(f["iterations"]),
-        str(f["salt"]),
-        str(f["stored_key"]),
-        str(f["server_key"]),
-        bool(f.get("first", False)),
-    ),
-    "DropCredential": lambda f: DropCredential(str(f["user"]), str(f["mechanism"])),
-}
 
 
 class Users:
@@ -85,6 +73,6 @@ class Users:
     def from_json(cls, fields: Any) -> Users:
         users = cls()
         users.secret = bytes.fromhex(fields.get("secret", ""))
-        for user, mechanism, iterations, salt, stored, server in fields.get("rows", ()):
-            users.apply(SetCredential(str(user), str(mechanism), int(iterations), str(salt), str(stored), str(server)))
+        for row in fields.get("rows", ()):
+            users.apply(from_json(SetCredential, row))
         return users

@@ -13,8 +13,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import wire
 from nebula.broker.kafka.calls import CALLS
+from nebula.broker.kafka.reference import rights_page
 from nebula.broker.kafka.refusals import CloseConnection
-from nebula.broker.kafka.rights_reference import page
 from nebula.cluster.access.acls import AddRules, Filter, Operation, Pattern, RemoveRules, Resource, Rule
 from nebula.model import TopicPartition
 from nebula.records.batch import read_header
@@ -265,7 +265,7 @@ class PageTests(SynchronousTestCase):
 
     def test_page_is_the_code_s(self) -> None:
         """Broken: the manual tells other rights than the code asks for: generate the page again."""
-        self.assertEqual(PAGE.read_text(), page())
+        self.assertEqual(PAGE.read_text(), rights_page())
 
 
 class PublishTests(SynchronousTestCase):

@@ -404,8 +404,6 @@ class TransactionalBatches:
 
     Only then will the partition get a marker. A batch that came after its transaction's end would open one that nobody ends, and readers
     of committed records would wait behind it for ever.
-
-    Batches that wait for an answer about their producer, in the order in which they came.
     """
 
     def __init__(self, coordinators: TransactionCoordinators) -> None:

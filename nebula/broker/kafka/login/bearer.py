@@ -128,10 +128,7 @@ def parse(text: str | bytes) -> dict[str, Key]:
 
 
 class Provider:
-    """The public keys of an identity provider, from a file or an https address in the node's settings.
-
-    Its keys, as this node knows them.
-    """
+    """The public keys of an identity provider, from a file or an https address in the node's settings."""
 
     log = Logger()
 

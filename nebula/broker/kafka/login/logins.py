@@ -312,8 +312,6 @@ class Failures:
 
     Each password has its own count. While it is replaced, a program that knows the new one already fails at nodes that do not: it must
     not have to wait once they do.
-
-    Those of the present minute.
     """
 
     def __init__(self, seconds: Callable[[], float]) -> None:

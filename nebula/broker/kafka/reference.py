@@ -1,15 +1,20 @@
-"""The manual's table of the rights that each call needs: ``python -m nebula.broker.kafka.rights_reference > docs/rights.md``."""
+"""The manual's tables of calls, with their versions and their rights: ``python -m nebula.broker.kafka.reference docs`` writes them."""
 
 from __future__ import annotations
 
+import re
+import sys
+from pathlib import Path
+
 from nebula.broker.kafka.calls import CALLS
 from nebula.broker.kafka.rights import EachRow, Right, ShownRows
+from nebula.wire.differences import remarks
 
 HEAD = """# Rights of each call
 
 Where clients must log in, each call of Kafka's protocol needs the rights in this table. [Give people and programs their
 rights](permissions.md) shows how to give them. This page is generated from the code
-(`python -m nebula.broker.kafka.rights_reference`).
+(`python -m nebula.broker.kafka.reference docs`).
 
 Who may READ, WRITE, DELETE or ALTER something may also DESCRIBE it. Who may ALTER_CONFIGS may also DESCRIBE_CONFIGS.
 
@@ -25,8 +30,8 @@ def said(right: Right) -> str:
     return f"{right.operation.name} on the {thing}{either}"
 
 
-def page() -> str:
-    """The page, in Markdown."""
+def rights_page() -> str:
+    """rights.md."""
     rows = []
     for call in sorted(CALLS.values(), key=lambda call: call.kafka_name):
         rights = dict.fromkeys(map(said, call.needs))
@@ -34,5 +39,17 @@ def page() -> str:
     return HEAD + "".join(rows)
 
 
+def with_calls(page: str) -> str:
+    """protocol.md, with the table of calls between its two marks."""
+    rows = "".join(
+        f"| {number} | {call.kafka_name} | {call.versions[0]}-{call.versions[1]} | {', '.join(remarks(call.kafka_name))} |\n"
+        for number, call in sorted(CALLS.items())
+    )
+    table = f"<!-- calls -->\n| key | call | versions | [differences](differences.md) |\n|---|---|---|---|\n{rows}<!-- end -->"
+    return re.sub(r"<!-- calls -->.*?<!-- end -->", lambda _: table, page, flags=re.DOTALL)
+
+
 if __name__ == "__main__":
-    print(page(), end="")
+    _rights, _protocol = (Path(sys.argv[1], name) for name in ("rights.md", "protocol.md"))
+    _rights.write_text(rights_page())
+    _protocol.write_text(with_calls(_protocol.read_text()))
