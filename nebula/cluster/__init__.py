@@ -9,7 +9,7 @@ a peer, a clock or a disk: the state and the bytes of a command decide what it d
 - `needed_levels`: which commands must wait until all nodes know them.
 - `topics`, `placement`, `moves`: topics as applied, where new replicas go, and how a partition's row changes while replicas move.
 - `configs`, `config_edits`: the configs that a topic can have, and changes of them.
-- `admission`, `validation`: what a topic lets in.
+- `admission`: what a topic lets in. `json_forms`: commands and snapshots are read by their types.
 - `cleaning`: what of a log may be deleted.
 - `producers`: the sequence numbers that each replica remembers, so that a retry is stored once.
 - `groups`: consumer groups.

@@ -15,7 +15,7 @@ from nebula.cluster.groups.streams import StreamsGroup
 from nebula.cluster.shares import StoredSpan
 from nebula.cluster.shares import records as shares
 from nebula.cluster.transactions import records as transactions
-from nebula.cluster.transactions.transaction import Transaction, TransactionStatus
+from nebula.cluster.transactions.transitions import Transaction, TransactionStatus
 from nebula.model import DecodeError
 
 TOPIC_ID = b"T" * 16

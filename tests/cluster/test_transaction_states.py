@@ -9,7 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.cluster.transactions import ProducerEpoch, Transaction, TransactionRefused, TransactionStatus
 from nebula.cluster.transactions import transitions as to
 from nebula.cluster.transactions.records import read_key, read_value, transaction_key, transaction_value
-from nebula.cluster.transactions.transaction import LAST_EPOCH, ProducerIdNeeded
+from nebula.cluster.transactions.transitions import LAST_EPOCH, ProducerIdNeeded
 from nebula.model import DecodeError
 from nebula.wire import errors
 

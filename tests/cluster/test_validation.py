@@ -8,9 +8,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.cluster import validation
-from nebula.cluster.admission import Admission
-from nebula.cluster.validation import RecordsRefused, TimestampRefused
+from nebula.cluster import admission as validation
+from nebula.cluster.admission import Admission, RecordsRefused, TimestampRefused
 from nebula.model import InvalidBatch
 from nebula.records.batch import HORIZON, LOG_APPEND_TIME, Header, crc_ok, read_header
 from nebula.records.record import build_batch

@@ -30,7 +30,7 @@ from nebula.cluster.transactions import (
 )
 from nebula.cluster.transactions import records as formats
 from nebula.cluster.transactions.records import TOPIC
-from nebula.cluster.transactions.transaction import NO_ID, ProducerIdNeeded
+from nebula.cluster.transactions.transitions import NO_ID, ProducerIdNeeded
 from nebula.model import NebulaError, NodeName, NotLeading, Offset, TopicPartition
 from nebula.wire import errors
 

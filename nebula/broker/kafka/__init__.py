@@ -12,5 +12,5 @@ that it uses, and gets a `Caller` (who asks). It raises what is wrong, and `refu
 - `reference`: the manual's tables of calls and rights.
 - `partition_servers`: which replica may serve what. `long_poll`: requests that wait for records.
 - `pattern_topics`: topics that consumers subscribe to by a regular expression.
-- `publish`: publishing from within the process. `dead_letters`: what share groups give up.
+- `publish`: publishing from within the process, also of what share groups give up.
 """

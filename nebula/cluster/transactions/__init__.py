@@ -13,8 +13,8 @@ Clients speak one of two dialects, and each goes on with its own whatever the cl
 over many transactions. In the newer one (KIP-890) each end gives it the next epoch, so that a late batch of one transaction cannot enter
 the next.
 
-- `records`: the records of that topic. `transaction`: one row, as a value.
-- `transitions`: what each request makes of a row, or why it is refused.
+- `records`: the records of that topic.
+- `transitions`: one row as a value, and what each request makes of it, or why it is refused.
 
 Rules:
 
@@ -24,7 +24,7 @@ Rules:
 3. No epoch is above `LAST_EPOCH`: the producer gets another id before.
 """
 
-from nebula.cluster.transactions.transaction import (
+from nebula.cluster.transactions.transitions import (
     ProducerEpoch,
     Transaction,
     TransactionPartition,

@@ -9,8 +9,8 @@ from typing import Any
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
+from nebula.cluster.admission import RecordsRefused
 from nebula.cluster.topics import BadTopicName
-from nebula.cluster.validation import RecordsRefused
 from nebula.model import Buffer, NotLeading
 from nebula.records.batch import RefusedBatch
 from nebula.records.control import marker

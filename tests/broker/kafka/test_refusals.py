@@ -10,10 +10,10 @@ from twisted.trial.unittest import SynchronousTestCase
 
 import nebula
 from nebula.broker.kafka.refusals import CODES, REASONS, CallRefused, code_of
+from nebula.cluster.admission import TimestampRefused
 from nebula.cluster.groups import GroupError
 from nebula.cluster.shares import ShareRefused
 from nebula.cluster.transactions import TransactionRefused
-from nebula.cluster.validation import TimestampRefused
 from nebula.model import NebulaError
 from nebula.wire import errors
 

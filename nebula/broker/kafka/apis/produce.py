@@ -35,11 +35,10 @@ from nebula.broker.process.reactor import at_turn_end
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas
 from nebula.broker.replicas.waiters import CommitCallback
-from nebula.cluster.admission import Admission
+from nebula.cluster.admission import Admission, RecordsRefused, looks_at_records
 from nebula.cluster.producers import ProducerError
 from nebula.cluster.topics import INTERNAL, Topic
 from nebula.cluster.transactions import ProducerEpoch, TransactionRefused
-from nebula.cluster.validation import RecordsRefused, looks_at_records
 from nebula.model import GroupID, InvalidBatch, NebulaError, Offset, TopicPartition
 from nebula.raft import Overloaded
 from nebula.records.batch import (
