@@ -13,6 +13,7 @@ import argparse
 import base64
 import hashlib
 import os
+import re
 import resource
 import subprocess
 import sys
@@ -74,13 +75,11 @@ def step(cluster: ProcessCluster, what: str) -> Iterator[None]:
 
 
 def long_turns(cluster: ProcessCluster) -> None:
-    for name in cluster.names:
-        lines = page(cluster, name, "/metrics").decode().splitlines()
-        print(
-            name,
-            f"{cluster.rss_bytes(name) >> 20} MB",
-            *(each for each in lines if "turn" in each.partition("{")[0] and each[0] != "#"),
-        )
+    """Print the nodes' memory, and the longest turn of each kind that they have logged."""
+    print("memory:", *(f"{cluster.rss_bytes(name) >> 20} MB" for name in cluster.names))
+    found = re.findall(r"a long turn: (\d+) ms .*? in ([^\"]+)", "".join(map(cluster.log, cluster.names)))
+    for doing, ms in {doing: ms for ms, doing in sorted(found, key=lambda row: int(row[0]))}.items():
+        print(f"    a long turn of {ms} ms: {doing}")
 
 
 def fill(cluster: ProcessCluster, batches: int, first_ms: int) -> None:

@@ -180,7 +180,7 @@ class LedSharePartition:
         self._writing = False
         self._waiting: list[Deferred[int]] = []
         """Who waits for the next write."""
-        self._watchers: list[Callable[[], None]] = []
+        self._watchers: dict[Callable[[], None], None] = {}
         self._load()
 
     @property
@@ -207,12 +207,11 @@ class LedSharePartition:
 
     def watch(self, wake: Callable[[], None]) -> None:
         """Call `wake` whenever there may be more records for members, or the leadership goes."""
-        self._watchers.append(wake)
+        self._watchers[wake] = None
         self.replica.watch(wake)
 
     def unwatch(self, wake: Callable[[], None]) -> None:
-        if wake in self._watchers:
-            self._watchers.remove(wake)
+        self._watchers.pop(wake, None)
         self.replica.unwatch(wake)
 
     def moved(self) -> None:

@@ -148,7 +148,7 @@ class ServiceHost:
         return [
             placement,
             quorum,
-            FetchApi(cluster, replicas, partitions, rights, quotas, self.follower_reads, sessions, reactor),
+            FetchApi(cluster, replicas, partitions, rights, quotas, self.follower_reads, sessions, self.turns),
             LogApi(cluster, replicas, partitions, self.settings, reactor),
             MetadataApi(cluster, replicas, partitions, rights, topics, self.identity, self.settings, self.topic_metadata, self.turns),
             TopicApi(cluster, rights, quotas, topics, self.settings),
@@ -162,7 +162,7 @@ class ServiceHost:
             GroupApi(rights, groups),
             OffsetApi(cluster, partitions, rights, groups, self.transactions, self.wall_ms),
             AssignedGroupApi(cluster, rights, topics, groups, self.shares, patterns, internal_topics),
-            ShareApi(cluster, partitions, rights, quotas, self.shares, self.share_sessions, reactor),
+            ShareApi(cluster, partitions, rights, quotas, self.shares, self.share_sessions, self.turns),
             ShareOffsetApi(cluster, replicas, rights, topics, groups, self.shares, self.peers),
             TransactionApi(cluster, partitions, topics, groups, self.transactions, producer_ids, self.wall_ms),
         ]  # fmt: skip

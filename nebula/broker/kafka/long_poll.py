@@ -12,8 +12,8 @@ from typing import Any, Generic, Protocol, TypeVar
 from twisted.internet.defer import Deferred
 
 from nebula.broker.kafka.connection import KafkaConnection
-from nebula.broker.process.clock import Clock, Timer
-from nebula.broker.process.reactor import at_turn_end
+from nebula.broker.process.clock import Timer
+from nebula.broker.process.turns import Turns
 
 MOST_WAIT_MS = 60_000
 """An answer waits no longer, whatever is asked: it still comes when its client's login has ended."""
@@ -32,12 +32,12 @@ class LongPoll(Generic[A]):
     """One request that waits."""
 
     def __init__(
-        self, reactor: Clock, connection: KafkaConnection, attempt: Callable[[bool], tuple[A, bool]],
+        self, turns: Turns, connection: KafkaConnection, attempt: Callable[[bool], tuple[A, bool]],
         finish: Callable[[A], A | Deferred[A]],
     ) -> None:  # fmt: skip
         """:param attempt: makes the answer as of now, and says whether it is enough. It is told whether this is the last attempt.
         :param finish: sees the answer that is given, and may take a moment."""
-        self._reactor = reactor
+        self._turns = turns
         self._connection = connection
         self._attempt = attempt
         self._finish = finish
@@ -53,13 +53,13 @@ class LongPoll(Generic[A]):
         for partition in watched:
             partition.watch(self._wake)
         self._connection.at_close.add(self._release)
-        self._timer = self._reactor.callLater(min(max_wait_ms, MOST_WAIT_MS) / 1000, self._expire)
+        self._timer = self._turns.clock.callLater(min(max_wait_ms, MOST_WAIT_MS) / 1000, self._expire)
         return self._done
 
     def _wake(self) -> None:
         if not self._due:
             self._due = True
-            at_turn_end(self._reactor, self._look)
+            self._turns.soon(self._look)
 
     def _look(self) -> None:
         self._due = False

@@ -6,17 +6,26 @@ If each had a slice in every turn, a hundred clients that come back at once woul
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Callable
 
 from twisted.internet.defer import Deferred
+from twisted.logger import Logger
 
 from nebula.broker.process.clock import Clock
+from nebula.broker.process.reactor import at_turn_end
+
+AT_ONCE = 64
+"""Waiting requests that are answered in one turn, a quarter of a millisecond each. One record may wake thousands."""
 
 
 class Turns:
     """The line of one node. It is no longer than the number of requests being answered, which is bounded for each connection."""
 
+    log = Logger()
+
     def __init__(self, clock: Clock) -> None:
-        self._clock = clock
+        self.clock = clock
+        self._soon: deque[Callable[[], None]] = deque()
         self._line: deque[Deferred[None]] = deque()
         self._called = False
 
@@ -27,10 +36,26 @@ class Turns:
         self._call()
         return waiter
 
+    def soon(self, call: Callable[[], None]) -> None:
+        """Make a short call at the end of this turn or, if there are many, in one of the next."""
+        self._soon.append(call)
+        if len(self._soon) == 1:
+            at_turn_end(self.clock, self._some)
+
+    def _some(self) -> None:
+        calls = [self._soon.popleft() for _ in range(min(len(self._soon), AT_ONCE))]
+        if self._soon:
+            self.clock.callLater(0, at_turn_end, self.clock, self._some)
+        for call in calls:
+            try:
+                call()
+            except Exception:
+                self.log.failure("a request that waited could not be answered")
+
     def _call(self) -> None:
         if self._line and not self._called:
             self._called = True
-            self._clock.callLater(0, self._go)
+            self.clock.callLater(0, self._go)
 
     def _go(self) -> None:
         self._called = False

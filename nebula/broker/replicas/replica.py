@@ -59,7 +59,7 @@ class Replica:
         self.start_agreement = LogStartAgreement()
         self.min_durable = 1
         """The topic's min.insync.replicas. A publish is answered once as many voters, and a majority, have it on disk."""
-        self._watchers: list[Callable[[], None]] = []
+        self._watchers: dict[Callable[[], None], None] = {}
         self._rounds: list[tuple[int, Deferred[None]]] = []
         self._led_term = -1
         self.produced = Traffic()
@@ -185,11 +185,10 @@ class Replica:
 
     def watch(self, wake: Callable[[], None]) -> None:
         """Call `wake` whenever the high watermark moves or leadership changes."""
-        self._watchers.append(wake)
+        self._watchers[wake] = None
 
     def unwatch(self, wake: Callable[[], None]) -> None:
-        if wake in self._watchers:
-            self._watchers.remove(wake)
+        self._watchers.pop(wake, None)
 
     # ── what other wings set ────────────────────────────────────────────────────────────────────────────────────────
 

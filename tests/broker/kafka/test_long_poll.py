@@ -10,6 +10,7 @@ from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.kafka.long_poll import MOST_WAIT_MS, LongPoll
+from nebula.broker.process.turns import AT_ONCE, Turns
 from tests.simulator.broker import TurnClock
 
 
@@ -37,13 +38,26 @@ class LongPollTests(SynchronousTestCase):
         self.partitions = Counter(), Counter()
         self.attempts: list[bool] = []
         self.finish: Callable[[int], Any] = lambda answer: answer * 10
-        poll = LongPoll(self.clock, self.connection, self.attempt, lambda answer: self.finish(answer))
+        poll = LongPoll(Turns(self.clock), self.connection, self.attempt, lambda answer: self.finish(answer))
         self.outcome = poll.wait(self.partitions, 500)
 
     def attempt(self, last: bool) -> tuple[int, bool]:
         self.attempts.append(last)
         found = sum(each.count for each in self.partitions)
         return found, found >= 3
+
+    def test_a_crowd_takes_several_turns(self) -> None:
+        """If this failed, one record for thousands of waiting consumers would stop the node for a second, or miss some of them."""
+        turns, partition, answers = Turns(self.clock), Counter(), []
+        for _ in range(AT_ONCE * 2 + 1):
+            LongPoll(turns, self.connection, lambda _last: (1, True), int).wait([partition], 500).addCallback(
+                answers.append
+            )
+        partition.add()
+        for answered in (AT_ONCE, AT_ONCE * 2, AT_ONCE * 2 + 1):
+            self.end_turn()
+            self.assertEqual(len(answers), answered)
+            self.clock.advance(0)
 
     def end_turn(self) -> None:
         while self.turns:

@@ -16,7 +16,7 @@ from nebula.broker.kafka.partition_servers import NOBODY, FollowerReads, Partiti
 from nebula.broker.kafka.quotas import ClientQuotas
 from nebula.broker.kafka.refusals import CallRefused, code_of, known_code
 from nebula.broker.kafka.rights import Authorizer
-from nebula.broker.process.clock import Clock
+from nebula.broker.process.turns import Turns
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas
 from nebula.cluster.access.acls import Operation, Resource
@@ -87,7 +87,7 @@ class FetchAttempts:
         answer, enough = self._attempt()
         if enough or self._body["max_wait_ms"] <= 0 or not self._watched:
             return self._checked(answer)
-        poll = LongPoll(self._api.reactor, self._caller.connection, self._again, self._checked)
+        poll = LongPoll(self._api.turns, self._caller.connection, self._again, self._checked)
         return poll.wait(self._watched, self._body["max_wait_ms"])
 
     def _again(self, last: bool) -> tuple[bodies.FetchAnswer, bool]:
@@ -326,7 +326,7 @@ class FetchApi:
     quotas: ClientQuotas
     follower_reads: FollowerReads
     sessions: Sessions
-    reactor: Clock
+    turns: Turns
 
     def fetch(
         self, body: bodies.FetchRequest, version: int, caller: Caller

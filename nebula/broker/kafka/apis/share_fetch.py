@@ -24,7 +24,8 @@ from nebula.broker.kafka.partition_servers import PartitionServers
 from nebula.broker.kafka.quotas import ClientQuotas
 from nebula.broker.kafka.refusals import CallRefused, code_of
 from nebula.broker.kafka.rights import Authorizer
-from nebula.broker.process.clock import Clock, pause
+from nebula.broker.process.clock import pause
+from nebula.broker.process.turns import Turns
 from nebula.cluster.access.acls import Operation, Resource
 from nebula.cluster.shares import Answer, ShareRefused
 from nebula.cluster.shares.partition import MOST_DELAY_MS, MemberAnswers
@@ -196,7 +197,7 @@ class ShareFetchAttempts:
         rows, enough = self._attempt(self._wait_ms <= 0)
         if enough or self._wait_ms <= 0 or not self._watched:
             return rows
-        poll = LongPoll(self._api.reactor, self._caller.connection, self._attempt, lambda rows: rows)
+        poll = LongPoll(self._api.turns, self._caller.connection, self._attempt, lambda rows: rows)
         return poll.wait(list(self._watched), self._wait_ms)
 
     def _attempt(self, last: bool) -> tuple[ShareRows, bool]:
@@ -290,7 +291,7 @@ class ShareApi:
     quotas: ClientQuotas
     shares: LedSharePartitions
     share_sessions: ShareSessions
-    reactor: Clock
+    turns: Turns
 
     def _session(self, body: bodies.ShareFetchRequest, member: MemberKey, caller: Caller) -> ShareSession:
         """The session of a request. :raises CallRefused: it cannot have one, or contradicts itself."""
@@ -318,7 +319,7 @@ class ShareApi:
             session = self._session(body, member, caller)
         except CallRefused as refused:
             if refused.kafka_code == errors.SHARE_SESSION_LIMIT_REACHED:  # its client tries again at once
-                await pause(self.reactor, min(max(body["max_wait_ms"], 0), MOST_WAIT_MS) / 1000)
+                await pause(self.turns.clock, min(max(body["max_wait_ms"], 0), MOST_WAIT_MS) / 1000)
             return {"error_code": code_of(refused), "error_message": str(refused) or None, "responses": []}
         ends, renews = body["share_session_epoch"] == ENDS, bool(body.get("is_renew_ack"))
         answered = Deferred.fromCoroutine(self.acknowledge(caller, member, _answering(body), renews=renews))
