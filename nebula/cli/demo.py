@@ -22,7 +22,7 @@ import click
 
 from nebula.cli.output import progress
 from nebula.client import NebulaClient
-from nebula.client.lifetime import abandon
+from nebula.client.session import abandon
 from nebula.errors import ClientError
 from nebula.ports import Ports
 from nebula.testing.breaking import Breaker

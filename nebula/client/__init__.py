@@ -11,8 +11,7 @@ from nebula.client.core.admin import Config, PartitionInfo, TopicInfo
 from nebula.client.core.batches import Published
 from nebula.client.core.building import Message
 from nebula.client.core.client import Consume, Node
-from nebula.client.core.coordinated_groups import MemberInfo
-from nebula.client.core.groups import GroupInfo, GroupRow, Lag
+from nebula.client.core.groups import GroupInfo, GroupRow, Lag, MemberInfo
 from nebula.client.core.open_transactions import OpenTransaction
 from nebula.client.core.settings import Settings
 

@@ -8,15 +8,23 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from nebula.client.checked_calls import call, checked
 from nebula.client.core.acls import Acl, AclFilter
-from nebula.client.core.admin import Config, TopicInfo
-from nebula.client.core.coordinated_groups import MemberInfo
+from nebula.client.core.admin import (
+    Config,
+    Moving,
+    Quorum,
+    Quota,
+    TopicInfo,
+    User,
+    alter_quota,
+    quorums,
+    quotas,
+    reassign,
+    reassignments,
+    unregister,
+)
 from nebula.client.core.dead_letters import Resent, resend
-from nebula.client.core.groups import GroupInfo, GroupRow, Lag
+from nebula.client.core.groups import GroupInfo, GroupRow, Lag, MemberInfo
 from nebula.client.core.open_transactions import OpenTransaction, abort_transaction, open_transactions
-from nebula.client.core.placement import Moving, reassign, reassignments, unregister
-from nebula.client.core.quorum import Quorum, quorums
-from nebula.client.core.quotas import Quota, alter_quota, quotas
-from nebula.client.core.users import User
 from nebula.client.core.values import LONGEST_S
 from nebula.model import TopicPartition
 

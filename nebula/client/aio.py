@@ -7,8 +7,7 @@ from collections.abc import Callable, Iterable
 from contextlib import AbstractAsyncContextManager, suppress
 from typing import TYPE_CHECKING, Any, TypeVar, Unpack
 
-from nebula.client.calls import cluster, tls_context
-from nebula.client.checked_calls import Awaits, adapted, awaited, immediate, without_traceback
+from nebula.client.checked_calls import Awaits, adapted, awaited, cluster, immediate, tls_context, without_traceback
 from nebula.client.core.batches import Published
 from nebula.client.face import AwaitedRecords, ClientFace, ClientHost, ClosedByAsyncWith, CoreCall
 from nebula.client.session import ClientSession
@@ -17,10 +16,10 @@ from nebula.errors.client import ClientError
 if TYPE_CHECKING:
     import ssl
 
+    from nebula.client.checked_calls import SettingArguments
     from nebula.client.core.consumer import Consumer
+    from nebula.client.core.loop import Promise
     from nebula.client.core.network import Brokers
-    from nebula.client.core.promise import Promise
-    from nebula.client.keyword_arguments import SettingArguments
 
 T = TypeVar("T")
 

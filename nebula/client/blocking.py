@@ -7,8 +7,7 @@ from concurrent.futures import Future
 from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING, Any, Self, TypeVar, Unpack
 
-from nebula.client.calls import cluster, tls_context
-from nebula.client.checked_calls import Blocks, adapted, at_once, immediate, without_traceback
+from nebula.client.checked_calls import Blocks, adapted, at_once, cluster, immediate, tls_context, without_traceback
 from nebula.client.core.batches import Published
 from nebula.client.face import ClientFace, ClientHost, CoreCall, RecordsFace
 from nebula.client.session import ClientSession
@@ -17,10 +16,10 @@ from nebula.errors.client import ClientError
 if TYPE_CHECKING:
     import ssl
 
+    from nebula.client.checked_calls import SettingArguments
     from nebula.client.core.building import Message
     from nebula.client.core.consumer import Consumer
     from nebula.client.core.network import Brokers
-    from nebula.client.keyword_arguments import SettingArguments
 
 T = TypeVar("T")
 

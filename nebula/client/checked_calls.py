@@ -10,16 +10,21 @@ import inspect
 import re
 import sys
 import time
-from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping, Sequence
 from dataclasses import fields
 from functools import wraps
 from itertools import chain, repeat
 from opcode import opmap, opname
 from types import FrameType
-from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, Protocol, TypeVar, cast, overload
+from typing import TYPE_CHECKING, Any, Concatenate, Literal, ParamSpec, Protocol, TypedDict, TypeVar, cast, overload
 
 from nebula.client.core.arguments import REQUIRED, instead
-from nebula.client.core.starts import Start, start_of
+from nebula.client.core.client import Consume, GroupProtocol
+from nebula.client.core.dead_letters import Rules
+from nebula.client.core.group import RebalanceListener
+from nebula.client.core.network import Address, Brokers, addresses_of
+from nebula.client.core.settings import Acks, AtLeastOne, CodecName, Isolation, Mechanism, Settings, Span
+from nebula.client.core.starts import Start, Where, start_of
 from nebula.client.core.values import (
     LONG,
     flag,
@@ -34,7 +39,7 @@ from nebula.client.core.values import (
     whole,
     whole_numbers,
 )
-from nebula.errors.client import ClientError
+from nebula.errors.client import ClientError, InvalidArgument
 from nebula.model import TopicPartition
 
 if TYPE_CHECKING:
@@ -297,3 +302,127 @@ def awaited(method: Callable[P, Awaitable[T]]) -> Callable[P, Coroutine[Any, Any
             raise without_traceback(error)  # noqa: B904  # it is the same error
 
     return call
+
+
+# What the calls of all three clients have in common: how their arguments become what the core works with.
+
+HERE = "127.0.0.1"
+OF_CLIENT = dict.fromkeys((field.name for field in fields(Settings)), "it is an argument of the client")
+OF_CONSUME = dict.fromkeys(
+    (
+        "partition", "offset", "until", "until_end", "group", "timeout",
+        *(field.name for field in fields(Consume) if field.name not in ("partitions", "start", "end", "group")),
+    ),
+    "it is an argument of consume",
+)  # fmt: skip
+"""Where arguments belong that are given to the other of these calls."""
+
+
+def required(value: Any, call: str) -> None:
+    """:raises TypeError: there is no value, as if the argument had no default."""
+    if value is REQUIRED:
+        raise TypeError(f"{call}() missing 1 required positional argument: 'value'; call {call}(topic, key, value)")
+
+
+def cluster(
+    brokers: Brokers | None, port: int | None, seeds: Iterable[tuple[str, int]], settings: dict[str, Any]
+) -> tuple[list[Address], Settings]:
+    """The addresses and settings of a new client. `host` is another name of `brokers`."""
+    host = settings.pop("host", None)
+    if host is not None and brokers is not None:
+        raise TypeError("host is another name of brokers: give one of them")
+    brokers = host if brokers is None else brokers
+    port = None if port is None else whole("port", port, 1, 65535)
+    addresses = addresses_of(HERE if brokers is None else brokers, port)
+    known = made(Settings, settings, list(OF_CLIENT), OF_CONSUME)
+    if known.password and not known.user:
+        raise InvalidArgument("there is a password, and no user: give both")
+    return [*addresses, *(address for pair in seeds for address in addresses_of(pair))], known
+
+
+def tls_context(value: Any) -> Any:
+    """The `ssl_context` of a client. :raises InvalidArgument: it is another thing, such as the name of a file."""
+    if value is not None and not hasattr(value, "wrap_socket"):
+        raise refused(
+            "ssl_context", value, "an ssl.SSLContext, as ssl.create_default_context(cafile='ca.pem') makes it"
+        )
+    return value
+
+
+def reading(
+    topic: Any, partition: Any, offset: Any, until: Any, until_end: bool, group: str | None, more: dict[str, Any]
+) -> Consume:
+    """What `consume` is asked for, with arguments that are checked."""
+    if until_end and until is not None:
+        raise TypeError("until_end is until='latest': give one of them")
+    known = {"partitions": partition, "start": offset, "end": until, "until_end": until_end, "group": group}
+    given = made(Consume, more, list(OF_CONSUME), OF_CLIENT, **known)
+    given.check(topic)
+    return given
+
+
+def rules(topic: str | None, errors: Any, tries: int | None, pause: float) -> Rules:
+    """The rules of `dead_letters`."""
+    kinds = errors if isinstance(errors, tuple) else (errors,)
+    if not all(isinstance(kind, type) and issubclass(kind, Exception) for kind in kinds):
+        raise refused("errors", errors, "a type of exceptions, or a tuple of such types")
+    return Rules(topic, kinds, tries, pause)
+
+
+# The keyword arguments of clients and of `consume`, so that editors complete them and type checkers find a misspelt one.
+#
+# `Settings` and `Consume` explain them and have their defaults.
+
+
+class SettingArguments(TypedDict, total=False):
+    """Those of the three clients."""
+
+    host: Brokers
+    client_id: str
+    user: str
+    password: str
+    mechanism: Mechanism
+    token: str | Callable[[], str]
+    timeout: float
+    request_timeout: Span
+    patience: Span
+    connect_timeout: Span
+    first_contact: float
+    retry_first: Span
+    retry_max: Span
+    metadata_max_age: Span
+    topic_wait: float
+    delivery_timeout: Span
+    linger: float
+    batch_bytes: AtLeastOne
+    buffer_bytes: AtLeastOne
+    max_in_flight: AtLeastOne
+    max_request_bytes: AtLeastOne
+    acks: Acks | Literal["all"]
+    compression: CodecName | None
+    idempotence: bool
+    fetch_max_bytes: AtLeastOne
+    partition_fetch_bytes: AtLeastOne
+    fetch_max_wait: float
+    read_ahead_bytes: AtLeastOne
+    rack: str
+    isolation: Isolation
+    transactional_id: str | None
+    transaction_timeout: Span
+    session_timeout: Span
+    heartbeat_interval: Span
+    rebalance_timeout: Span
+    max_poll_interval: Span
+    auto_commit_interval: Span
+
+
+class ConsumeArguments(TypedDict, total=False):
+    """Those of `consume`, beside the ones that its signature names."""
+
+    reset: Where | None
+    protocol: GroupProtocol
+    auto_commit: bool
+    assignors: str | Sequence[str]
+    instance: str | None
+    give_up: Span | None
+    listener: RebalanceListener | None

@@ -11,8 +11,7 @@ from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar, Unpack
 from twisted.internet.defer import Deferred, fail
 from twisted.python.failure import Failure
 
-from nebula.client.calls import cluster
-from nebula.client.checked_calls import Fires, adapted, at_once, checked_call, immediate, without_traceback
+from nebula.client.checked_calls import Fires, adapted, at_once, checked_call, cluster, immediate, without_traceback
 from nebula.client.core.batches import Published
 from nebula.client.core.consumer import MOST, Consumer
 from nebula.client.core.values import refused, whole
@@ -21,9 +20,9 @@ from nebula.client.reactors import ReactorHost, TLSCreator
 from nebula.errors.client import ClientError
 
 if TYPE_CHECKING:
+    from nebula.client.checked_calls import SettingArguments
     from nebula.client.core.building import Message
     from nebula.client.core.network import Brokers
-    from nebula.client.keyword_arguments import SettingArguments
 
 T = TypeVar("T")
 P = ParamSpec("P")

@@ -13,8 +13,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Generic, Protocol, Self, TypeVar, Unpack
 
 from nebula.client.administering import Administration
-from nebula.client.calls import reading, required, rules
-from nebula.client.checked_calls import at_once, call, checked, checked_call, checks_itself
+from nebula.client.checked_calls import at_once, call, checked, checked_call, checks_itself, reading, required, rules
 from nebula.client.core.arguments import REQUIRED, no_such_method
 from nebula.client.core.batches import Published, Target
 from nebula.client.core.building import Message, RecordValue
@@ -40,12 +39,12 @@ from nebula.tables import need
 if TYPE_CHECKING:
     import pyarrow
 
+    from nebula.client.checked_calls import ConsumeArguments
     from nebula.client.core.arguments import PartitionName
+    from nebula.client.core.batches import Time
     from nebula.client.core.client import Core
-    from nebula.client.core.outgoing import Time
-    from nebula.client.core.promise import Promise
+    from nebula.client.core.loop import Promise
     from nebula.client.core.starts import Where
-    from nebula.client.keyword_arguments import ConsumeArguments
     from nebula.client.table_reading import TableBatches
 
 T = TypeVar("T")

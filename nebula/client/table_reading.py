@@ -21,7 +21,7 @@ from nebula.tables.batches import raw_rows
 from nebula.tables.shapes import Shape
 
 if TYPE_CHECKING:
-    from nebula.client.core.promise import Promise
+    from nebula.client.core.loop import Promise
     from nebula.client.core.starts import Start
     from nebula.client.face import ClientHost
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import wire
-from nebula.client.core import ages
+from nebula.client.core import offsets
 from nebula.client.core.apis import FETCH
 from nebula.model import TopicPartition
 from nebula.records.record import build_batch
@@ -26,7 +26,7 @@ class AgeTests(SynchronousTestCase):
 
     def ask(self, *offsets: int) -> list[int | None]:
         wanted = {TopicPartition("stars", index): offset for index, offset in enumerate(offsets)}
-        found = self.world.call(ages.timestamps(self.world.core.cluster, wanted, self.world.core.deadline(None)))
+        found = self.world.call(offsets.timestamps(self.world.core.cluster, wanted, self.world.core.deadline(None)))
         return [found.get(place) for place in wanted]
 
     def fetches(self) -> int:
@@ -64,5 +64,5 @@ class AgeTests(SynchronousTestCase):
     def test_bounded(self) -> None:
         """If this failed, asking for the lag of a group with thousands of partitions would read gigabytes."""
         self.world.on_request = self.crowded
-        self.patch(ages, "BUDGET", 1)
+        self.patch(offsets, "BUDGET", 1)
         self.assertEqual(self.ask(0, 0, 0, 2, 2, 2), [1000, 1000, 1000, None, None, None])

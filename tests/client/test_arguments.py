@@ -14,12 +14,11 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import client
 from nebula.client import NebulaClient, Records, Settings, aio, deferred
-from nebula.client.checked_calls import CHECKS, check_of
+from nebula.client.checked_calls import CHECKS, ConsumeArguments, SettingArguments, check_of
+from nebula.client.core.batches import outgoing, outgoing_rows
 from nebula.client.core.building import Message
-from nebula.client.core.outgoing import outgoing, outgoing_rows
 from nebula.client.core.starts import start_of
 from nebula.client.core.values import flag, seconds, setting_text, text, time_ms, whole
-from nebula.client.keyword_arguments import ConsumeArguments, SettingArguments
 from nebula.errors.client import InvalidArgument, InvalidRecord
 from nebula.field_texts import field_texts
 

@@ -6,8 +6,7 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.client.core.loop import Loop
-from nebula.client.core.promise import Promise
+from nebula.client.core.loop import Loop, Promise
 from nebula.errors.client import CancelledByCaller
 
 

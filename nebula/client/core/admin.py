@@ -3,26 +3,35 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from nebula.client.core.apis import (
     ALTER_CONFIGS,
+    ALTER_QUOTAS,
+    ALTER_REASSIGNMENTS,
+    ALTER_USERS,
     CREATE_PARTITIONS,
     CREATE_TOPICS,
     DELETE_RECORDS,
     DELETE_TOPICS,
     DESCRIBE_CONFIGS,
+    DESCRIBE_QUORUM,
+    DESCRIBE_QUOTAS,
+    DESCRIBE_USERS,
+    LIST_REASSIGNMENTS,
+    UNREGISTER_BROKER,
 )
-from nebula.client.core.cluster import Cluster, NotRetried
-from nebula.client.core.metadata import KnownTopic
+from nebula.client.core.cluster import Cluster, KnownTopic, NotRetried
+from nebula.client.core.connection import Connection
 from nebula.client.core.network import Address
 from nebula.client.core.offsets import EARLIEST, LATEST, list_offsets
 from nebula.client.core.values import setting_text
-from nebula.errors.client import ClientError, ConnectionLost, TimedOut, from_kafka
+from nebula.errors.client import ClientError, ConnectionLost, InvalidArgument, TimedOut, from_kafka
 from nebula.field_texts import fields_in_help
 from nebula.model import TopicPartition
 from nebula.wire import errors
+from nebula.wire.scram import HASHES, ITERATIONS, NUMBERS, is_ambiguous, salted
 
 TOPIC, BROKER, GROUP = 2, 4, 32
 """Kinds of resources that have configs."""
@@ -337,3 +346,246 @@ def _configs(row: dict[str, Any]) -> dict[str, Config]:
         )
         for each in row["configs"]
     }  # fmt: skip
+
+
+# Moves replicas between nodes, shows how far moves are, and takes nodes off the cluster.
+
+
+class Moving(NamedTuple):
+    """A partition whose replicas are on their way."""
+
+    goal: list[int]
+    """Ids of the nodes that shall have it."""
+    adding: list[int]
+    removing: list[int]
+
+
+async def reassign(cluster: Cluster, wanted: Mapping[TopicPartition, Sequence[int] | None], deadline: float) -> None:
+    """Say which nodes shall have which partitions; None cancels a move. The cluster then copies, and nobody has to wait for it.
+
+    :raises ClientError: one of them cannot be moved so. The others may have been accepted.
+    """
+    topics: dict[str, list[dict[str, Any]]] = {}
+    for place, nodes in wanted.items():
+        topics.setdefault(place.topic, []).append(
+            {"partition_index": place.partition, "replicas": None if nodes is None else list(nodes)}
+        )
+    body = {"timeout_ms": 30_000, "topics": [{"name": name, "partitions": rows} for name, rows in topics.items()]}
+
+    async def ask() -> None:
+        answer = (await cluster.any_node(ALTER_REASSIGNMENTS, body, deadline)).body
+        _check(answer, "moving replicas")
+        for topic in answer["responses"]:
+            for row in topic["partitions"]:
+                _check(row, f"moving {topic['name']}-{row['partition_index']}")
+
+    await cluster.retried("moving replicas", ask, deadline)
+
+
+async def reassignments(cluster: Cluster, deadline: float) -> dict[TopicPartition, Moving]:
+    """The partitions whose replicas are on their way."""
+
+    async def ask() -> dict[TopicPartition, Moving]:
+        answer = (await cluster.any_node(LIST_REASSIGNMENTS, {"timeout_ms": 30_000, "topics": None}, deadline)).body
+        _check(answer, "asking for moves")
+        return {
+            TopicPartition(topic["name"], row["partition_index"]): Moving(
+                [node for node in row["replicas"] if node not in row["removing_replicas"]],
+                row["adding_replicas"], row["removing_replicas"],
+            )
+            for topic in answer["topics"]
+            for row in topic["partitions"]
+        }  # fmt: skip
+
+    found: dict[TopicPartition, Moving] = await cluster.retried("asking for moves", ask, deadline)
+    return found
+
+
+async def unregister(cluster: Cluster, node: int, deadline: float) -> None:
+    """Take a node off the cluster for good. :raises ClientError: it runs, or has replicas still."""
+
+    async def ask() -> None:
+        answer = (await cluster.any_node(UNREGISTER_BROKER, {"broker_id": node}, deadline)).body
+        _check(answer, f"removing node {node}")
+
+    await cluster.retried(f"removing node {node}", ask, deadline)
+
+
+def _check(row: Mapping[str, Any], what: str) -> None:
+    if row["error_code"]:
+        raise from_kafka(row["error_code"], row.get("error_message") or what)
+
+
+# Asks leaders which replicas of a partition vote, and which of them have everything that is committed.
+#
+# Only Nebula answers this for the partitions of topics; Apache Kafka answers it only for its own metadata.
+
+CONTROLLER = TopicPartition("__cluster_metadata", 0)
+"""The group that holds nodes, topics and configs, under Kafka's name for it."""
+AT_ONCE = 500
+"""Most partitions in a request, so that the node does not stall while it answers."""
+
+
+class Quorum(NamedTuple):
+    """A partition as its leader sees it."""
+
+    voters: list[int]
+    """Node ids. A node with a new disk is listed too, although it cannot vote yet."""
+    in_step: list[int]
+    """The voters that are connected, have the disk that votes, and have everything that is committed."""
+
+    @property
+    def needed(self) -> int:
+        """How many of the voters must run."""
+        return len(self.voters) // 2 + 1
+
+
+async def quorums(cluster: Cluster, places: Iterable[TopicPartition], deadline: float) -> dict[TopicPartition, Quorum]:
+    """Ask each leader for the partitions that it leads. Partitions without a leader, or whose leader does not answer, are left out."""
+    by_leader: dict[int, list[TopicPartition]] = {}
+    for place in places:
+        by_leader.setdefault(cluster.metadata.leader(place) if place != CONTROLLER else -1, []).append(place)
+    found: dict[TopicPartition, Quorum] = {}
+    for leader, led in by_leader.items():
+        for first in range(0, len(led), AT_ONCE):
+            try:
+                if leader >= 0:
+                    found |= await _ask(cluster, cluster.node(leader), led[first : first + AT_ONCE], deadline)
+                elif CONTROLLER in led:
+                    found |= await _ask(cluster, None, [CONTROLLER], deadline)
+            except ClientError:
+                continue
+    return found
+
+
+async def _ask(
+    cluster: Cluster, connection: Connection | None, places: list[TopicPartition], deadline: float
+) -> dict[TopicPartition, Quorum]:
+    """Send one request; without a connection, to any node."""
+    topics: dict[str, list[dict[str, int]]] = {}
+    for place in places:
+        topics.setdefault(place.topic, []).append({"partition_index": place.partition})
+    body = {"topics": [{"topic_name": name, "partitions": rows} for name, rows in topics.items()]}
+    if connection is None:
+        answer = await cluster.any_node(DESCRIBE_QUORUM, body, deadline)
+    else:
+        answer = await connection.call(DESCRIBE_QUORUM, body, cluster.timeout(deadline))
+    return {
+        TopicPartition(topic["topic_name"], row["partition_index"]): _quorum(row)
+        for topic in answer.body["topics"]
+        for row in topic["partitions"]
+        if not row["error_code"]
+    }
+
+
+def _quorum(row: dict[str, Any]) -> Quorum:
+    voters = row["current_voters"]
+    in_step = [voter["replica_id"] for voter in voters if voter["last_caught_up_timestamp"] >= 0]
+    return Quorum([voter["replica_id"] for voter in voters], in_step)
+
+
+# Reads and changes quotas.
+
+
+class Quota(NamedTuple):
+    """What one user, client id or address may do."""
+
+    entity: dict[str, str | None]
+    """By kind: "user", "client-id" or "ip". None stands for all that have no quota of their own."""
+    values: dict[str, float]
+    """By Kafka's name: "producer_byte_rate", say."""
+
+
+async def quotas(cluster: Cluster, deadline: float) -> list[Quota]:
+    """All quotas."""
+    what = "reading the quotas"
+
+    async def ask() -> list[Quota]:
+        answer = (await cluster.any_node(DESCRIBE_QUOTAS, {"components": [], "strict": False}, deadline)).body
+        if answer["error_code"]:
+            raise from_kafka(answer["error_code"], f"{what}: {answer['error_message'] or ''}")
+        return [
+            Quota(
+                {part["entity_type"]: part["entity_name"] for part in row["entity"]},
+                {value["key"]: value["value"] for value in row["values"]},
+            )
+            for row in answer["entries"] or ()
+        ]
+
+    found: list[Quota] = await cluster.retried(what, ask, deadline)
+    return found
+
+
+async def alter_quota(
+    cluster: Cluster, entity: Mapping[str, str | None], changes: Mapping[str, float | None], deadline: float
+) -> None:
+    """Set quotas of an entity; None removes one."""
+    ops = [{"key": key, "value": value or 0.0, "remove": value is None} for key, value in changes.items()]
+    parts = [{"entity_type": kind, "entity_name": name} for kind, name in entity.items()]
+    body: dict[str, Any] = {"entries": [{"entity": parts, "ops": ops}], "validate_only": False}
+
+    async def ask() -> None:
+        row = (await cluster.any_node(ALTER_QUOTAS, body, deadline)).body["entries"][0]
+        if row["error_code"]:
+            raise from_kafka(row["error_code"], f"changing quotas: {row['error_message'] or ''}")
+
+    await cluster.retried("changing quotas", ask, deadline)
+
+
+# Users and their passwords (KIP-554). A password leaves this process only salted, and the broker cannot log in with what it gets.
+
+MECHANISMS = {name: number for number, name in NUMBERS.items()}
+
+
+class User(NamedTuple):
+    """A user who can log in by password."""
+
+    name: str
+    mechanisms: tuple[str, ...]
+
+
+class UserCalls:
+    """What the admin calls about users do."""
+
+    def __init__(self, cluster: Cluster, topics: TopicCalls) -> None:
+        self._cluster = cluster
+        self._change = topics.change
+
+    async def all(self, deadline: float) -> list[User]:
+        """Every user, sorted."""
+
+        async def ask() -> list[User]:
+            answer = (await self._cluster.any_node(DESCRIBE_USERS, {"users": None}, deadline)).body
+            if answer["error_code"]:
+                raise from_kafka(answer["error_code"], answer["error_message"] or "the users")
+            return [
+                User(row["user"], tuple(NUMBERS[info["mechanism"]] for info in row["credential_infos"]))
+                for row in answer["results"]
+            ]
+
+        found: list[User] = await self._cluster.retried("the list of users", ask, deadline)
+        return sorted(found)
+
+    async def set_password(self, name: str, password: str, salt: bytes, deadline: float) -> None:
+        """Make a user, or give one another password; for all mechanisms. Kafka takes one change of a user in a request."""
+        if not password or not password.isprintable() or is_ambiguous(password):
+            raise InvalidArgument(
+                "a password has printable characters, and none that clients write in different ways, such as ligatures, wide letters"
+                " and the invisible signs behind some emoji"
+            )
+        for each in HASHES:
+            row = {
+                "name": name, "mechanism": MECHANISMS[each], "iterations": ITERATIONS, "salt": salt,
+                "salted_password": salted(each, password, salt, ITERATIONS),
+            }  # fmt: skip
+            await self._change(ALTER_USERS, {"deletions": [], "upsertions": [row]}, f"user {name!r}", deadline)
+
+    async def remove(self, name: str, deadline: float) -> bool:
+        """Take all passwords of a user away. False: there is no such user."""
+        found = next((user for user in await self.all(deadline) if user.name == name), None)
+        if found is None:
+            return False
+        for each in found.mechanisms:
+            row = {"name": name, "mechanism": MECHANISMS[each]}
+            await self._change(ALTER_USERS, {"deletions": [row], "upsertions": []}, f"user {name!r}", deadline)
+        return True

@@ -3,16 +3,19 @@ goes."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import Any
+from collections.abc import Mapping, Sequence
+from typing import Any, NamedTuple
 
+from nebula.assignors import ASSIGNORS, AssignedPartitions, TopicSubscription
+from nebula.assignors.protocol import decode_assignment, decode_subscription, encode_assignment, encode_subscription
+from nebula.client.core.apis import HEARTBEAT, JOIN_GROUP, LEAVE_GROUP, SYNC_GROUP
 from nebula.client.core.cluster import Cluster
 from nebula.client.core.commits import Coordinator
 from nebula.client.core.group import GroupConsumer, is_lost
-from nebula.client.core.membership import GroupMembership
 from nebula.client.core.starts import Start
-from nebula.errors.client import CancelledByCaller, ClientError, RebalanceInProgress
+from nebula.errors.client import CancelledByCaller, ClientError, InconsistentGroup, InvalidGroup, RebalanceInProgress
 from nebula.model import TopicPartition
+from nebula.wire import errors
 
 DEFAULT_ASSIGNORS = ("range", "cooperative-sticky")
 """Java's default, so that members of both can share a group."""
@@ -128,3 +131,153 @@ class ClassicGroupConsumer(GroupConsumer):
         except ClientError as failed:
             if is_lost(failed) or not failed.retriable or isinstance(failed, RebalanceInProgress):
                 raise
+
+
+# A group's membership protocol: JoinGroup, SyncGroup with the leader's assignment, Heartbeat and LeaveGroup.
+
+KIND = "consumer"
+SPARE = 5.0
+"""Seconds added to the rebalance timeout for the timeout of a JoinGroup or SyncGroup."""
+
+
+class GroupAssignment(NamedTuple):
+    """The result of a rebalance for this member."""
+
+    generation: int
+    assignor: str
+    assignment: AssignedPartitions
+    counts: dict[str, int] | None
+    """How many partitions each topic has. Only the group's leader gets this; the others get None."""
+
+
+class GroupMembership:
+    """This member's identity in the group, and the requests that use it."""
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        coordinator: Coordinator,
+        topics: Sequence[str],
+        assignors: Sequence[str],
+        instance: str | None,
+    ) -> None:
+        if not coordinator.group:
+            raise InvalidGroup("a group's name may not be empty")
+        unknown = [name for name in assignors if name not in ASSIGNORS]
+        if unknown or not assignors:
+            raise InconsistentGroup(f"assignors {list(assignors)!r}; known are {', '.join(ASSIGNORS)}")
+        self.topics = sorted(set(topics))
+        self.assignors = list(assignors)
+        self.instance = instance
+        self.member = ""
+        self.generation = -1
+        self._cluster = cluster
+        self._coordinator = coordinator
+
+    @property
+    def cooperative(self) -> bool:
+        """Does this member keep its partitions in a rebalance? Only if all its assignors support that."""
+        return all(name == "cooperative-sticky" for name in self.assignors)
+
+    @property
+    def joined(self) -> bool:
+        """Does the group know this member?"""
+        return bool(self.member)
+
+    def forget(self) -> None:
+        """Reset the identity: the group does not know this member any more."""
+        self.member, self.generation = "", -1
+
+    async def join(self, owned: AssignedPartitions) -> GroupAssignment:
+        """Take part in one rebalance. :raises ClientError: it has to be repeated, or is refused for good."""
+        settings = self._cluster.settings
+        mine = TopicSubscription(self.topics, owned, self.generation)
+        protocols = [{"name": name, "metadata": encode_subscription(mine, name)} for name in self.assignors]
+        body = {
+            "group_id": self._coordinator.group,
+            "session_timeout_ms": int(settings.session_timeout * 1000),
+            "rebalance_timeout_ms": int(settings.rebalance_timeout * 1000),
+            "member_id": self.member,
+            "group_instance_id": self.instance,
+            "protocol_type": KIND,
+            "protocols": protocols,
+        }
+        answer = await self._call(JOIN_GROUP, body, settings.rebalance_timeout + SPARE, raises=False)
+        code = answer["error_code"]
+        if code == errors.MEMBER_ID_REQUIRED:  # the broker wants a second JoinGroup with this id (KIP-394)
+            self.member = answer["member_id"]
+            answer = await self._call(
+                JOIN_GROUP, {**body, "member_id": self.member}, settings.rebalance_timeout + SPARE
+            )
+        elif code:
+            self._coordinator.refused(code)
+        self.member, self.generation = answer["member_id"], answer["generation_id"]
+        assignor = answer["protocol_name"] or ""
+        counts: dict[str, int] | None = None
+        parts: Mapping[str, AssignedPartitions] = {}
+        if answer["leader"] == self.member:
+            counts, parts = await self._hand_out(answer["members"], assignor)
+        return await self._sync(assignor, counts, parts)
+
+    async def _sync(
+        self, assignor: str, counts: dict[str, int] | None, parts: Mapping[str, AssignedPartitions]
+    ) -> GroupAssignment:
+        rows = [{"member_id": name, "assignment": encode_assignment(places)} for name, places in parts.items()]
+        body = {**self._identity(), "protocol_type": KIND, "protocol_name": assignor, "assignments": rows}
+        answer = await self._call(SYNC_GROUP, body, self._cluster.settings.rebalance_timeout + SPARE)
+        return GroupAssignment(self.generation, assignor, decode_assignment(answer["assignment"]), counts)
+
+    async def _hand_out(
+        self, members: Sequence[Mapping[str, Any]], assignor: str
+    ) -> tuple[dict[str, int], dict[str, AssignedPartitions]]:
+        """The leader's task: count the partitions and run the assignor."""
+        if assignor not in ASSIGNORS:
+            raise InconsistentGroup(f"the group chose {assignor!r}, which this member did not offer")
+        wanted = {
+            row["member_id"]: decode_subscription(row["metadata"], assignor, row.get("group_instance_id"))
+            for row in members
+        }
+        counts = await self.count({topic for each in wanted.values() for topic in each.topics})
+        return counts, ASSIGNORS[assignor](counts, wanted)
+
+    async def count(self, topics: set[str]) -> dict[str, int]:
+        """How many partitions each topic has. Topics that do not exist (yet) are left out."""
+        await self._cluster.refresh(topics)
+        counted = {topic: self._cluster.metadata.partitions(topic) for topic in topics}
+        return {topic: count for topic, count in counted.items() if count}
+
+    async def heartbeat(self) -> None:
+        """Send a heartbeat.
+
+        :raises ClientError: a rebalance is under way, this is not a member any more, or the coordinator does not answer.
+        """
+        await self._call(HEARTBEAT, self._identity(), self._cluster.settings.request_timeout)
+
+    async def leave(self) -> None:
+        """Leave the group. A static member does not leave: it is expected to come back."""
+        if not self.member or self.instance is not None:
+            return
+        row = {"member_id": self.member, "group_instance_id": None}
+        body = {"group_id": self._coordinator.group, "member_id": self.member, "members": [row]}
+        self.forget()
+        await self._call(LEAVE_GROUP, body, min(3.0, self._cluster.settings.request_timeout), raises=False)
+
+    def _identity(self) -> dict[str, Any]:
+        return {
+            "group_id": self._coordinator.group,
+            "generation_id": self.generation,
+            "member_id": self.member,
+            "group_instance_id": self.instance,
+        }
+
+    async def _call(self, api_key: int, body: dict[str, Any], timeout: float, raises: bool = True) -> dict[str, Any]:
+        if raises:
+            return await self._coordinator.call("group", api_key, body, timeout)
+        deadline = self._cluster.loop.now + timeout
+        try:
+            connection = await self._coordinator.connection("group", deadline)
+            return (await connection.call(api_key, body, timeout)).body
+        except ClientError as failed:
+            if failed.retriable and failed.kafka_code is None:
+                self._coordinator.forget()
+            raise

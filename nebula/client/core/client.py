@@ -8,27 +8,24 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from nebula.client.core.acls import AclCalls
-from nebula.client.core.admin import TopicCalls
+from nebula.client.core.admin import TopicCalls, UserCalls
 from nebula.client.core.apis import DESCRIBE_CLUSTER
 from nebula.client.core.building import Message
 from nebula.client.core.classic_group import DEFAULT_ASSIGNORS, ClassicGroupConsumer
 from nebula.client.core.cluster import Cluster
 from nebula.client.core.consumer import Consumer
-from nebula.client.core.coordinated_group import CoordinatedGroupConsumer
-from nebula.client.core.coordinated_membership import is_pattern
+from nebula.client.core.coordinated_group import CoordinatedGroupConsumer, is_pattern
 from nebula.client.core.group import GroupConsumer, RebalanceListener
 from nebula.client.core.groups import GroupCalls
 from nebula.client.core.loop import Loop
 from nebula.client.core.network import Address, Environment, Network
 from nebula.client.core.positions import ReadPosition
-from nebula.client.core.producer import Producer
-from nebula.client.core.publisher import Publisher
+from nebula.client.core.producer import Producer, Publisher
 from nebula.client.core.rows import unpacked_as
 from nebula.client.core.settings import Settings, Span
 from nebula.client.core.share_group import ShareGroupConsumer
 from nebula.client.core.starts import Start
 from nebula.client.core.transactions import ABORT_S, TransactionPhase
-from nebula.client.core.users import UserCalls
 from nebula.client.core.values import refused
 from nebula.errors.client import ControllerUnavailable, InvalidArgument, NoSuchTopic, TimedOut
 from nebula.field_texts import fields_in_help

@@ -4,33 +4,35 @@ from __future__ import annotations
 
 import struct
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable, Generator
 from typing import Any, NamedTuple
 
 from nebula import __version__
-from nebula.client.core.apis import HIGHEST
-from nebula.client.core.login import log_in, wanted
-from nebula.client.core.loop import Loop, LoopTimer
+from nebula.client.core.apis import HIGHEST, SASL_AUTHENTICATE, SASL_HANDSHAKE
+from nebula.client.core.loop import Loop, LoopTimer, Promise
 from nebula.client.core.network import Address, Link, Network
-from nebula.client.core.probe import LoginProbe, TLSProbe
-from nebula.client.core.promise import Promise
 from nebula.client.core.settings import Settings
 from nebula.errors.client import (
+    AuthenticationFailed,
     ClientError,
     ConnectionLost,
     ConnectTimeout,
     HTTPPort,
     InvalidRequest,
     LoginExpected,
+    LoginsOff,
     NodeSilent,
     NotKafka,
     PlainTextExpected,
     TimedOut,
     TLSExpected,
     UnsupportedByBroker,
+    from_kafka,
 )
 from nebula.model import DecodeError, NebulaError
+from nebula.wire import errors
 from nebula.wire.client import ClientConnection, NotServed
+from nebula.wire.scram import prepared
 
 TLS_ALERT = b"\x15\x03"
 LOOKS = 4
@@ -334,3 +336,178 @@ class Connection:
                 return HTTPPort(f"{self.address} speaks HTTP")
             return NotKafka(f"{self.address} answered with bytes that are not Kafka's protocol ({bad})")
         return ConnectionLost(f"{self.address} sent an answer that cannot be read ({bad})")
+
+
+# How the client says who it is (SASL), on each new connection and again before a login ends.
+#
+# A mechanism is a generator: it yields what to send, and gets what the broker answers.
+
+SaslCall = Callable[[int, dict[str, Any]], Awaitable[dict[str, Any]]]
+"""Sends a request, and returns the answer's body."""
+SaslTokens = Generator[bytes, bytes, None]
+MOST_ITERATIONS = 100_000
+"""A broker says how long the client has to compute, and may say far too much: a million iterations take most of a second."""
+OPEN = ("PLAIN", "OAUTHBEARER")
+"""Mechanisms that send the password or the token itself."""
+
+
+def wanted(settings: Settings) -> bool:
+    """Does the client log in?"""
+    return bool(settings.user or settings.token)
+
+
+async def log_in(settings: Settings, secure: bool, ask: SaslCall) -> float:
+    """Log in. Returns after how many seconds that has to be done again; 0: never.
+
+    :raises ClientError: the broker refuses.
+    """
+    mechanism = "OAUTHBEARER" if settings.token else settings.mechanism
+    if mechanism in OPEN and not secure:
+        raise AuthenticationFailed(f"{mechanism} would send the secret itself over a connection without TLS")
+    tokens = _MECHANISMS.get(mechanism, _unknown)(settings)
+    chosen = await ask(SASL_HANDSHAKE, {"mechanism": mechanism})
+    if chosen["error_code"] == errors.ILLEGAL_SASL_STATE:
+        raise LoginsOff(kafka_code=errors.ILLEGAL_SASL_STATE)
+    if chosen["error_code"]:
+        there = ", ".join(chosen["mechanisms"]) or "none"
+        raise from_kafka(chosen["error_code"], f"the broker does not take {mechanism}; it takes {there}")
+    token, seconds = next(tokens), 0.0
+    while True:
+        answer = await ask(SASL_AUTHENTICATE, {"auth_bytes": token})
+        if answer["error_code"]:
+            raise from_kafka(answer["error_code"], answer["error_message"] or "")
+        seconds = answer.get("session_lifetime_ms", 0) / 1000
+        try:
+            token = tokens.send(bytes(answer["auth_bytes"]))
+        except StopIteration:
+            return seconds
+
+
+def _scram(settings: Settings) -> SaslTokens:
+    from scramp import ScramClient, ScramException  # it takes long to import, and few programs need it
+
+    try:
+        client = ScramClient([settings.mechanism], "user", "password")
+        client.username.username, client.password.password = prepared(settings.user), prepared(settings.password)
+        client.set_server_first((yield client.get_client_first().encode()).decode())
+        if int(client.iterations) > MOST_ITERATIONS:
+            raise AuthenticationFailed(f"the broker asks for {client.iterations} iterations; {MOST_ITERATIONS} at most")
+        client.set_server_final((yield client.get_client_final().encode()).decode())
+    except (ScramException, UnicodeDecodeError) as wrong:
+        raise AuthenticationFailed(
+            f"the broker does not know the password, or the user's name is not valid: {wrong}"
+        ) from None
+
+
+def _plain(settings: Settings) -> SaslTokens:
+    yield f"\0{settings.user}\0{settings.password}".encode()
+
+
+def _bearer(settings: Settings) -> SaslTokens:
+    token = settings.token() if callable(settings.token) else settings.token
+    refused = yield f"n,,\1auth=Bearer {token}\1\1".encode()
+    if refused:
+        yield b"\1"  # the broker says then that the login failed (RFC 7628, 3.2.3)
+
+
+def _unknown(settings: Settings) -> SaslTokens:
+    raise AuthenticationFailed(f"no mechanism {settings.mechanism!r}; there are {', '.join(_MECHANISMS)}")
+
+
+_MECHANISMS: dict[str, Callable[[Settings], SaslTokens]] = {
+    "SCRAM-SHA-256": _scram, "SCRAM-SHA-512": _scram, "PLAIN": _plain, "OAUTHBEARER": _bearer,
+}  # fmt: skip
+
+
+# Finds out whether a port speaks TLS. Many TLS servers close without an answer when they get plain text, but answer a ClientHello.
+
+PATIENCE = 1.0
+"""Seconds. The result only decides which of two errors is reported."""
+HANDSHAKE, ALERT = 0x16, 0x15
+CIPHERS = (0xC02F, 0xC030, 0xC02B, 0xC02C, 0x009C, 0x002F)
+GROUPS = (0x001D, 0x0017, 0x0018)
+SIGNATURES = (0x0403, 0x0804, 0x0401, 0x0503, 0x0805, 0x0501)
+
+
+def client_hello() -> bytes:
+    """A TLS 1.2 ClientHello that any server answers, with its own hello or with an alert (RFC 5246 §7.4.1.2)."""
+
+    def listed(numbers: tuple[int, ...]) -> bytes:
+        return struct.pack(f">H{len(numbers)}H", 2 * len(numbers), *numbers)
+
+    def extension(number: int, data: bytes) -> bytes:
+        return struct.pack(">HH", number, len(data)) + data
+
+    extensions = extension(10, listed(GROUPS)) + extension(11, b"\x01\x00") + extension(13, listed(SIGNATURES))
+    body = (
+        b"\x03\x03"
+        + bytes(32)
+        + b"\x00"
+        + listed(CIPHERS)
+        + b"\x01\x00"
+        + struct.pack(">H", len(extensions))
+        + extensions
+    )
+    message = b"\x01" + len(body).to_bytes(3, "big") + body
+    return struct.pack(">BHH", HANDSHAKE, 0x0301, len(message)) + message
+
+
+class TLSProbe:
+    """Sends a ClientHello on a new connection, once."""
+
+    def __init__(self, loop: Loop, network: Network, address: Address) -> None:
+        self.answer: Promise[bool] = loop.promise()
+        """Does the port speak TLS?"""
+        self._timer = loop.at(loop.now + PATIENCE, self._end, False)
+        self._link: Link = network.connect(address, self, PATIENCE)
+
+    def opened(self) -> None:
+        self._link.write([client_hello()])
+
+    def received(self, data: bytes) -> None:
+        self._end(data[0] in (HANDSHAKE, ALERT))
+
+    def lost(self, _error: Exception) -> None:
+        self._timer.cancel()
+        self.answer.resolve(False)
+
+    def _end(self, speaks: bool) -> None:
+        self._timer.cancel()
+        self._link.close()
+        self.answer.resolve(speaks)
+
+
+class LoginProbe:
+    """Offers to log in on a new connection, by a mechanism that nobody has: does the node want that?"""
+
+    def __init__(self, loop: Loop, network: Network, address: Address) -> None:
+        self.answer: Promise[bool] = loop.promise()
+        """Must clients log in?"""
+        self._wire = ClientConnection("nebula-client", "nebula", __version__)
+        self._timer = loop.at(loop.now + PATIENCE, self._end, False)
+        self._link: Link = network.connect(address, self, PATIENCE)
+
+    def opened(self) -> None:
+        self._link.write(self._wire.hello())
+
+    def received(self, data: bytes) -> None:
+        try:
+            for frame in self._wire.reader.feed(data):
+                result = self._wire.receive(frame)
+                if isinstance(result, list):
+                    self._link.write(result)
+                elif result is None:
+                    self._link.write(self._wire.send(SASL_HANDSHAKE, 1, {"mechanism": "none"}, None))
+                else:
+                    self._end(result[2]["error_code"] != errors.ILLEGAL_SASL_STATE)
+        except DecodeError:
+            self._end(False)
+
+    def lost(self, _error: Exception) -> None:
+        self._end(False)
+
+    def _end(self, wants: bool) -> None:
+        if not self.answer.done:
+            self._timer.cancel()
+            self._link.close()
+            self.answer.resolve(wants)

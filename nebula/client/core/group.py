@@ -11,14 +11,12 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Protocol
 
-from nebula.client.core.backoff import Backoff
 from nebula.client.core.building import Message
-from nebula.client.core.cluster import Cluster
+from nebula.client.core.cluster import Backoff, Cluster
 from nebula.client.core.commits import CommittedOffset, Coordinator, commit, fetch_committed
 from nebula.client.core.consumer import Consumer
-from nebula.client.core.loop import Alarm
+from nebula.client.core.loop import Alarm, Promise
 from nebula.client.core.positions import ReadPosition
-from nebula.client.core.promise import Promise
 from nebula.client.core.starts import Start
 from nebula.errors.client import (
     ClientError,

@@ -3,26 +3,30 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from nebula.assignors.protocol import decode_assignment
-from nebula.client.core.ages import timestamps
 from nebula.client.core.apis import (
     ALTER_SHARE_OFFSETS,
     DELETE_GROUPS,
     DESCRIBE_CONFIGS,
+    DESCRIBE_COORDINATED,
     DESCRIBE_GROUPS,
     DESCRIBE_SHARE,
     DESCRIBE_SHARE_OFFSETS,
+    DESCRIBE_STREAMS,
+    GROUP_HEARTBEAT,
     LEAVE_GROUP,
     LIST_GROUPS,
     OFFSET_DELETE,
+    SHARE_HEARTBEAT,
+    STREAMS_HEARTBEAT,
 )
 from nebula.client.core.cluster import Cluster
 from nebula.client.core.commits import CommittedOffset, CoordinatorForOutsiders, commit, fetch_committed
-from nebula.client.core.coordinated_groups import PROTOCOLS, MemberInfo, farewell, members_of
-from nebula.client.core.offsets import EARLIEST, list_offsets, offsets_at
+from nebula.client.core.coordinated_group import LEAVES
+from nebula.client.core.offsets import EARLIEST, list_offsets, offsets_at, timestamps
 from nebula.client.core.offsets import ends as list_ends
 from nebula.client.core.rows import unpacked_as
 from nebula.client.core.starts import Start
@@ -376,3 +380,95 @@ def _assignment(kind: str, data: Any) -> list[TopicPartition]:
         return decode_assignment(data) if kind == "consumer" else []
     except DecodeError:
         return []
+
+
+# Groups whose coordinator assigns, as seen from outside: consumers of KIP-848, share groups (KIP-932) and Kafka Streams (KIP-1071).
+#
+# Each kind has a description and a heartbeat of its own. They have most fields in common.
+
+GroupFields = Mapping[str, Any]
+
+
+class GroupCallKeys(NamedTuple):
+    """The numbers of a kind's calls."""
+
+    describe: int
+    heartbeat: int
+
+
+PROTOCOLS = {
+    "consumer": GroupCallKeys(DESCRIBE_COORDINATED, GROUP_HEARTBEAT),
+    "share": GroupCallKeys(DESCRIBE_SHARE, SHARE_HEARTBEAT),
+    "streams": GroupCallKeys(DESCRIBE_STREAMS, STREAMS_HEARTBEAT),
+}
+"""By the type that ListGroups names."""
+
+
+@fields_in_help
+@unpacked_as(5)
+class MemberInfo(NamedTuple):
+    """One member."""
+
+    id: str
+    """The name that the group knows it by."""
+    client_id: str
+    """The name that its program has given it."""
+    host: str
+    """The address from which it is connected."""
+    instance: str | None
+    """Its name as a static member, if it is one."""
+    assignment: list[TopicPartition]
+    """The partitions that it reads."""
+    epoch: int | None = None
+    """The epoch of the group that it has reached; None if the members assign."""
+    goal: list[TopicPartition] | None = None
+    """The partitions that it shall read, as the coordinator has decided; None if the members decide, or if it does not say."""
+
+
+def members_of(protocol: str, row: GroupFields) -> Iterator[MemberInfo]:
+    """The members in a group's description."""
+    sources = _sources(row) if protocol == "streams" else {}
+    for each in row["members"]:
+        places, goal = each["assignment"], each.get("target_assignment")
+        yield MemberInfo(
+            each["member_id"], each["client_id"], each["client_host"], each.get("instance_id"),
+            _places(places, sources), each["member_epoch"], _places(goal, sources) if goal is not None else None,
+        )  # fmt: skip
+
+
+def _sources(row: GroupFields) -> dict[str, list[str]]:
+    """The topics that tasks of Kafka Streams read, by the part of the program that they belong to."""
+    parts = (row["topology"] or {}).get("subtopologies") or ()
+    return {
+        part["subtopology_id"]: [
+            *part["source_topics"],
+            *(topic["name"] for topic in part["repartition_source_topics"]),
+        ]
+        for part in parts
+    }
+
+
+def _places(assignment: GroupFields, sources: Mapping[str, list[str]]) -> list[TopicPartition]:
+    if "topic_partitions" in assignment:
+        return sorted(
+            TopicPartition(row["topic_name"], number)
+            for row in assignment["topic_partitions"]
+            for number in row["partitions"]
+        )
+    return sorted(
+        TopicPartition(topic, number)
+        for row in assignment["active_tasks"]
+        for topic in sources.get(row["subtopology_id"], ())
+        for number in row["partitions"]
+    )
+
+
+def farewell(group: str, member: MemberInfo) -> dict[str, Any]:
+    """The heartbeat with which a member leaves for good. Fields that a kind does not have are left out by the codec."""
+    return {
+        "group_id": group, "member_id": member.id, "member_epoch": LEAVES, "instance_id": member.instance, "rack_id": None,
+        "rebalance_timeout_ms": -1, "subscribed_topic_names": None, "subscribed_topic_regex": None, "server_assignor": None,
+        "topic_partitions": None, "endpoint_information_epoch": 0, "topology": None, "active_tasks": None, "standby_tasks": None,
+        "warmup_tasks": None, "process_id": None, "user_endpoint": None, "client_tags": None, "task_offsets": None,
+        "task_end_offsets": None, "shutdown_application": False,
+    }  # fmt: skip

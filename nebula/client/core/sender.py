@@ -3,24 +3,31 @@
 from __future__ import annotations
 
 import struct
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Protocol
 
-from nebula.client.core.apis import PRODUCE
-from nebula.client.core.backoff import pause
+from nebula.client.core.apis import INIT_PRODUCER_ID, PRODUCE
 from nebula.client.core.batches import Lane, OutgoingBatch
+from nebula.client.core.cluster import Cluster, pause
 from nebula.client.core.connection import Connection, NodeAnswer
-from nebula.client.core.identity import ProducerIdentity
 from nebula.client.core.network import Address
 from nebula.client.core.settings import CODECS
 from nebula.client.core.transactions import OVER
-from nebula.errors.client import ClientError, ConnectionLost, DeliveryUnknown, InvalidRecord, NodeSilent, from_kafka
+from nebula.errors.client import (
+    ClientClosed,
+    ClientError,
+    ConnectionLost,
+    DeliveryUnknown,
+    InvalidRecord,
+    NodeSilent,
+    from_kafka,
+)
 from nebula.errors.words import counted
 from nebula.model import NebulaError
 from nebula.wire import errors
 
 if TYPE_CHECKING:
-    from nebula.client.core.cluster import Cluster
-    from nebula.client.core.promise import Promise
+    from nebula.client.core.loop import Promise
     from nebula.client.core.transactions import ClientTransactions
 
 SEQUENCES = 1 << 31
@@ -380,3 +387,50 @@ class Sender:
             return
         for half in batch.halves():
             lane.put_back(half)
+
+
+NOT_TRANSACTIONAL = {"transactional_id": None, "transaction_timeout_ms": 60_000}
+
+
+class ProducerIdentity:
+    """The id under which a producer numbers its batches, so that brokers store each of them once (KIP-98).
+
+    Asks for an id when one is wanted, and again when the last one cannot be used any more.
+    """
+
+    def __init__(self, cluster: Cluster, news: Callable[[], object], trouble: Callable[[ClientError], object]) -> None:
+        """`news` is called after each try, `trouble` before that with the error of a failed one."""
+        self.given: tuple[int, int] | None = None
+        """Producer id and epoch."""
+        self._cluster = cluster
+        self._news = news
+        self._trouble = trouble
+        self._asking = False
+
+    def ask(self) -> None:
+        """Get a new id, unless somebody has asked already."""
+        if not self._asking:
+            self._asking = True
+            self._cluster.loop.background(self._ask())
+
+    async def _ask(self) -> None:
+        cluster, settings = self._cluster, self._cluster.settings
+
+        async def once() -> None:
+            deadline = cluster.loop.now + settings.request_timeout
+            answer = (await cluster.any_node(INIT_PRODUCER_ID, NOT_TRANSACTIONAL, deadline)).body
+            if answer["error_code"]:
+                raise from_kafka(answer["error_code"], "asking for a producer id")
+            self.given = answer["producer_id"], answer["producer_epoch"]
+
+        try:
+            await cluster.retried("asking for a producer id", once, cluster.loop.now + settings.delivery_timeout)
+        except ClientClosed:
+            return
+        except ClientError as failed:
+            self._trouble(failed)
+            if failed.retriable:
+                await cluster.loop.sleep(settings.retry_max)
+        finally:
+            self._asking = False
+            self._news()

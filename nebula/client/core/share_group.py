@@ -15,11 +15,10 @@ from nebula.client.core.building import Message
 from nebula.client.core.cluster import Cluster
 from nebula.client.core.commits import Coordinator
 from nebula.client.core.consumer import MOST, Consumer
-from nebula.client.core.coordinated_group import CoordinatedGroupConsumer
-from nebula.client.core.coordinated_membership import CoordinatedMembership
+from nebula.client.core.coordinated_group import CoordinatedGroupConsumer, CoordinatedMembership
 from nebula.client.core.group import REST_S
+from nebula.client.core.loop import Promise
 from nebula.client.core.positions import ReadPosition
-from nebula.client.core.promise import Promise
 from nebula.client.core.share_sessions import MOST_AT_ONCE, REJECT, RELEASE, ShareFetcher, SharePosition
 from nebula.client.core.starts import Start
 from nebula.client.core.values import refused

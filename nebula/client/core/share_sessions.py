@@ -12,11 +12,10 @@ from typing import Any
 from nebula.client.core.apis import SHARE_ACKNOWLEDGE, SHARE_FETCH
 from nebula.client.core.building import delivered
 from nebula.client.core.cluster import Cluster
-from nebula.client.core.coordinated_membership import CoordinatedMembership, IdentifiedPartition
-from nebula.client.core.loop import Alarm
+from nebula.client.core.coordinated_group import CoordinatedMembership, IdentifiedPartition
+from nebula.client.core.loop import Alarm, Promise
 from nebula.client.core.outage import Outage
 from nebula.client.core.positions import Chunk, ReadPosition
-from nebula.client.core.promise import Promise
 from nebula.errors.client import CancelledByCaller, ClientClosed, ClientError, ServerError, from_kafka
 from nebula.model import Offset, TopicPartition
 from nebula.wire import errors

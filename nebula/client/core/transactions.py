@@ -41,8 +41,8 @@ if TYPE_CHECKING:
     from nebula.client.core.batches import Lane, OutgoingBatch
     from nebula.client.core.cluster import Cluster
     from nebula.client.core.group import GroupConsumer
-    from nebula.client.core.promise import Promise
-    from nebula.client.core.publisher import Publisher
+    from nebula.client.core.loop import Promise
+    from nebula.client.core.producer import Publisher
 
 FENCED = frozenset((errors.INVALID_PRODUCER_EPOCH, errors.INVALID_PRODUCER_ID_MAPPING, errors.PRODUCER_FENCED))
 OVER = FENCED | {errors.INVALID_TXN_STATE, errors.TRANSACTION_ABORTABLE}

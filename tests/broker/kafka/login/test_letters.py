@@ -7,9 +7,9 @@ from unittest.mock import Mock
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.kafka.login.passwords import credential
-from nebula.client.core import login
+from nebula.client.core import connection
+from nebula.client.core.admin import UserCalls
 from nebula.client.core.settings import Settings
-from nebula.client.core.users import UserCalls
 from nebula.errors.client import InvalidRequest
 from nebula.wire.scram import is_ambiguous, is_refused, prepared
 from tests.broker.kafka.login.client import LoginClient
@@ -30,7 +30,7 @@ class LetterTests(SynchronousTestCase):
         """As the client does it. The error code."""
         client = LoginClient(self.node)
         client.choose()
-        tokens = login._scram(Settings(user=user, password=password))
+        tokens = connection._scram(Settings(user=user, password=password))
         token = next(tokens)
         while True:
             answer = client.token(token)
