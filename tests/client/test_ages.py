@@ -7,6 +7,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula import wire
 from nebula.client.core import offsets
 from nebula.client.core.apis import FETCH
+from nebula.client.core.offsets import timestamps
 from nebula.model import TopicPartition
 from nebula.records.record import build_batch
 from nebula.wire import errors
@@ -26,7 +27,7 @@ class AgeTests(SynchronousTestCase):
 
     def ask(self, *offsets: int) -> list[int | None]:
         wanted = {TopicPartition("stars", index): offset for index, offset in enumerate(offsets)}
-        found = self.world.call(offsets.timestamps(self.world.core.cluster, wanted, self.world.core.deadline(None)))
+        found = self.world.call(timestamps(self.world.core.cluster, wanted, self.world.core.deadline(None)))
         return [found.get(place) for place in wanted]
 
     def fetches(self) -> int:

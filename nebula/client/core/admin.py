@@ -1,4 +1,4 @@
-"""Describes, creates, changes and deletes topics and their configs."""
+"""The administrative calls for topics, configs, replicas, quotas and users."""
 
 from __future__ import annotations
 

@@ -194,9 +194,10 @@ class Core:
 
     async def _made(self, name: str, topics: Sequence[str], deadline: float, given: Consume) -> Consumer:
         if given.group is not None:
+            transactions = self.producer.transactions
             more: dict[str, Any] = {
                 "instance": given.instance, "start": given.start, "reset": given.reset, "auto_commit": given.auto_commit,
-                "listener": given.listener, "transactions": self.producer.transactions,
+                "listener": given.listener, "end_earlier": transactions and transactions.end_earlier,
             }  # fmt: skip
             if given.protocol == "classic":
                 return ClassicGroupConsumer(self.cluster, name, given.group, topics, assignors=given.assignors, **more)

@@ -8,8 +8,8 @@ Here is what members of both protocols do. `classic_group` and `coordinated_grou
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Protocol
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from typing import Any, Protocol
 
 from nebula.client.core.building import Message
 from nebula.client.core.cluster import Backoff, Cluster
@@ -26,9 +26,6 @@ from nebula.errors.client import (
 )
 from nebula.model import TopicPartition
 from nebula.wire import errors
-
-if TYPE_CHECKING:
-    from nebula.client.core.transactions import ClientTransactions
 
 LOST = frozenset(
     {
@@ -84,7 +81,7 @@ class GroupConsumer(Consumer):
         reset: Start | None = None,
         auto_commit: bool = True,
         listener: RebalanceListener | None = None,
-        transactions: ClientTransactions | None = None,
+        end_earlier: Callable[[float], Awaitable[None]] | None = None,
     ) -> None:
         """`start` is for partitions without a committed offset; `listener(assigned, revoked)` is called in the core's thread."""
         super().__init__(cluster, name)
@@ -97,7 +94,8 @@ class GroupConsumer(Consumer):
         self._reset = reset
         self._auto_commit = auto_commit
         self._listener = listener
-        self._transactions = transactions
+        self._end_earlier = end_earlier
+        """Ends the open transaction of this client's predecessor, which may hold the group's offsets back."""
         self._stable = False
         self._beat_at = 0.0
         """When the group last answered."""
@@ -227,8 +225,8 @@ class GroupConsumer(Consumer):
 
     async def _starts(self, places: Sequence[TopicPartition]) -> dict[TopicPartition, Start]:
         deadline = self._loop.now + self._cluster.settings.timeout
-        if self._transactions is not None:
-            await self._transactions.end_earlier(deadline)
+        if self._end_earlier is not None:
+            await self._end_earlier(deadline)
         found = await fetch_committed(self.coordinator, places, deadline)
         known = {place: each.offset for place, each in found.items() if each.offset >= 0}
         self._committed.update(known)

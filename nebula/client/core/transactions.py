@@ -42,7 +42,6 @@ if TYPE_CHECKING:
     from nebula.client.core.cluster import Cluster
     from nebula.client.core.group import GroupConsumer
     from nebula.client.core.loop import Promise
-    from nebula.client.core.producer import Publisher
 
 FENCED = frozenset((errors.INVALID_PRODUCER_EPOCH, errors.INVALID_PRODUCER_ID_MAPPING, errors.PRODUCER_FENCED))
 OVER = FENCED | {errors.INVALID_TXN_STATE, errors.TRANSACTION_ABORTABLE}
@@ -74,6 +73,12 @@ class HoldsRecords(Protocol):
 
     def drop(self, error: ClientError) -> None: ...
     def pump_soon(self) -> None: ...
+
+
+class Flushes(Protocol):
+    """What they need of the publisher."""
+
+    async def flush(self, deadline: float) -> None: ...
 
 
 class TransactionalIdCoordinator(Coordinator):
@@ -233,7 +238,7 @@ class ClientTransactions:
             except ClientError:
                 pass
 
-    async def commit(self, publisher: Publisher, reader: GroupConsumer | None, deadline: float) -> None:
+    async def commit(self, publisher: Flushes, reader: GroupConsumer | None, deadline: float) -> None:
         """Commit the open transaction, with the offsets of what the program has got of `reader`.
 
         :raises TransactionUnknown: it may be committed. :raises ClientError: it is aborted.
@@ -261,7 +266,7 @@ class ClientTransactions:
         if reader is not None:
             reader.note_committed(offsets)
 
-    async def abort(self, publisher: Publisher, reader: GroupConsumer | None, deadline: float) -> None:
+    async def abort(self, publisher: Flushes, reader: GroupConsumer | None, deadline: float) -> None:
         """Abort the open transaction. `reader` gives its records to the program again."""
         self.phase = TransactionPhase.ENDING
         self._owner.drop(TransactionAborted("it was aborted before the record was stored"))
@@ -280,7 +285,7 @@ class ClientTransactions:
             if reader is not None:
                 reader.rewind()
 
-    async def _stored(self, publisher: Publisher, deadline: float) -> None:
+    async def _stored(self, publisher: Flushes, deadline: float) -> None:
         """Wait until all records are stored. :raises ClientError: one was not."""
         try:
             await publisher.flush(deadline)
