@@ -2,22 +2,42 @@
 
 from __future__ import annotations
 
+import os
+import random
+import socket
+import threading
+import time
 import warnings
-from collections.abc import Callable, Iterable
-from contextlib import AbstractAsyncContextManager
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import AbstractAsyncContextManager, suppress
 from functools import wraps
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar, Unpack
+from weakref import WeakSet
 
+from twisted.internet.base import ReactorBase
 from twisted.internet.defer import Deferred, fail
+from twisted.internet.endpoints import HostnameEndpoint, wrapClientTLS
+from twisted.internet.error import DNSLookupError, TimeoutError
+from twisted.internet.interfaces import IDelayedCall, IOpenSSLClientConnectionCreator, ITCPTransport
+from twisted.internet.protocol import Factory, Protocol
+from twisted.internet.task import deferLater
+from twisted.internet.threads import deferToThreadPool
+from twisted.logger import Logger
 from twisted.python.failure import Failure
 
+from nebula.client.causes import cause
 from nebula.client.checked_calls import Fires, adapted, at_once, checked_call, cluster, immediate, without_traceback
 from nebula.client.core.batches import Published
+from nebula.client.core.client import Core
 from nebula.client.core.consumer import MOST, Consumer
+from nebula.client.core.loop import Loop, Promise
+from nebula.client.core.network import Address, Receiver
+from nebula.client.core.settings import Settings
 from nebula.client.core.values import refused, whole
 from nebula.client.face import AwaitedRecords, ClientFace, ClientHost, ClosedByAsyncWith, CoreCall, RecordsFace
-from nebula.client.reactors import ReactorHost, TLSCreator
-from nebula.errors.client import ClientError
+from nebula.client.session import STOPPED_S
+from nebula.errors.client import ClientError, ConnectionLost, ConnectTimeout, MadeBeforeFork, NameNotResolved
+from nebula.model import Buffer
 
 if TYPE_CHECKING:
     from nebula.client.checked_calls import SettingArguments
@@ -138,3 +158,366 @@ class Client(
         records = Subscription(host, begin, None)
         await records._opened(timeout)
         return records
+
+
+# Runs the core on a Twisted reactor, and gives it sockets and a clock.
+
+TLSCreator = Callable[[str], IOpenSSLClientConnectionCreator]
+"""Returns the TLS options for a host's name, as `twisted.internet.ssl.optionsForClientTLS` does."""
+
+
+class ReactorHost(ClientHost):
+    """The core's `Network` and `Environment`, and the only place that runs its loop."""
+
+    log = Logger()
+    holds_back = False
+
+    def __init__(self, reactor: Any, addresses: Sequence[Address], settings: Settings, tls: TLSCreator | None) -> None:
+        self.reactor = reactor
+        self._clock = clock_of(reactor)
+        self.loop = Loop(self._clock())
+        self.loop.on_error = lambda error: self.log.error("a bug in the client: {error}", error=error, exc_info=error)
+        self._tls = tls
+        self.secure = tls is not None
+        self._watched = (
+            Watched(lambda: reactor.callFromThread(self._overdue)) if self._clock is time.monotonic else None
+        )
+        self._due: IDelayedCall | None = None
+        self._due_at = FOREVER
+        self._soon = False
+        self._stopped = False
+        self._ending = False
+        """Whether the reactor is about to stop, as after SIGTERM."""
+        self._process = 0
+        """Id of the process that has made connections; 0 before there are any."""
+        self._trigger: Any = None
+        """What the reactor does for this client before it stops."""
+        self.core = Core(self.loop, self, self, addresses, settings)
+        if self._watched is not None:  # a reactor of tests does the same in every process
+            self.core.cluster.name_process(socket.gethostname(), os.getpid())
+
+    # What the face needs.
+
+    @property
+    def live(self) -> ReactorHost:
+        self.look()
+        if self._trigger is None:
+            self.guard()
+        return self
+
+    def guard(self) -> None:
+        if self._trigger is None:
+            add = getattr(self.reactor, "addSystemEventTrigger", None)
+            self._trigger = add("before", "shutdown", self._reactor_stops) if add is not None else ()
+
+    def tell(self, act: Callable[..., object], *args: Any) -> None:
+        act(*args)
+        self.soon()
+
+    async def do(self, act: Callable[[], object]) -> None:
+        self.tell(act)
+
+    def ask(self, begin: Callable[[], Promise[T]], patience: float, unwanted: Callable[[T], object]) -> Deferred[T]:
+        self.look()
+        promise = begin()
+        deferred: Deferred[T] = Deferred(lambda _deferred: self.tell(promise.abandon, unwanted))
+        promise.then(lambda settled: _fire(deferred, settled))
+        self.soon()
+        return deferred
+
+    def target(self, topic: str) -> RecordTarget:
+        return RecordTarget(self, topic)
+
+    def sleep(self, seconds: float) -> Deferred[None]:
+        return deferLater(self.reactor, seconds)
+
+    def work(self, job: Callable[[], T]) -> Deferred[T]:
+        return deferToThreadPool(self.reactor, self.reactor.getThreadPool(), job)
+
+    def ends_loop(self, consumer: Consumer) -> bool:
+        return self._ending and consumer.endless
+
+    async def shut(self, timeout: float | None, finished: bool) -> None:
+        patience = self.core.settings.delivery_timeout if timeout is None else timeout
+        try:
+            await self.run(lambda deadline: self.core.shut(deadline, finished), patience)
+        finally:
+            self._stop()
+
+    def _reactor_stops(self) -> Deferred[None]:
+        async def end() -> None:
+            await self.shut(STOPPED_S, finished=False)
+            for _turn in range(2):  # the reactor sends what callbacks have just written, as a web server's last answers
+                await self.sleep(0)
+
+        self._ending = True
+        return Deferred.fromCoroutine(end())
+
+    # What the core needs.
+
+    def connect(self, address: Address, receiver: Receiver, timeout_s: float) -> ReactorLink:
+        self._process = os.getpid()
+        return ReactorLink(self, address, receiver, timeout_s, self._tls)
+
+    def wall_ms(self) -> int:
+        return int(time.time() * 1000)
+
+    def random(self) -> float:
+        return random.random()
+
+    def warn(self, text: str) -> None:
+        self.log.warn("{text}", text=text)
+
+    def look(self) -> None:
+        """Set the core's clock. Call this before any call that has a deadline: the clock stands still between turns.
+
+        :raises MadeBeforeFork: the connections belong to the parent process.
+        """
+        if self._process and self._process != os.getpid():
+            raise MadeBeforeFork("this client was used before the process forked: make another in the child process")
+        self.loop.now = max(self.loop.now, self._clock())
+
+    def turn(self) -> None:
+        """Run the core's loop now, and schedule its next turn."""
+        self.loop.run(self._clock())
+        due = self.loop.next_time()
+        if due is None or self._stopped or (self._due is not None and self._due_at <= due):
+            return  # an earlier call is scheduled already; it will schedule the next one
+        if self._due is not None:
+            self._due.cancel()
+        self._due_at = due
+        self._due = self.reactor.callLater(max(0.0, due - self._clock()), self._on_time)
+        if self._watched is not None:
+            WATCH.at(self._watched, due)
+
+    def _on_time(self) -> None:
+        self._due, self._due_at = None, FOREVER
+        self.turn()
+
+    def _overdue(self) -> None:
+        """The reactor's timers stand still, because the system's clock was set back."""
+        if self._due is not None and not self._stopped:
+            self._due.cancel()
+            self._on_time()
+
+    def soon(self) -> None:
+        """Run the core's loop right after this reactor turn, so that everything asked for until then is sent together."""
+        if not self._soon:
+            self._soon = True
+            self.reactor.callLater(0, self._now)
+
+    def _now(self) -> None:
+        self._soon = False
+        self.turn()
+
+    def _stop(self) -> None:
+        """Schedule no more turns."""
+        trigger, self._trigger = self._trigger, ()
+        if trigger:
+            with suppress(ValueError, TypeError):  # it has run: the reactor stops
+                self.reactor.removeSystemEventTrigger(trigger)
+        self._stopped = True
+        if self._due is not None:
+            self._due.cancel()
+            self._due = None
+        if self._watched is not None:
+            self._watched.due = FOREVER
+
+
+class RecordTarget:
+    """The `FutureTarget` of one record: it fires a Deferred. Nothing else is made for each record."""
+
+    __slots__ = ("_host", "_topic", "future")
+
+    def __init__(self, host: ReactorHost, topic: str) -> None:
+        self._host, self._topic = host, topic
+        self.future: Deferred[Published] = Deferred(self._cancel)
+
+    def stored(self, _index: int, partition: int, offset: int) -> None:
+        self._host.loop.soon(self._settle, {"partition": partition, "offset": offset})
+
+    def failed(self, _index: int, error: ClientError) -> None:
+        self._host.loop.soon(self.refused, error)
+
+    def refused(self, error: ClientError) -> None:
+        self._settle(Failure(without_traceback(error)))
+
+    def _settle(self, result: Any) -> None:
+        if not self.future.called:
+            self.future.callback(result)  # a Failure makes it fail
+
+    def _cancel(self, _deferred: Deferred[Published]) -> None:
+        self._host.tell(self._host.core.publisher.withdraw, self._topic, self)
+
+
+def _fire(deferred: Deferred[T], promise: Promise[T]) -> None:
+    if deferred.called:
+        return
+    if promise.error is not None:
+        deferred.errback(Failure(without_traceback(promise.error)))
+    else:
+        deferred.callback(promise.value())
+
+
+class ReactorLink:
+    """The core's connection over a Twisted endpoint."""
+
+    def __init__(
+        self, turns: ReactorHost, address: Address, receiver: Receiver, timeout_s: float, tls: TLSCreator | None
+    ) -> None:
+        self._turns = turns
+        self._address = address
+        self._receiver: Receiver | None = receiver
+        self._tls = tls is not None
+        self._heard = False
+        self._transport: Any = None
+        endpoint: Any = HostnameEndpoint(turns.reactor, address.host, address.port, timeout=timeout_s)
+        if tls is not None:
+            endpoint = wrapClientTLS(tls(address.host), endpoint)
+        self._connecting: Deferred[Any] | None = endpoint.connect(Factory.forProtocol(lambda: LinkProtocol(self)))
+        # Even an immediate failure is reported in a later turn, as `Network` promises.
+        self._connecting.addErrback(lambda why: turns.reactor.callLater(0, self.lost, why))
+
+    def made(self, transport: Any) -> None:
+        self._connecting = None
+        if self._receiver is None:
+            transport.abortConnection()
+            return
+        self._transport = transport
+        if ITCPTransport.providedBy(transport):
+            transport.setTcpNoDelay(True)
+        # Not from within this call: a connection may be made before `connect` has returned.
+        self._turns.reactor.callLater(0, self._tell_opened)
+
+    def _tell_opened(self) -> None:
+        if self._receiver is not None:
+            self._turns.look()
+            self._receiver.opened()
+            self._turns.turn()
+
+    def received(self, data: bytes) -> None:
+        if self._receiver is not None:
+            self._heard = True
+            self._turns.look()
+            self._receiver.received(data)
+            self._turns.turn()
+
+    def lost(self, why: Failure) -> None:
+        receiver, self._receiver = self._receiver, None
+        if receiver is not None:
+            self._turns.look()
+            receiver.lost(self._cause(why))
+            self._turns.turn()
+
+    def _cause(self, why: Failure) -> ClientError:
+        error: Any = why.value
+        if isinstance(error, DNSLookupError):
+            return NameNotResolved(f"{self._address.host!r} has no address")
+        if isinstance(error, TimeoutError):
+            return ConnectTimeout(f"{self._address} did not answer")
+        # Twisted keeps the system's error number in `osError`.
+        number = getattr(error, "osError", None)
+        if isinstance(number, int):
+            return cause(OSError(number, str(error)), self._address)
+        reasons = getattr(error, "reasons", None)
+        if reasons:
+            return self._cause(reasons[0])
+        handshake = self._tls and not self._heard
+        if (
+            why.check("twisted.internet.error.ConnectionDone", "twisted.internet.error.ConnectionLost")
+            and not handshake
+        ):
+            return ConnectionLost(f"{self._address} closed the connection")
+        return cause(error, self._address, handshake)
+
+    def write(self, chunks: list[Buffer]) -> None:
+        if self._transport is not None:
+            self._transport.write(b"".join(chunks))
+
+    def close(self) -> None:
+        self._receiver = None
+        if self._transport is not None:
+            self._transport.abortConnection()
+            self._transport = None
+        elif self._connecting is not None:
+            self._connecting.cancel()
+
+
+class LinkProtocol(Protocol):
+    """Passes Twisted's events of one connection to its `ReactorLink`."""
+
+    def __init__(self, link: ReactorLink) -> None:
+        self._link = link
+
+    def connectionMade(self) -> None:
+        self._link.made(self.transport)
+
+    def dataReceived(self, data: bytes) -> None:
+        self._link.received(data)
+
+    def connectionLost(self, reason: Failure = Failure(ConnectionLost(""))) -> None:  # noqa: B008
+        self._link.lost(reason)
+
+
+# A clock for the Twisted client that nobody sets, and timers that keep to it.
+#
+# Twisted's reactors take the time from the system's clock. If that is set back by an hour, their timers stand still for an hour: a client's
+# would too, and its members would be put out of their groups. So the client goes by the monotonic clock, and a thread looks after its next
+# timer. The thread sleeps until shortly after that is due, and wakes the reactor if it has not done so by itself.
+
+LATE_S = 0.5
+"""How late a timer may be before the reactor is woken: a busy reactor is late too."""
+FOREVER = float("inf")
+
+
+def clock_of(reactor: Any) -> Callable[[], float]:
+    """The clock for a client on `reactor`. A reactor of tests has a clock of its own, and timers that follow it."""
+    now: Callable[[], float] = time.monotonic if isinstance(reactor, ReactorBase) else reactor.seconds
+    return now
+
+
+class Watched:
+    """The next timer of one client."""
+
+    def __init__(self, overdue: Callable[[], object]) -> None:
+        """`overdue` is called in the thread below if the timer was not moved in time."""
+        self.due = FOREVER
+        self.overdue = overdue
+        self.known = False
+
+
+class Watch:
+    """Looks after the timers of all clients of a process, in a thread that begins with the first timer."""
+
+    def __init__(self) -> None:
+        self._timers: WeakSet[Watched] = WeakSet()
+        self._changed = threading.Condition()
+        self._until = FOREVER
+        """Until when the thread sleeps."""
+        self._thread: threading.Thread | None = None
+
+    def at(self, timer: Watched, due: float) -> None:
+        """The timer is due then, on the monotonic clock. This wakes the thread only if it would sleep for too long."""
+        timer.due = due
+        if due + LATE_S < self._until or not timer.known:
+            with self._changed:
+                timer.known = True
+                self._timers.add(timer)
+                if self._thread is None:
+                    self._thread = threading.Thread(target=self._run, name="nebula-client-clock", daemon=True)
+                    self._thread.start()
+                self._changed.notify()
+
+    def _run(self) -> None:
+        with self._changed:
+            while True:
+                self._until = FOREVER  # whoever sets a timer from now on wakes this thread
+                now = time.monotonic()
+                for timer in [each for each in self._timers if each.due + LATE_S <= now]:
+                    timer.due = FOREVER
+                    timer.overdue()
+                self._until = min((timer.due for timer in self._timers), default=FOREVER) + LATE_S
+                self._changed.wait(None if self._until == FOREVER else max(0.0, self._until - time.monotonic()))
+
+
+WATCH = Watch()

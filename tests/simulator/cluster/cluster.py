@@ -24,7 +24,7 @@ from nebula.broker.control.controller import Controller
 from nebula.broker.kafka import answer_slots, connection_limits, quotas, server
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.settings import NodeSettings
-from nebula.client.reactors import ReactorHost
+from nebula.client.deferred import ReactorHost
 from nebula.cluster.state import ClusterState
 from nebula.model import GroupID, InvariantBroken, Offset
 from nebula.storage.layout import NodeLayout
