@@ -27,7 +27,7 @@ SECOND: Level = 2
 THIRD: Level = 3
 """The controller's log says which level is finalized, and in which racks nodes stand."""
 FOURTH: Level = 4
-"""Further configs of topics, groups and the cluster."""
+"""Version 0.2.0; the three before it are all 0.1.0. Nodes compare their clocks, and there are further configs."""
 NEWEST: Level = FOURTH
 """The highest level that this release knows."""
 CONSUMER_PROTOCOL: Level = THIRD

@@ -7,6 +7,7 @@ from pathlib import Path
 
 from longtests.docs.manual import blocks
 from longtests.upgrades.releases import Release
+from nebula.levels import THIRD
 
 PAGES = ("client", "first-minute", "howto/produce", "howto/consume", "howto/groups")
 """Pages of earlier manuals with programs that are whole."""
@@ -14,7 +15,8 @@ PAGES = ("client", "first-minute", "howto/produce", "howto/consume", "howto/grou
 
 def of_manual(release: Release, port: int) -> list[str]:
     """The programs that a release's manual showed, for a cluster whose first client port is `port`."""
-    pages = (Path(release.path, "docs", f"{page}.md").read_text() for page in PAGES)
+    names = PAGES if release.level < THIRD else ("start",)
+    pages = (Path(release.path, "docs", f"{page}.md").read_text() for page in names)
     programs = [block.text for page in pages for block in blocks(page) if block.kind == "python"]
     return [re.sub(r"\b700([1-3])\b", lambda found: str(port + int(found[1]) - 1), program) for program in programs]
 

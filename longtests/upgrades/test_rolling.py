@@ -62,3 +62,7 @@ class RollingTests(UpgradeCase):
     def test_from_the_second_release(self) -> None:
         """Broken: the same for the second release."""
         self.upgrade(RELEASES[1])
+
+    def test_from_the_third_release(self) -> None:
+        """Broken: the same for the third release."""
+        self.upgrade(RELEASES[2])
