@@ -30,6 +30,9 @@ MOVED = {
     "storms": "reliability.html#see-for-yourself",
 }
 """Old page → new address."""
+SECTIONS = {("operations", "what-strangers-can-take"): "limits.html#connections"}
+"""(page, old anchor) → new address."""
+ONWARD = """<script>if (location.hash === "#{anchor}") location.replace("{to}")</script></body>"""
 PAGE = """<!doctype html>
 <title>This page has moved</title>
 <link rel="canonical" href="{to}">
@@ -51,6 +54,9 @@ def write(app: Sphinx, failed: Exception | None) -> None:
         path = folder / f"{old}.html"
         path.parent.mkdir(exist_ok=True)
         path.write_text(PAGE.format(to="../" * old.count("/") + to))
+    for (page, anchor), to in SECTIONS.items():
+        path, onward = folder / f"{page}.html", ONWARD.format(anchor=anchor, to=to)
+        path.write_text(path.read_text().replace(onward, "</body>").replace("</body>", onward))
 
 
 def setup(app: Sphinx) -> dict[str, bool]:

@@ -291,6 +291,8 @@ def _node(
 def _unreached(name: str, why: ClientError) -> Finding:
     """A node that runs, and does not answer this command at the address that clients use."""
     text = why.text or why.what
+    if isinstance(why, CertificateRefused) and why.untimely:
+        return Finding("bad", "address", name, f"{text}. Clients refuse its certificate", why.remedy)
     if isinstance(why, CertificateRefused):
         do = f"Set NEBULA_CA to a file with the authority that signed the certificate of {name}. Clients must trust it, too."
         return Finding("bad", "address", name, f"{text}. This command does not trust its certificate", do)

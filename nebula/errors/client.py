@@ -134,7 +134,19 @@ class TLSExpected(ConnectError): ...
 @_coded("NEB-3007")
 class PlainTextExpected(ConnectError): ...
 @_coded("NEB-3008")
-class CertificateRefused(ConnectError): ...
+class CertificateRefused(ConnectError):
+    @property
+    def untimely(self) -> bool:
+        """Has the certificate ended, or not begun? Then no authority helps."""
+        return "has expired" in self.text or "not yet valid" in self.text
+
+    @property
+    def remedy(self) -> str:
+        if self.untimely:
+            return "Replace the certificate's file on that node; no restart is needed. If it is valid today, set this machine's clock."
+        return super().remedy
+
+
 @_coded("NEB-3009")
 class HTTPPort(ConnectError): ...
 @_coded("NEB-3010")

@@ -44,6 +44,24 @@ class SteadyTests(SynchronousTestCase):
         answers = told("ok", "up", "up"), told("ok", "up", "up"), told("warn", "up", "away")
         self.assertEqual(self.looks(*answers, silent=(1,)), ("warn", 3))
 
+    def test_a_certificate_that_has_ended(self) -> None:
+        """Broken: whoever is woken by it is told to look for an authority."""
+        refused = CertificateRefused("127.0.0.1:7002: certificate has expired")
+        for advice in (str(refused), _unreached("n2", refused).do):
+            self.assertIn("Replace the certificate's file", advice)
+
+    def test_troubles(self) -> None:
+        """Broken: a trouble is said twice, is hidden while a node is away, or a thousand of one kind bury the others."""
+        first = Finding("warn", "cluster", None, "The clock is wrong.", "Set it.")
+        groups = [Finding("warn", "group", None, f"g{number} stands still.", "Start it.") for number in range(9)]
+        lines = list(
+            summary([first, first._replace(check="clock"), *groups, Finding("bad", "runs", "n2", "does not run")])
+        )
+        self.assertEqual(
+            lines[1:],
+            ["Do: set it.", *(f"group: g{n} stands still. Start it." for n in range(5)), "Details: nebula doctor -v"],
+        )
+
     def test_while_it_changes(self) -> None:
         """Broken: `doctor` says that everything works, and below it that partitions have no leader."""
         well, bad = Finding("ok", "cluster", None, "Everything works."), Finding("bad", "ready", "n1", "no leader: a-0")
@@ -122,3 +140,14 @@ class DoctorTests(Live):
         ours = f"kernel in {kernel.LANGUAGE}: {kernel.REASON}"
         self.assertEqual([row["text"] for row in rows if row["check"] == "kernel"], [ours, ours])
         self.assertIn("BAD", (await self.ran("doctor", "-v")).out)
+
+    async def test_a_topic_that_waits_for_its_restore(self) -> None:
+        """Broken: a topic refuses all publishes, and `doctor` and `explain` say that all is well; or their way out does not work."""
+        await self.good("topic", "create", "copy", "-c", "nebula.restoring=true")
+        ran = await self.until("The topic copy takes no records until its restore is finished.", "doctor")
+        self.assertEqual(ran.code, 10)
+        for name in ("copy", "copy-0"):
+            said = (await self.ran("explain", name)).out
+            self.assertEqual(("restore" in said, "well" in said), (True, False), said)
+        await self.good(*ran.out.partition("as it is: nebula ")[2].splitlines()[0].split())
+        await self.until("Everything works.", "doctor")

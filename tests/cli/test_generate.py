@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 from typing import Any
+from unittest import mock
 
 from click.testing import CliRunner
 from prometheus_client import CollectorRegistry, GCCollector, PlatformCollector, ProcessCollector
@@ -13,6 +14,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.cli.generate import alert_rules, dashboard, scrape_config
 from nebula.cli.generate.command import generate
 from nebula.cli.generate.prometheus import ALERTS
+from nebula.cli.generate.systemd import HOMES
 from nebula.http.metrics import METRICS, exposed
 
 NAME = re.compile(r"\b(?:nebula|process|python)_[a-z0-9_]+\b")
@@ -56,6 +58,16 @@ class CommandTests(SynchronousTestCase):
         self.assertEqual(code, 0, text)
         self.assertIn('    basic_auth: {"username": "me", "password_file": "/p"}\n    static_configs:\n', text)
         self.assertEqual(self.run_it("systemd", "--id", "n\n1")[0], 2)
+
+    def test_a_python_in_a_home_directory(self) -> None:
+        """Broken: the unit of a virtual environment that pyenv or uv has made does not start, and nobody is told why."""
+        for python, warned in ((HOMES[0] + "me/.pyenv/python", True), ("/usr/bin/python3", False)):
+            with (
+                mock.patch("sys.executable", "/opt/nebula/bin/python"),
+                mock.patch("shutil.which", lambda _name: None),
+                mock.patch("os.path.realpath", lambda _path, python=python: python),
+            ):
+                self.assertEqual("warning: Python is" in self.run_it("systemd", "--id", "n1")[1], warned)
 
 
 class MonitoringTests(SynchronousTestCase):

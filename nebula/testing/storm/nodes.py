@@ -8,6 +8,7 @@ import time
 from collections.abc import Iterator, Mapping
 from threading import Event, Thread
 
+from nebula.broker.process.long_turns import LONG_S, STEP_S
 from nebula.cli.files import PartitionFiles, partitions
 from nebula.cli.logs import raw_records
 from nebula.storage.layout import LogLayout
@@ -19,6 +20,8 @@ BAD = re.compile(r"Unhandled|Traceback|NEB-13\d\d|\"level\": ?\"(?:critical|erro
 """Lines that no node may log during ordinary operations."""
 REPORTED = re.compile(r"(?!.*(?:Unhandled|Traceback)).*NEB-13(?:01|03|04|06)")
 """Lines about a disk that fails, is full or has lost something."""
+LONG_TURN = re.compile(r"a long turn: .* seen at work (\d+) times")
+"""How often a node was met at work counts, not the time: a virtual machine that stands still is met once."""
 ReplicaNames = Mapping[str, list[str]]
 """The names of each partition's nodes, by "TOPIC-PARTITION"."""
 
@@ -66,7 +69,9 @@ def from_logs(cluster: ProcessCluster, reported: bool) -> Iterator[Violation]:
     for name in cluster.names:
         seen: dict[str, int] = {}
         for line in cluster.log(name).splitlines():
-            if BAD.search(line) and not (reported and REPORTED.match(line)):
+            turn = LONG_TURN.search(line)
+            is_long = turn is not None and int(turn[1]) > LONG_S / STEP_S + 1
+            if is_long or (BAD.search(line) and not (reported and REPORTED.match(line))):
                 kind = re.sub(r"\d+(\.\d+)?", "N", re.sub(r"\"(ts|traceback)\": ?\"[^\"]*\"", "", line))[:300]
                 seen[kind] = seen.get(kind, 0) + 1
                 if seen[kind] == 1:

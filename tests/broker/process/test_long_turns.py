@@ -4,11 +4,16 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
+from types import SimpleNamespace
 
+from twisted.logger import capturedLogs, formatEvent
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.process.long_turns import LATELY_S, LongTurns, doing
 from nebula.errors.words import counted
+from nebula.testing.storm.nodes import from_logs
+from tests.simulator.cluster.scene import Scene
+from tests.simulator.invariants import SimulationFailed
 
 
 def compute(seconds: float) -> None:
@@ -40,6 +45,14 @@ class LongTurnTests(SynchronousTestCase):
         self.now += LATELY_S + 1
         self.assertEqual((self.turns.lately(), self.turns.count), ([], 1))
 
+    def test_in_a_storm(self) -> None:
+        """If this failed, a storm would pass over a long turn in a node's log, or fail because its machine stood still."""
+        with capturedLogs() as events:
+            self.turn(compute, 0.25)
+        lines = [formatEvent(events[0]), "a long turn: 900 ms of processor time, seen at work 2 times, in a.b"]
+        cluster = SimpleNamespace(names=["n1"], log=lambda _name: "\n".join(lines))
+        self.assertEqual([each.what for each in from_logs(cluster, False)], lines[:1])
+
     def test_others_are_not(self) -> None:
         """If this failed, a node would be blamed that is busy in short turns, or that waits for a processor."""
         for _ in range(30):
@@ -51,3 +64,10 @@ class LongTurnTests(SynchronousTestCase):
         """If this failed, a turn would be named by where it happened to be once."""
         self.assertEqual(doing([("a", "b", "c"), ("a", "b", "d"), ("a", "e")]), "a > b")
         self.assertEqual(doing([("a",), ("b",)]), "many small things")
+
+    def test_in_a_simulated_world(self) -> None:
+        """If this failed, simulated nodes could compute for as long as they like, for that takes no simulated time."""
+        with self.assertRaises(SimulationFailed) as failed, Scene() as scene:
+            scene.members["n2"].node.reactor.callLater(0, compute, 0.4)
+            scene.run_for(1)
+        self.assertIn("n2 computed for more than 50 ms in one turn, in words.counted", str(failed.exception))

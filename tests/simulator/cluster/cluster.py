@@ -3,6 +3,7 @@
 - After every event of a node: Raft's invariants of all its replicas. All nodes come to the same state at the same command (scenario 41).
 - At every acknowledgement that a client gets: a majority of the partition's voters has the record on disk.
 - No node ends by itself or logs an error, but for a disk that fails.
+- No event of a node takes more than 50 ms of the real processor.
 
 `world.py` draws from a seed what happens in a cluster, and `scene.py` lets a test tell it. `settled.py` says what must hold at the end.
 """
@@ -11,10 +12,13 @@ from __future__ import annotations
 
 import hashlib
 import random
+import sys
+import threading
 from collections import defaultdict, deque
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from functools import partial
+from types import FrameType
 from typing import Any
 from unittest import mock
 
@@ -22,6 +26,7 @@ from twisted.logger import LogLevel, globalLogPublisher
 
 from nebula.broker.control.controller import Controller
 from nebula.broker.kafka import answer_slots, connection_limits, quotas, server
+from nebula.broker.process.long_turns import LONG_S, STEP_S, Stack, doing, interrupt, stack_of
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.settings import NodeSettings
 from nebula.client.deferred import ReactorHost
@@ -72,6 +77,9 @@ class SimulatedCluster:
         """When users stop to begin something."""
         self.events = self.acks = 0
         self.failure = ""
+        self._event: FrameType | None = None
+        self._stacks: list[Stack] = []
+        """The event that was at work at the latest interruption, and what it did at each."""
         self.trace = hashlib.sha256()
         self._notes: deque[str] = deque(maxlen=REMEMBERED)
         self._invariants = defaultdict[GroupID, ClusterInvariants](ClusterInvariants)
@@ -124,6 +132,9 @@ class SimulatedCluster:
                     patched.enter_context(mock.patch.object(module, "perf_counter", lambda: self.clock.now))
                 wall_ms = lambda _client: int((EPOCH_S + self.clock.now) * 1000)  # noqa: E731
                 patched.enter_context(mock.patch.object(ReactorHost, "wall_ms", wall_ms))
+                if threading.current_thread() is threading.main_thread() and sys.gettrace() is None:
+                    interrupt(self._interrupted)
+                    patched.callback(interrupt, None)
                 yield
         except SimulationFailed:
             raise
@@ -133,6 +144,29 @@ class SimulatedCluster:
         finally:
             globalLogPublisher.removeObserver(observer)
             random.setstate(kept)
+
+    def _interrupted(self, _number: int, frame: FrameType | None) -> None:
+        """The process has computed for another 10 ms. An event of a node that is met at work too often is a long turn.
+
+        Meetings are counted, not time: a pause of the machine, or of the collector, is one meeting however long it lasts.
+        """
+        event = frame
+        while event is not None and event.f_code is not Process._run.__code__:
+            if event.f_code is SimulatedCluster._check.__code__ or "importlib" in event.f_code.co_filename:
+                return
+            event = event.f_back
+        if (
+            event is None
+            or event.f_locals["thread"] is not None
+            or frame.f_globals.get("__name__", "").startswith("tests.")
+        ):
+            return
+        if event is not self._event:
+            self._event, self._stacks = event, []
+        self._stacks.append(stack_of(frame))
+        nodes = [name for name, member in self.members.items() if member.machine.process is event.f_locals["self"]]
+        if nodes and len(self._stacks) > LONG_S / STEP_S:
+            self.fail(f"{nodes[0]} computed for more than {LONG_S * 1000:.0f} ms in one turn, in {doing(self._stacks)}")
 
     def _observe(self, event: dict[str, Any]) -> None:
         """A node, or a client, has written to its log."""

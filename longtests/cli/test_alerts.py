@@ -1,0 +1,213 @@
+"""Bad nights of real nodes: `nebula doctor` tells of each, and Prometheus' own engine fires its alert from what the nodes show."""
+
+from __future__ import annotations
+
+import json
+import os
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Any, get_args
+from urllib.error import HTTPError
+from urllib.request import urlopen
+
+from prometheus_client.parser import text_string_to_metric_families
+from twisted.trial.unittest import SynchronousTestCase
+
+from longtests.tools import need
+from nebula.cli.generate import alert_rules
+from nebula.cli.generate.prometheus import ALERTS
+from nebula.client import NebulaClient
+from nebula.http.answers.cluster import TroubleKind
+from nebula.testing.fork_server import FunctionCalls
+from nebula.testing.processes import ProcessCluster, eventually
+from tests.authorities import pem, sign
+
+DAY = 86400
+MINUTES = 40
+"""For so long the metrics of a moment are said to last: longer than any alert waits."""
+MADE_UP = {
+    "NebulaNodeNotReady": ("nebula_ready", "0+0x{}"),
+    "NebulaReplicaLags": ("nebula_raft_match_lag", "200000+0x{}"),
+    "NebulaElections": ("nebula_raft_elections_total", "0+10x{}"),
+    "NebulaSlowDisk": ("nebula_fsync_seconds_bucket", "0+60x{}"),
+    "NebulaDiskFull": ("nebula_disk_full", "1+0x{}"),
+    "NebulaBitRot": ("nebula_log_damaged", "1+0x{}"),
+}
+"""Alerts that are played with real series and made-up values. `longtests.process` has these faults, and takes minutes for them."""
+
+
+def mislead(folder: str) -> None:
+    """In a node's process: files in `folder` set its clock, fill its disk, and make it compute when it is asked whether it lives."""
+    from nebula.broker.disk.system import SYSTEM
+    from nebula.broker.watch.health import Health
+
+    statvfs, alive = os.statvfs, Health.alive
+
+    def told(name: str) -> float:
+        return float(Path(folder, name).read_text()) if Path(folder, name).exists() else 0.0
+
+    def disk(path: str) -> os.statvfs_result:
+        real = statvfs(path)
+        blocks = int(real.f_bavail / (1 - told("used")))
+        return os.statvfs_result((real.f_bsize, real.f_frsize, blocks, *real[3:]))
+
+    def busy(health: Health) -> str:
+        until = time.thread_time() + told("computes")
+        while time.thread_time() < until:
+            alive(health)
+        return alive(health)
+
+    type(SYSTEM).time = staticmethod(lambda: time.time() + told("ahead"))
+    os.statvfs, Health.alive = disk, busy
+
+
+class MisledCluster(ProcessCluster):
+    """Nodes that can be misled about their machines."""
+
+    def _first(self, name: str) -> FunctionCalls:
+        os.makedirs(os.path.join(self.directory, name), exist_ok=True)
+        return [(f"{__name__}:mislead", os.path.join(self.directory, name))]
+
+    def tell(self, name: str, what: str, value: float) -> None:
+        Path(self.directory, "new").write_text(str(value))
+        os.replace(Path(self.directory, "new"), Path(self.directory, name, what))
+
+    def page(self, name: str, path: str) -> str:
+        try:
+            with urlopen(f"http://127.0.0.1:{self.port(name) + 3000}{path}", timeout=60) as answer:
+                return str(answer.read().decode())
+        except HTTPError as refused:
+            return refused.read().decode()
+
+
+class AlertTests(SynchronousTestCase):
+    def setUp(self) -> None:
+        need("promtool")
+        self.cluster = MisledCluster(3, settings={"GROUP_INITIAL_DELAY": "0", "OFFSETS_PARTITIONS": "1"}, forked=True)
+        self.addCleanup(self.cluster.close)
+        self.folder = Path(self.cluster.directory)
+        self.certify(days=30)
+        for number, name in enumerate(
+            self.cluster.names
+        ):  # n3 shows a certificate at a second port, which no client here uses
+            port, files = self.cluster.port(name) + 2000, self.folder / "own.pem"
+            second = f"ssl:{port + 5}:privateKey={files}:certKey={files}" if number == 2 else f"tcp:{port + 5}"
+            self.cluster.flags[name] = ["--listen-clients", f"tcp:{port}", "--listen-clients", second]
+        self.cluster.start()
+        self.fired: set[str] = set()
+
+    def certify(self, days: float) -> None:
+        own = sign(["nebula.example.org"], days=days)
+        (self.folder / "new").write_bytes(pem(own) + own.key_as())
+        os.replace(self.folder / "new", self.folder / "own.pem")
+
+    def series(self) -> dict[str, str]:
+        """What Prometheus would have stored if nothing changed for a while."""
+        found = {}
+        for name, process in self.cluster.processes.items():
+            runs, target = process.poll() is None, {"job": "nebula", "instance": name}
+            families = text_string_to_metric_families(self.cluster.page(name, "/metrics") if runs else "")
+            samples = [("up", {}, int(runs)), *(each[:3] for family in families for each in family.samples)]
+            for metric, labels, value in samples:
+                said = ",".join(f"{label}={json.dumps(text)}" for label, text in {**labels, **target}.items())
+                if not metric.startswith("nebula_request_seconds"):
+                    found[f"{metric}{{{said}}}"] = f"{value:f}+0x{MINUTES}"
+        return found
+
+    def fire(self, series: dict[str, str], expected: Iterable[str], among: str = "Nebula.*") -> None:
+        """These alerts fire, and no others."""
+        names = sorted(expected)
+        question = {
+            "expr": f'group by (alertname) (ALERTS{{alertstate="firing",alertname=~"{among}"}})', "eval_time": f"{MINUTES}m",
+            "exp_samples": [{"labels": f'{{alertname="{name}"}}', "value": 1} for name in names],
+        }  # fmt: skip
+        test = {
+            "interval": "1m",
+            "input_series": [{"series": k, "values": v} for k, v in series.items()],
+            "promql_expr_test": [question],
+        }
+        (self.folder / "alerts.yml").write_text(alert_rules())
+        (self.folder / "test.yml").write_text(json.dumps({"rule_files": ["alerts.yml"], "tests": [test]}))
+        done = subprocess.run(
+            ["promtool", "test", "rules", "test.yml"], cwd=self.folder, capture_output=True, text=True
+        )
+        self.assertEqual(done.returncode, 0, done.stdout + done.stderr)
+        self.fired.update(names)
+
+    def troubles(self) -> list[dict[str, Any]]:
+        return list(json.loads(self.cluster.page("n1", "/api/cluster"))["troubles"])
+
+    def doctor(self) -> tuple[int, str]:
+        command = [str(Path(sys.executable).with_name("nebula")), "doctor", "-b", self.cluster.bootstrap]
+        done = subprocess.run(
+            command, env={**os.environ, "XDG_CONFIG_HOME": str(self.folder)}, capture_output=True, text=True
+        )
+        return done.returncode, done.stdout + done.stderr
+
+    def test_each_alert_fires(self) -> None:
+        """Broken: somebody sleeps through a night in which a cluster needs them, or is woken by one that is well."""
+        cluster, but_load = (
+            self.cluster,
+            "|".join(name for name, *_ in ALERTS if name not in ("NebulaStalls", "NebulaLongTurns")),
+        )
+        client = self.enterContext(NebulaClient(cluster.bootstrap))
+        writer = self.enterContext(NebulaClient(cluster.bootstrap, transactional_id="bills-1", transaction_timeout=900))
+        for topic in ("orders", "bills"):
+            client.create_topic(topic, partitions=1)
+        client.publish("orders", "k", "v")
+        self.assertEqual(len(list(client.consume("orders", group="billing", timeout=3))), 1)
+        well = self.series()
+        self.fire(well, [], but_load)
+        for alert, (metric, values) in MADE_UP.items():
+            slow = [name for name in well if name.startswith(metric + "{") and ('le="' not in name or "Inf" in name)]
+            self.fire(well | dict.fromkeys(slow, values.format(MINUTES)), [alert], but_load)
+
+        client.publish("orders", "k", "v")
+        client.create_topic("copy", partitions=1, configs={"nebula.restoring": "true"})
+        with writer.transaction():
+            writer.publish("bills", "k", "v")
+            (row,) = eventually(
+                "the console has the transaction", lambda: json.loads(cluster.page("n2", "/api/transactions"))["rows"]
+            )
+            self.assertEqual((row["transaction"], row["state"], row["holds_up"]), ("bills-1", "Ongoing", ["bills-0"]))
+            self.certify(days=3.1)
+            for name, ahead in (
+                ("n1", 1800),
+                ("n2", 1800 + 10 * DAY),
+                ("n3", 1800),
+            ):  # half an hour passes, and n2 goes wrong
+                cluster.tell(name, "ahead", ahead)
+            cluster.tell("n1", "used", 0.95)
+            cluster.tell("n3", "computes", 0.7)
+            cluster.page("n3", "/healthz")
+            for kind in get_args(TroubleKind):
+                eventually(f"a trouble: {kind}", lambda kind=kind: kind in [each["kind"] for each in self.troubles()])
+            eventually(
+                "one wrong clock",
+                lambda: [each["about"] for each in self.troubles() if each["kind"] == "clock"] == ["n2"],
+            )
+            self.fire(self.series(), [
+                "NebulaWrongClock", "NebulaCertificateEnds", "NebulaDiskFillsUp", "NebulaTopicWaitsForRestore", "NebulaGroupUnread",
+                "NebulaGroupLag", "NebulaTransactionHangs", "NebulaLongTurns", "NebulaStalls",
+            ])  # fmt: skip
+            code, said = self.doctor()
+        self.assertEqual(code, 10, said)
+        for sentence in (
+            "The clock of n2 is 10 days ahead of the others.", "The certificate of n3 for nebula.example.org ends in 3 days",
+            "The disk of n1 (95%) fills up.", "The topic copy takes no records", "The group billing stands still, for nobody reads",
+            "readers of committed records wait in bills-0 at offset 0", "n3 answered nobody for 0.", "observer.Observer.alive",
+        ):  # fmt: skip
+            self.assertIn(sentence, said)
+
+        self.certify(days=-1)
+        eventually("n3 is not ready", lambda: "has ended: clients refuse it" in cluster.page("n3", "/readyz"))
+        for name in ("n1", "n2"):
+            cluster.kill(name, signal.SIGKILL)
+        eventually("nobody leads", lambda: 'without_leader{topic="orders"}' in cluster.page("n3", "/metrics"))
+        last = ["NebulaCertificateEnded", "NebulaNodeDown", "NebulaPartitionWithoutLeader"]
+        self.fire(self.series(), last, "|".join(last))
+        self.assertEqual(self.fired, {name for name, *_ in ALERTS})
