@@ -52,9 +52,23 @@ class JavaTests(Base):
         """Broken: a tool that reads the cluster's age finds none, or a client takes it for one with transactions."""
         out = self.said("FeatureCommand", *self.at, "describe")
         levels = dict(re.findall(r"Feature: (\S+)\s.*FinalizedVersionLevel: (\S+)", out))
-        first = dict.fromkeys(("group.version", "share.version", "streams.version"), "1")
+        first = {f"{name}.version": "1" for name in ("group", "share", "streams", "kraft", "eligible.leader.replicas")}
         kafka = {"metadata.version": "4.3-IV0", "transaction.version": "2", **first}
         self.assertEqual(levels, {"nebula.level": str(NEWEST), **kafka})
+
+    def test_updates_of_features(self) -> None:
+        """If this failed, the last step of Kafka's upgrades would fail, or a protocol would be said to be off that goes on."""
+        self.assertIn(
+            "share.version was upgraded", self.said("FeatureCommand", *self.at, "upgrade", "--release-version", "4.3")
+        )
+        told = tool("FeatureCommand", *self.at, "disable", "--feature", "share.version", expect=1, alone=True)
+        self.assertIn("only supports versions 1-1", "".join(map(str, told)))
+
+    def test_hanging_transactions(self) -> None:
+        """If this failed, an operator could not look for them at a node that follows in some partitions, or list ids by a pattern."""
+        self.assertIn("ProducerId", self.said("TransactionsCommand", *self.at, "find-hanging", "--broker-id", "1"))
+        pattern = ("--transactional-id-pattern", "^ab-[a-z]+$")
+        self.assertIn("TransactionalId", self.said("TransactionsCommand", *self.at, "list", *pattern))
 
     def test_what_is_off(self) -> None:
         """Broken: a tool for ACLs, users or transactions fails where it should say that there are none."""
