@@ -7,8 +7,9 @@ import os
 import shutil
 import subprocess
 import tempfile
+from collections.abc import Mapping
 
-from longtests.interop.java_tools import java
+from longtests.interop.java_tools import QUICK, java
 from nebula.ports import Ports
 from nebula.testing.processes import eventually, free_base
 from nebula.testing.wireclient import WireClient
@@ -37,13 +38,15 @@ SECURED = {
 class KafkaBroker:
     """Started by the constructor, ended by `close`."""
 
-    def __init__(self, password: str = "") -> None:
-        """With a password clients can log in at `secured`, and the first user is `admin`. `address` stays open to everybody."""
-        self.directory = tempfile.mkdtemp(prefix="kafka-")
+    def __init__(self, password: str = "", more: Mapping[str, object] | None = None, place: str | None = None) -> None:
+        """With a password clients can log in at `secured`, and the first user is `admin`. `address` stays open to everybody.
+
+        `more` are further settings, and `place` is where its folder is made."""
+        self.directory = tempfile.mkdtemp(prefix="kafka-", dir=place)
         port, quorum, other, _ = Ports.of(free_base(1))  # the system gives them to no connection before Kafka listens
         self.address, self.secured = ("127.0.0.1", port), f"127.0.0.1:{other}"
         settings = {
-            **SETTINGS, "log.dirs": os.path.join(self.directory, "data"),
+            **SETTINGS, **(more or {}), "log.dirs": os.path.join(self.directory, "data"),
             "controller.quorum.voters": f"1@127.0.0.1:{quorum}",
             "listeners": f"PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{quorum}",
             "advertised.listeners": f"PLAINTEXT://127.0.0.1:{port}",
@@ -61,6 +64,7 @@ class KafkaBroker:
             file.writelines(f"{key}={value}\n" for key, value in settings.items())
         self._java("kafka.tools.StorageTool", "format", *words, "-c", self._file).wait(180)
         self._process = self._java(BROKER, self._file)
+        self.pid = self._process.pid
         try:
             eventually("Kafka answers", self._answers, 180)
         except BaseException:
@@ -68,11 +72,14 @@ class KafkaBroker:
             raise
 
     def _java(self, name: str, *arguments: str) -> subprocess.Popen[bytes]:
-        argv = java(name, *arguments, options=["-Xmx400m", "-XX:+UseSerialGC"], archive="broker", leave=name == BROKER)
+        argv = java(name, *arguments, options=["-Xmx512m", *QUICK], archive="broker", leave=name == BROKER)
         with open(os.path.join(self.directory, "log"), "ab") as log:
             return subprocess.Popen(argv, stdout=log, stderr=subprocess.STDOUT, cwd=self.directory)
 
     def _answers(self) -> bool:
+        if self._process.poll() is not None:
+            with open(os.path.join(self.directory, "log"), errors="replace") as log:
+                raise AssertionError(f"Kafka ended with {self._process.returncode}: {log.read()[-2000:]}")
         with WireClient(self.address) as client:
             return bool(client.metadata([])["brokers"])
 

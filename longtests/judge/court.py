@@ -1,0 +1,241 @@
+"""Both brokers, and what is done with them: many programs are played side by side, and what differs is repeated and shrunk."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import json
+import os
+import shutil
+import sqlite3
+import tempfile
+import time
+from collections import Counter
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator
+from contextlib import ExitStack, asynccontextmanager, closing, contextmanager
+from pathlib import Path
+from typing import Any
+
+from longtests.interop.kafka_broker import KafkaBroker
+from longtests.judge.clients import Drivers
+from longtests.judge.programs import Program, alone, parsed, simpler, written
+from longtests.judge.stage import Stage
+from longtests.judge.verdicts import Finding, first_difference
+from nebula.ports import HostPort
+from nebula.testing.processes import ProcessCluster
+
+HERE = Path(__file__).parent
+KEPT = HERE / "kept"
+ROUNDS = 3
+"""A difference counts if so many careful plays show it again."""
+KAFKA = {
+    # Nebula's bounds, so that both take the same configs.
+    **{
+        f"group.{kind}.{name}": value
+        for kind in ("consumer", "share", "streams")
+        for name, value in {
+            "min.session.timeout.ms": 1000, "max.session.timeout.ms": 3_600_000, "min.heartbeat.interval.ms": 100,
+            "max.heartbeat.interval.ms": 600_000, "assignment.interval.ms": 0, "assignor.offload.enable": "false",
+        }.items()
+    },
+    "group.share.min.record.lock.duration.ms": 1000, "group.share.max.record.lock.duration.ms": 3_600_000,
+    "group.share.max.delivery.count.limit": 25, "group.share.max.partition.max.record.locks": 10_000,
+    # Nothing happens by the clock, but for transactions that time out.
+    "log.initial.task.delay.ms": 1 << 40, "log.cleaner.backoff.ms": 1 << 40,
+    "transaction.abort.timed.out.transaction.cleanup.interval.ms": 1000,
+    # It costs less so.
+    "num.network.threads": 1, "num.io.threads": 2, "offsets.topic.num.partitions": 1, "transaction.state.log.num.partitions": 1,
+    "share.coordinator.state.topic.num.partitions": 1, "group.coordinator.threads": 1, "log.cleaner.dedupe.buffer.size": 1 << 21,
+    "log.index.size.max.bytes": 1 << 16, "log.segment.delete.delay.ms": 1000, "metric.reporters": "",
+    "group.coordinator.append.linger.ms": 0, "share.coordinator.append.linger.ms": 0,
+}  # fmt: skip
+NEBULA = {"GROUP_INITIAL_DELAY": "0", "OFFSETS_PARTITIONS": "1", "RETENTION_CHECK": "86400", "AUDIT_LOG": "off"}
+OPENING = parsed("find_coordinator(); find_coordinator(kind=1); create(); publish(who='x1'); take(); take()")
+"""A broker makes its internal topics when they are first used, which takes longer than steps wait."""
+
+
+class Memory:
+    """What programs saw with Kafka, in a file. It holds as long as the steps and Kafka's version stay the same."""
+
+    def __init__(self, path: Path | str) -> None:
+        self._file = sqlite3.connect(path, isolation_level=None)
+        self._file.executescript("PRAGMA synchronous=OFF; CREATE TABLE IF NOT EXISTS plays (program BLOB PRIMARY KEY, seen TEXT)")
+        sources = [HERE / f"{name}.py" for name in ("stage", "topics", "records", "groups", "queues", "clients")]
+        sources.append(HERE.parent / "interop" / "java" / "pom.xml")
+        self._steps = hashlib.sha256(b"".join(each.read_bytes() for each in sources) + repr(KAFKA).encode()).digest()
+
+    def _key(self, program: Program) -> bytes:
+        return hashlib.sha256(self._steps + written(program).encode()).digest()
+
+    def recall(self, program: Program) -> Any:
+        row = self._file.execute("SELECT seen FROM plays WHERE program = ?", [self._key(program)]).fetchone()
+        return row and json.loads(row[0])
+
+    def keep(self, program: Program, seen: Any) -> None:
+        self._file.execute("REPLACE INTO plays VALUES (?, ?)", [self._key(program), json.dumps(seen)])
+
+    def close(self) -> None:
+        self._file.close()
+
+
+class Court:
+    """Judges programs. Make it in the loop that uses it."""
+
+    def __init__(self, kafka: HostPort, nebula: HostPort, memory: Memory, abreast: int) -> None:
+        self.drivers = Drivers()
+        self.counts = Counter[str]()
+        self.excused = Counter[str]()
+        self.unsteady = Counter[str]()
+        """Kinds of differences that did not repeat."""
+        self._kafka, self._nebula, self._memory, self._abreast = kafka, nebula, memory, abreast
+        self._seats, self._door = asyncio.Semaphore(abreast), asyncio.Lock()
+
+    @asynccontextmanager
+    async def _seat(self, program: Program) -> AsyncIterator[None]:
+        """A program that changes what all share takes all seats."""
+        taken = 0
+        try:
+            async with self._door:
+                for _ in range(self._abreast if alone(program) else 1):
+                    await self._seats.acquire()
+                    taken += 1
+            yield
+        finally:
+            for _ in range(taken):
+                self._seats.release()
+
+    async def plays(self, program: Program, careful: bool) -> tuple[Any, Any]:
+        """What it sees with Kafka, and with Nebula. Only a careful play asks Kafka again for what is remembered."""
+        async with self._seat(program):
+            ours = Stage(self._nebula, self.drivers, careful).play(program)
+            if not careful and (remembered := self._memory.recall(program)):
+                self.counts["plays of Kafka remembered"] += 1
+                return remembered, await ours
+            kafka, nebula = await asyncio.gather(Stage(self._kafka, self.drivers, careful).play(program), ours)
+        self._memory.keep(program, kafka)
+        return kafka, nebula
+
+    async def repeated(self, program: Program) -> Finding | None:
+        """A difference at one step, between each careful play with Kafka and each with Nebula."""
+        plays, findings = [], []
+        for _ in range(ROUNDS):
+            plays.append(await self.plays(program, True))
+            findings = [first_difference(program, kafka, nebula) for kafka, _ in plays for _, nebula in plays]
+            if not all(findings):
+                return None
+        return findings[0] if len({each.at for each in findings if each}) == 1 else None
+
+    async def judge(self, program: Program, known: Callable[[Finding], bool] = lambda _: False) -> Finding | None:
+        """The first difference that repeats, and that no row explains. One that is `known` is not repeated."""
+        kafka, nebula = await self.plays(program, False)
+        self.counts.update(programs=1, steps=len(nebula))
+        first = first_difference(program, kafka, nebula, self.excused)
+        if first is None or known(first):
+            return first
+        if (finding := await self.repeated(program)) is None:
+            self.unsteady[first.kind] += 1
+        return finding
+
+    async def shrunk(self, program: Program, finding: Finding) -> tuple[Program, Finding]:
+        """A program with the same kind of difference, from which no step and no argument can be taken."""
+        whole = program, finding
+
+        async def shows(smaller: Program) -> bool:
+            nonlocal program, finding
+            found = first_difference(smaller, *await self.plays(smaller, False))
+            if found is None or found.kind != finding.kind:
+                return False
+            program, finding = smaller[: found.at + 1], found
+            return True
+
+        program = program[: finding.at + 1]
+        for size in (8, 4, 2, 1, 1):
+            for end in range(len(program) - 1, 0, -size):
+                if end < len(program):
+                    await shows(program[: max(0, end - size)] + program[end:])
+        passed = 0
+        while (smaller := next((each for n, each in enumerate(simpler(program)) if n >= passed), None)) is not None:
+            passed += not await shows(smaller)
+        again = await self.repeated(program)
+        return (program, again) if again else whole
+
+    async def judge_all(self, programs: Iterable[tuple[str, Program]], found: Callable[[str, Program, Finding], None]) -> Counter[str]:
+        """Judge programs with names, and tell `found` the first of each kind of difference, shrunk. Returns how often each kind came."""
+        kinds, left = Counter[str](), _alone_together(programs)
+
+        async def work() -> None:
+            for name, program in left:
+                if finding := await self.judge(program, lambda first: first.kind in kinds):
+                    kinds[finding.kind] += 1
+                    if kinds[finding.kind] == 1:
+                        found(name, *await self.shrunk(program, finding))
+
+        async with asyncio.TaskGroup() as workers:
+            for _ in range(self._abreast):
+                workers.create_task(work())
+        return kinds
+
+
+def _alone_together(programs: Iterable[tuple[str, Program]]) -> Iterator[tuple[str, Program]]:
+    """Those that play alone wait for more of their kind: the seats are emptied once for all of them."""
+    waiting = []
+    for each in programs:
+        if alone(each[1]):
+            waiting.append(each)
+        else:
+            yield each
+        if len(waiting) == 20:
+            yield from waiting
+            waiting = []
+    yield from waiting
+
+
+class Brokers:
+    """An Apache Kafka and a Nebula of one node each, with their data in memory where the machine has a place for that."""
+
+    def __init__(self, stack: ExitStack, source: Path | None) -> None:
+        """`source` is a folder with another Nebula than this one."""
+        place = tempfile.mkdtemp(prefix="judge-", dir="/dev/shm" if _roomy("/dev/shm") else None)
+        stack.callback(shutil.rmtree, place, ignore_errors=True)
+        self.nebula = ProcessCluster(1, directory=place, settings=NEBULA, forked=False)
+        self.nebula.wrapper = ["env", f"PYTHONPATH={source.absolute()}"] if source else []
+        stack.callback(self.nebula.close, judge=False)
+        self.nebula.spawn("n1")
+        self.kafka = stack.enter_context(closing(KafkaBroker(more=KAFKA, place=place)))
+        self.nebula.wait_ready("n1")
+
+
+def _roomy(folder: str) -> bool:
+    return os.access(folder, os.W_OK) and shutil.disk_usage(folder).free > 2 << 30
+
+
+@contextmanager
+def brokers(source: Path | None = None) -> Iterator[Brokers]:
+    with ExitStack() as stack:
+        yield Brokers(stack, source)
+
+
+@asynccontextmanager
+async def court(both: Brokers, memory: Path | str = ":memory:", abreast: int = 24) -> AsyncIterator[Court]:
+    with closing(Memory(memory)) as remembered:
+        made = Court(both.kafka.address, both.nebula.client_address("n1"), remembered, abreast)
+        try:
+            await made.plays(OPENING, True)
+            yield made
+        finally:
+            await made.drivers.close()
+
+
+def processor_seconds(both: Brokers, judging: Court) -> Counter[str]:
+    """What each part has used so far."""
+
+    def used(pid: int) -> float:
+        return sum(map(int, Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[11:13])) / os.sysconf("SC_CLK_TCK")
+
+    clients = sum(used(each.pid) for each in judging.drivers.processes.values())
+    return Counter(Kafka=used(both.kafka.pid), Nebula=used(both.nebula.processes["n1"].pid), player=time.process_time(), clients=clients)
+
+
+def kept() -> list[tuple[str, Program]]:
+    """The programs that once showed a fault."""
+    return [(path.stem, parsed(path.read_text())) for path in sorted(KEPT.glob("*.txt"))]

@@ -1,0 +1,213 @@
+"""One play of a program against one broker: its connections, its names, and answers in a form that two brokers can agree on."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import json
+import secrets
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from typing import Any
+
+from nebula import wire
+from nebula.ports import HostPort
+
+Body = dict[str, Any]
+STEPS: dict[str, Callable[..., Awaitable[Any]]] = {}
+ERRORS = {code: name for name, code in vars(wire.errors).items() if name.isupper()}
+TRY_AGAIN = {5, 6, 14, 15, 16, 51}
+"""A leader or a coordinator is not ready, or still ends a transaction: every client asks again, and no program sees it."""
+UNSEEN = {
+    "throttle_time_ms", "error_message", "acknowledge_error_message", "batch_index_error_message", "leader_epoch", "current_leader",
+    "node_endpoints", "client_host", "coordinator_epoch", "diverging_epoch", "snapshot_id", "brokers", "cluster_id", "controller_id",
+}  # fmt: skip
+"""Words for people, and what tells of the cluster's own build."""
+LITERAL = ("", ".", "..", "__consumer_offsets")
+"""Names that mean something as they are. All others get the play's prefix."""
+ANSWER_S = 60.0
+
+
+def step(function: Callable[..., Awaitable[Any]]) -> Callable[..., Awaitable[Any]]:
+    """Programs may call this function by its name."""
+    STEPS[function.__name__] = function
+    return function
+
+
+def codes(answer: Any) -> Iterator[int]:
+    """All error codes in an answer, but for 0."""
+    for name, value in answer.items():
+        if value and name.endswith("error_code"):
+            yield value
+        elif value and value.__class__ is list and value[0].__class__ is dict:
+            for row in value:
+                yield from codes(row)
+
+
+def error_name(code: int) -> str:
+    return ERRORS.get(code, str(code))
+
+
+class Line:
+    """One connection, made when it is first needed, with one request at a time."""
+
+    def __init__(self, address: HostPort) -> None:
+        self._address = address
+        self._streams: tuple[asyncio.StreamReader, asyncio.StreamWriter] | None = None
+        self._turn = asyncio.Lock()
+
+    async def call(self, name: str, version: int, body: Body) -> Body:
+        """:raises EOFError, OSError: the broker closed the connection, or did not answer."""
+        key = wire.NUMBERS[name]
+        async with self._turn:
+            try:
+                async with asyncio.timeout(ANSWER_S):
+                    self._streams = self._streams or await asyncio.open_connection(*self._address)
+                    reader, writer = self._streams
+                    writer.write(b"".join(wire.encode_request(key, version, 1, "judge", body)))
+                    frame = await reader.readexactly(int.from_bytes(await reader.readexactly(4), "big"))
+            except BaseException:
+                self.close()
+                raise
+        return wire.decode_response(key, version, memoryview(frame))[1]
+
+    def close(self) -> None:
+        if self._streams:
+            self._streams[1].close()
+        self._streams = None
+
+
+class Stage:
+    """What a program knows of one broker. Its names are its own, so that many programs share the broker."""
+
+    def __init__(self, address: HostPort, drivers: Any, careful: bool) -> None:
+        """A `careful` play leaves the broker time for what it does after it has answered."""
+        self.address, self.drivers, self.careful = address, drivers, careful
+        self.prefix = f"j{secrets.token_hex(5)}-"
+        self.began_ms = int(time.time()) * 1000 - 60_000
+        """Records have times relative to this one. It is past, so that a time that a broker sets is none of them."""
+        self.lines: list[Line] = []
+        self.line = self.new_line()
+        self.aliases: dict[Any, str] = {}
+        """What stands for an id that a broker or chance has chosen."""
+        self.topic_ids: dict[str, bytes] = {}
+        """The last id of each topic. A program remembers it when the topic is deleted."""
+        self.partitions: dict[str, int] = {}
+        """Of the topics that exist."""
+        self.producers: dict[str, Any] = {}
+        self.members: dict[tuple[str, str], Any] = {}
+        self.ending: set[str] = set()
+        """Transactional ids whose partitions may not have heard the end yet."""
+        self.undo: dict[Any, Callable[[], Awaitable[Any]]] = {}
+        """What leaves the broker as it was found. It is done from the last to the first."""
+        self.over = False
+        """Chance has decided something that later steps would see."""
+
+    def new_line(self) -> Line:
+        self.lines.append(Line(self.address))
+        return self.lines[-1]
+
+    def name(self, short: str) -> str:
+        return short if short in LITERAL else self.prefix + short
+
+    def topic(self, short: str, field: str = "name") -> Body:
+        """A topic in a request, by name and by id: the version takes the one that it has."""
+        unknown = hashlib.sha256(self.name(short).encode()).digest()[:16]
+        self.aliases[unknown] = short
+        return {field: self.name(short), "topic_id": self.topic_ids.get(short, unknown)}
+
+    async def tries(self, seconds: float = 5.0) -> AsyncIterator[None]:
+        """Turns of a loop that waits for something, with growing pauses."""
+        deadline, pause = time.monotonic() + seconds * (4 if self.careful else 1), 0.004
+        yield
+        while time.monotonic() < deadline:
+            await asyncio.sleep(pause)
+            pause = min(pause * 2, 0.25)
+            yield
+
+    async def pause(self) -> None:
+        """Leave the broker time for something that no request can ask about."""
+        await asyncio.sleep(0.4 if self.careful else 0.05)
+
+    async def call(self, name: str, version: int, body: Body, line: Line | None = None) -> Body:
+        """The answer, after those that say to try again."""
+        async for _ in self.tries():
+            answer = await (line or self.line).call(name, version, body)
+            if TRY_AGAIN.isdisjoint(codes(answer)):
+                break
+        return answer
+
+    async def ask(self, name: str, version: int, body: Body, *unseen: str) -> Any:
+        """What a program sees of the answer."""
+        return self.plain(await self.call(name, version, body), *unseen)
+
+    def plain(self, value: Any, *unseen: str) -> Any:
+        """JSON without the play's own names and ids, in an order of ours: Kafka's is a hash map's. No error is no field."""
+        if isinstance(value, dict):
+            seen = {}
+            for name, inner in value.items():
+                if name.endswith("error_code"):
+                    seen |= {name.removesuffix("_code"): error_name(inner)} if inner else {}
+                elif name == "producer_id":
+                    seen[name] = self.aliases.get(inner, "another") if inner >= 0 else inner
+                elif name not in UNSEEN and name not in unseen:
+                    seen[name] = self.plain(inner, *unseen)
+            return seen
+        if isinstance(value, list):
+            return sorted((self.plain(item, *unseen) for item in value), key=_order)
+        if isinstance(value, str):
+            return self.aliases.get(value) or value.replace(self.prefix, "")
+        if isinstance(value, bytes | memoryview):
+            return self.aliases.get(bytes(value), "some" if any(value) else "none")
+        return value
+
+    def time(self, ms: int) -> int | str:
+        """A record's time, as the program gave it."""
+        since = ms - self.began_ms
+        return "none" if ms == -1 else "the broker's" if 60_000 <= since < 3_000_000 else since
+
+    async def settle(self) -> None:
+        """Wait until the partitions have heard how transactions ended."""
+        async for _ in self.tries():
+            if not self.ending:
+                return
+            ids = [self.name(each) for each in self.ending]
+            rows = (await self.call("DescribeTransactions", 0, {"transactional_ids": ids}))["transaction_states"]
+            self.ending = {self.plain(row["transactional_id"]) for row in rows if "Prepare" in row["transaction_state"]}
+            if not self.ending:
+                return
+
+    async def play(self, program: Any) -> list[Any]:
+        """What each step saw."""
+        seen = []
+        try:
+            for name, arguments in program:
+                if self.over:
+                    break
+                try:
+                    if name != "end":  # it decides by itself, since the next end may follow at once
+                        await self.settle()
+                    seen.append(await STEPS[name](self, **arguments))
+                except TimeoutError:
+                    seen.append("no answer")
+                except (EOFError, OSError):
+                    seen.append("the connection was closed")
+                if self.careful and name != "end":
+                    await asyncio.sleep(0.03)
+            for undo in reversed(list(self.undo.values())):
+                try:
+                    await undo()
+                except (EOFError, OSError):
+                    pass  # what is left has this play's names, and disturbs no other
+        finally:
+            for line in self.lines:
+                line.close()
+        return json.loads(json.dumps(seen))
+
+
+def _order(item: Any) -> Any:
+    """Rows are sorted by what names them, before anything that may differ."""
+    if not isinstance(item, dict):
+        return str(item)
+    names = ("group_id", "name", "topic", "topic_name", "topic_id", "partition_index", "member_id", "producer_id")
+    return str([item.get(name) for name in names]) + json.dumps(item, sort_keys=True)
