@@ -55,16 +55,16 @@ async def take(
         failed, part = await _send(stage, worker, "ShareFetch", max_wait_ms=500 if stage.careful else 40, **wishes)
         if failed or part.get("acquired_records"):
             break
-    runs: list[list[int]] = []
-    for row in part.get("acquired_records", ()):
-        if runs and runs[-1][1:] == [row["first_offset"] - 1, row["delivery_count"]]:
-            runs[-1][1] = row["last_offset"]
-        else:
-            runs.append([row["first_offset"], row["last_offset"], row["delivery_count"]])
-    given = [offset for first, last, _ in runs for offset in range(first, last + 1)]
+    rows = part.get("acquired_records", ())
+    deliveries = {at: row["delivery_count"] for row in rows for at in range(row["first_offset"], row["last_offset"] + 1)}
+    given = [row[0] for row in records_of(stage, part.get("records")) if row[0] in deliveries and row[1] not in ("commit", "abort")]
+    if gaps := sorted(set(deliveries) - set(given)):  # a client answers for offsets without a record, and its program never sees them
+        batches = [{"first_offset": at, "last_offset": at, "acknowledge_types": [ANSWERS["gap"]]} for at in gaps]
+        failed += (await _send(stage, worker, "ShareAcknowledge", batches))[0]
+        if not given and not failed:
+            return await take(stage, who, group, topic, most, strict, then)
     worker.queue.held = given or worker.queue.held
-    records = [row[0] for row in records_of(stage, part.get("records")) if row[0] in given]
-    seen = {"errors": failed, "first, last, deliveries": runs, "without a record": sorted(set(given) - set(records))}
+    seen = {"errors": failed, "offset, deliveries": [[at, deliveries[at]] for at in given]}
     return {**seen, "then": await answer(stage, who, group, [then])} if then and given else seen
 
 
