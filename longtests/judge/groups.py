@@ -26,7 +26,8 @@ DESCRIPTIONS = {
 OWN_CHOICE = (
     "group_epoch", "assignment_epoch", "member_epoch", "assignment", "target_assignment", "member_assignment", "member_metadata",
 )  # fmt: skip
-AT_ONCE = {"streams.initial.rebalance.delay.ms": "0", "streams.assignment.interval.ms": "0"}
+AT_ONCE = {kind: {f"{kind}.assignment.interval.ms": "0"} for kind in BEATS}
+AT_ONCE["streams"]["streams.initial.rebalance.delay.ms"] = "0"
 
 
 @dataclass
@@ -161,10 +162,14 @@ async def _turn(stage: Stage, member: Member) -> bool:
     return not member.error and before == (member.epoch, member.owned)
 
 
-def _all_read(stage: Stage, members: Sequence[Member]) -> bool:
+async def _assigned_all(stage: Stage, group: str) -> bool:
     """Is there nothing more to wait for? Some groups assign after they have answered."""
-    if any(each.kind == "classic" or each.status for each in members):
+    members = _members(stage, group)
+    kinds = {each.kind for each in members} - {"classic"}
+    if not kinds or any(each.status for each in members):
         return True
+    if len(members) > 1 and (await describe_group(stage, group, min(kinds))).get("group_state") in ("Assigning", "Reconciling"):
+        return False
     read = {place for each in members for place in each.owned}
     return bool(read) if any(each.pattern for each in members) else read == _places(stage, [t for m in members for t in m.topics])
 
@@ -177,7 +182,7 @@ async def rest(stage: Stage, group: str = "g", seconds: float = 3.0) -> Any:
         for _ in range(3):
             if quiet := all([await _turn(stage, each) for each in _members(stage, group)]):
                 break
-        if quiet and _all_read(stage, _members(stage, group)):
+        if quiet and await _assigned_all(stage, group):
             break
     members = _members(stage, group)
     for each in members:
@@ -196,6 +201,12 @@ async def _delete(stage: Stage, group: str) -> None:
     for member in _members(stage, group):
         await leave(stage, member.who, group, for_good=True)
     await delete_group(stage, group)
+
+
+async def _hurry(stage: Stage, group: str, kind: str) -> None:
+    """The group shall assign without a pause, so that no program waits for it."""
+    if kind in AT_ONCE and not any(each.group == group and each.kind == kind for each in stage.members.values()):
+        await configure(stage, "group", group, AT_ONCE[kind])
 
 
 def _new_member(stage: Stage, who: str, group: str, kind: str, topics: Sequence[str], static: bool, assignor: Any) -> Member:
@@ -221,8 +232,7 @@ async def join(
     else:
         if member and not member.error and not static:
             await leave(stage, who, group, for_good=True)
-        if kind == "streams" and ("group", group) not in stage.undo:
-            await configure(stage, "group", group, AT_ONCE)
+        await _hurry(stage, group, kind)
         before, fresh = member, _new_member(stage, who, group, kind, topics, static and kind != "share", assignor)
         await _turn(stage, fresh)
         if fresh.joining and before and not before.error:
@@ -240,8 +250,9 @@ async def join(
 async def subscribe_by_pattern(stage: Stage, pattern: str = "@.*") -> Any:
     """What the one member of a new group gets. In the pattern, "@" stands for the play's prefix."""
     group = f"pattern{len(stage.members)}"
+    await _hurry(stage, group, "consumer")
     _new_member(stage, "m", group, "consumer", [], False, None).pattern = pattern.replace("@", stage.prefix)
-    return await rest(stage, group, 0.5)
+    return await rest(stage, group, 1)
 
 
 @step

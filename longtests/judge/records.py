@@ -180,11 +180,15 @@ async def read(
 ) -> Any:  # fmt: skip
     part = {"partition": partition, "fetch_offset": offset, "partition_max_bytes": most}
     body = {"isolation_level": int(committed), "topics": [{**stage.topic(topic, "topic"), "partitions": [part]}]}
-    (row,) = (await stage.call("Fetch", v, body))["responses"][0]["partitions"]
-    seen, found = stage.plain(row, "records", "aborted_transactions"), records_of(stage, row["records"])
-    # A broker may name more aborted transactions than the records need.
-    aborted = [each for each in row["aborted_transactions"] or () if found and each["first_offset"] <= found[-1][0]]
-    return {**seen, "records": found, "aborted": stage.plain(aborted)}
+    found, aborted = [], {}
+    while True:  # how much one answer holds is the broker's choice
+        (row,) = (await stage.call("Fetch", v, body))["responses"][0]["partitions"]
+        found += (more := records_of(stage, row["records"]))
+        # A broker may name more aborted transactions than the records need.
+        aborted |= {each["first_offset"]: each for each in row["aborted_transactions"] or () if more and each["first_offset"] <= more[-1][0]}
+        if not more or most == 1 or more[-1][0] + 1 >= row["last_stable_offset" if committed else "high_watermark"]:
+            return {**stage.plain(row, "records", "aborted_transactions"), "records": found, "aborted": stage.plain([*aborted.values()])}
+        part["fetch_offset"] = more[-1][0] + 1
 
 
 @step

@@ -62,7 +62,7 @@ async def create(
         return {"error": error_name(made["error_code"])}
     if not check:
         await await_topic(stage, topic)
-    return {"partitions": made.get("num_partitions"), "configs": _chosen(made.get("configs") or ())}
+    return {"partitions": made.get("num_partitions"), "configs": sorted(_chosen(made.get("configs") or ()))}
 
 
 @step
@@ -165,13 +165,19 @@ async def configure(
         return stage.plain(answer)["responses"][0]
     if kind != "topic":
         stage.undo[kind, name] = lambda: _forget_configs(stage, resource)
-    async for _ in stage.tries(0.05):  # Kafka's broker hears of it after its controller has answered
-        chosen = _chosen((await _configs(stage, resource, list(configs) or None))["configs"])
-        if (how == "delete" and not chosen) or (how in ("set", "replace") and chosen == configs):
+    wanted = {} if how == "delete" else {key: value for key, value in configs.items() if value is not None}
+    # Kafka's broker hears of it after its controller has answered. Of a list that is edited, only the broker knows the result.
+    async for _ in stage.tries(0.2 if how in ("append", "subtract") else 1):
+        chosen = _chosen((await _configs(stage, resource, None if how == "replace" else list(configs) or None))["configs"])
+        if _spelt(chosen) == _spelt(wanted):
             break
     if kind == "cluster":
         await stage.pause()
     return {"configs": chosen}
+
+
+def _spelt(configs: Mapping[str, Any]) -> dict[str, str]:
+    return {name: str(value).replace(" ", "").lower().removesuffix(".0") for name, value in configs.items()}
 
 
 async def _forget_configs(stage: Stage, resource: Body) -> None:
