@@ -13,6 +13,7 @@ import time
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from contextlib import ExitStack, asynccontextmanager, closing, contextmanager
+from itertools import islice
 from pathlib import Path
 from typing import Any
 
@@ -136,28 +137,28 @@ class Court:
             self.unsteady[first.kind] += 1
         return finding
 
-    async def shrunk(self, program: Program, finding: Finding) -> tuple[Program, Finding]:
+    async def shrunk(self, program: Program, finding: Finding, careful: bool = False) -> tuple[Program, Finding]:
         """A program with the same kind of difference, from which no step and no argument can be taken."""
-        whole = program, finding
+        whole = program = program[: finding.at + 1]
 
         async def shows(smaller: Program) -> bool:
-            nonlocal program, finding
-            found = first_difference(smaller, *await self.plays(smaller, False))
+            nonlocal program
+            found = await self.repeated(smaller) if careful else first_difference(smaller, *await self.plays(smaller, False))
             if found is None or found.kind != finding.kind:
                 return False
-            program, finding = smaller[: found.at + 1], found
+            program = smaller[: found.at + 1]
             return True
 
-        program = program[: finding.at + 1]
-        for size in (8, 4, 2, 1, 1):
+        for size in (64, 8, 3, 1, 1):
             for end in range(len(program) - 1, 0, -size):
                 if end < len(program):
-                    await shows(program[: max(0, end - size)] + program[end:])
+                    await shows(program[: max(size > 1, end - size)] + program[end:])
         passed = 0
-        while (smaller := next((each for n, each in enumerate(simpler(program)) if n >= passed), None)) is not None:
+        while smaller := next(islice(simpler(program), passed, None), None):
             passed += not await shows(smaller)
-        again = await self.repeated(program)
-        return (program, again) if again else whole
+        if again := await self.repeated(program):
+            return program, again
+        return (whole, finding) if careful else await self.shrunk(whole, finding, True)  # chance has misled it
 
     async def judge_all(self, programs: Iterable[tuple[str, Program]], found: Callable[[str, Program, Finding], None]) -> Counter[str]:
         """Judge programs with names, and tell `found` the first of each kind of difference, shrunk. Returns how often each kind came."""

@@ -161,7 +161,7 @@ class Author:
         return str(self.mostly("a", "b"))
 
     def any_topic(self) -> str:
-        return str(self.mostly(self.one("a", "b"), "a.b", "a_b", "a b", "", ".", "..", "n" * 237, "n" * 238))
+        return str(self.mostly(self.one("a", "b"), "a.b", "a_b", "a b", "", ".", "..", "the longest", "too long"))
 
     def place(self) -> dict[str, Any]:
         return {"topic": self.topic(), "partition": self.mostly(0, 1, 1, 1, 7, -1)}

@@ -25,6 +25,8 @@ UNSEEN = {
 """Words for people, and what tells of the cluster's own build."""
 LITERAL = ("", ".", "..", "__consumer_offsets")
 """Names that mean something as they are. All others get the play's prefix."""
+LONG = {"the longest": "n" * 237, "too long": "n" * 238}
+"""With the prefix they are at the bound of a topic's name, and beyond."""
 ANSWER_S = 60.0
 
 
@@ -88,7 +90,7 @@ class Stage:
         """Records have times relative to this one. It is past, so that a time that a broker sets is none of them."""
         self.lines: list[Line] = []
         self.line = self.new_line()
-        self.aliases: dict[Any, str] = {}
+        self.aliases: dict[Any, str] = {self.name(short): short for short in LONG}
         """What stands for an id that a broker or chance has chosen."""
         self.topic_ids: dict[str, bytes] = {}
         """The last id of each topic. A program remembers it when the topic is deleted."""
@@ -108,7 +110,7 @@ class Stage:
         return self.lines[-1]
 
     def name(self, short: str) -> str:
-        return short if short in LITERAL else self.prefix + short
+        return short if short in LITERAL else self.prefix + LONG.get(short, short)
 
     def topic(self, short: str, field: str = "name") -> Body:
         """A topic in a request, by name and by id: the version takes the one that it has."""

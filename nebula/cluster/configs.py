@@ -112,9 +112,7 @@ def _several(definition: Definition, text: str) -> str:
     words = [word.strip() for word in text.split(",")] if text else []
     for word in words if definition.choices else ():
         _chosen(definition, word)
-    if len(set(words)) != len(words):
-        raise ValueError("names a value twice")
-    return ",".join(words)
+    return ",".join(dict.fromkeys(words))
 
 
 _PARSERS: dict[str, Callable[[Definition, str], ConfigValue]] = {

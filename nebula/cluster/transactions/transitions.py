@@ -220,7 +220,7 @@ def end(
         raise _busy()  # it has its next epoch since the decision, and ends a transaction of which nothing was taken yet
     if commit:
         raise TransactionRefused(errors.INVALID_TXN_STATE, "there is no transaction to commit")
-    return complete(_decide(known, commit, fresh_id, now_ms, next_epoch), now_ms)
+    return complete(_decide(replace(known, started_ms=now_ms), commit, fresh_id, now_ms, next_epoch), now_ms)
 
 
 def _ended_before(row: Transaction, asker: ProducerEpoch) -> bool:

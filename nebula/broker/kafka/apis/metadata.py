@@ -83,7 +83,7 @@ class _Answer:
 
     async def named(self, topics: list[bodies.MetadataRequestTopics]) -> bodies.MetadataAnswer | None:
         """Named topics: have them created, wait if that makes the answer better, and tell."""
-        wants = [_want(row) for row in topics]
+        wants = list(dict.fromkeys(map(_want, topics)))
         await self._known()
         refused = await self._refused(wants)
         seen = [want for want in wants if want not in refused]

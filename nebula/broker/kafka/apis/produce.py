@@ -60,6 +60,8 @@ if TYPE_CHECKING:
 
 WITH_START = ("invalid_record", "invalid_timestamp", "unsupported_codec")
 """Refusals that say where the log starts, as Kafka's do: they come from its log, the others from before it."""
+OF_THE_TOPIC = ("invalid_record", "invalid_timestamp", "too_large")
+"""Refusals of batches that another topic might take."""
 ZSTD, ZSTD_SINCE = 4, 7
 """The codec, and the first version whose clients know it."""
 ENDPOINTS, IDS = 10, 13
@@ -261,7 +263,23 @@ class ProduceApi:
         except NebulaError as error:
             if isinstance(error, ProducerError) or (isinstance(error, RefusedBatch) and error.reason in WITH_START):
                 row["log_start_offset"] = replica.log_start
-            raise
+            if not (isinstance(error, RefusedBatch) and self._joins(call, replica, topic, part, row, error)):
+                raise
+
+    def _joins(
+        self, call: _Produce, replica: Replica, topic: Topic, part: bodies.ProduceRequestPartitionData,
+        row: bodies.ProduceAnswerPartitionResponses, error: RefusedBatch,
+    ) -> bool:  # fmt: skip
+        """Refuse a transaction's batch only after its coordinator was asked, as Kafka does. False if it belongs to none.
+
+        So a fenced producer hears that first, and one that goes on without the batch has a transaction to commit.
+        """
+        header, name = header_of(part["records"]), call.body["transactional_id"]
+        if not (name and header and header.is_transactional and call.body["acks"] and error.reason in OF_THE_TOPIC):
+            return False
+        refuse, place = partial(call.waiter(replica, row, header), -1), TopicPartition(topic.name, part["index"])
+        self.transactional.take(replica, place, name, header, call.version, partial(refuse, error), refuse)
+        return True
 
     def _put(
         self,
