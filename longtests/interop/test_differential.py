@@ -13,6 +13,7 @@ from longtests.interop.cases.base import Answers, Case
 from longtests.interop.kafka_broker import KafkaBroker
 from nebula.testing.processes import ProcessCluster
 from nebula.testing.wireclient import WireClient
+from nebula.wire.differences import DIFFERENCES
 
 DIFFERS = {
     "throttle_time_ms", "cluster_id", "topic_id", "host", "port", "error_message", "leader_epoch", "controller_id",
@@ -99,6 +100,9 @@ class DifferentialTests(SynchronousTestCase):
                     found[case[0]] = f"\n  Kafka:  {right}\n  Nebula: {ours}"
         unexpected = "".join(f"\n{name}{text}" for name, text in found.items() if name not in accepted)
         self.assertFalse(unexpected, unexpected)
+        self.assertEqual(
+            set(accepted.values()) - {row.name for row in DIFFERENCES}, set(), "these are no rows of the table"
+        )
         self.assertEqual(set(accepted) - set(found), set(), "these are the same by now: take them off the list")
 
 

@@ -17,6 +17,7 @@ import sys
 import tempfile
 import time
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
 from longtests.judge.court import KEPT, Brokers, brokers, court, processor_seconds
@@ -25,12 +26,16 @@ from longtests.judge.verdicts import Finding
 
 
 def _arguments() -> argparse.Namespace:
-    given = argparse.ArgumentParser("python -m longtests.judge", description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
+    given = argparse.ArgumentParser(
+        "python -m longtests.judge", description=__doc__, formatter_class=argparse.RawTextHelpFormatter
+    )
     given.add_argument("named", nargs="*", metavar="SEED or FILE", help="play these")
     given.add_argument("--programs", type=int, help="how many seeds to play (300, or with --hours no limit)")
     given.add_argument("--hours", type=float, help="begin no program after this time")
     given.add_argument("--first", type=int, help="the first seed")
-    given.add_argument("--keep", metavar="NAME", help="write what one seed or file shows to longtests/judge/kept/NAME.txt")
+    given.add_argument(
+        "--keep", metavar="NAME", help="write what one seed or file shows to longtests/judge/kept/NAME.txt"
+    )
     given.add_argument("--show", action="store_true", help="print each step of the named programs with what it saw")
     given.add_argument("--source", type=Path, help="a folder with the Nebula to judge, such as an earlier commit")
     given.add_argument("--abreast", type=int, default=24, help="how many programs play at a time (24)")
@@ -44,7 +49,9 @@ def _arguments() -> argparse.Namespace:
     if chosen.abreast < 1:
         given.error("--abreast is at least 1")
     try:
-        chosen.named = [(each, program_of(int(each)) if each.isdigit() else parsed(Path(each).read_text())) for each in chosen.named]
+        chosen.named = [
+            (each, program_of(int(each)) if each.isdigit() else parsed(Path(each).read_text())) for each in chosen.named
+        ]
     except (OSError, ValueError) as wrong:
         given.error(str(wrong))
     return chosen
@@ -56,7 +63,7 @@ def _drawn(chosen: argparse.Namespace) -> Iterator[tuple[str, Program]]:
     for seed in itertools.islice(itertools.count(first), chosen.programs or (None if chosen.hours else 300)):
         if time.monotonic() > deadline:
             return
-        if (seed - first) % 500 == 0:
+        if (seed - first) % 250 == 0:
             print(f"# {time.strftime('%T')} seed {seed}", flush=True)
         yield str(seed), program_of(seed)
 
@@ -67,21 +74,34 @@ async def _sit(both: Brokers, chosen: argparse.Namespace) -> bool:
     def found(name: str, program: Program, finding: Finding) -> None:
         print(f"\n# {name}: {finding.kind}\n{written(program)}{finding}", flush=True)
         if chosen.keep:
-            (KEPT / f"{chosen.keep}.txt").write_text(f"# Kafka's answer to the last step: {finding.whole[0]}\n{written(program)}")
+            (KEPT / f"{chosen.keep}.txt").write_text(
+                f"# Kafka's answer to the last step: {finding.whole[0]}\n{written(program)}"
+            )
 
-    async with court(both, chosen.memory, chosen.abreast) as judging:
+    async with court(both.kafka.address, both.nebula.client_address("n1"), chosen.memory, chosen.abreast) as judging:
         for _, program in chosen.named if chosen.show else ():
             for step, kafka, nebula in zip(program, *await judging.plays(program, True), strict=False):
-                print(step, f"#   {kafka}" if kafka == nebula else f"#   Kafka:  {kafka}\n#   Nebula: {nebula}", sep="\n")
+                print(
+                    step, f"#   {kafka}" if kafka == nebula else f"#   Kafka:  {kafka}\n#   Nebula: {nebula}", sep="\n"
+                )
         began, before = time.monotonic(), processor_seconds(both, judging)
-        kinds = await judging.judge_all(chosen.named or _drawn(chosen), found)
+        judged = asyncio.create_task(judging.judge_all(chosen.named or _drawn(chosen), found))
+        for end in (signal.SIGINT, signal.SIGTERM):
+            asyncio.get_running_loop().add_signal_handler(end, judged.cancel)
+        with suppress(asyncio.CancelledError):
+            await judged
+        kinds = judging.differing
         seconds, used = time.monotonic() - began, processor_seconds(both, judging) - before
     played = max(1, judging.counts["programs"])
     for title, counts in (("explained", judging.excused), ("did not repeat", judging.unsteady), ("DIFFERS", kinds)):
         print(*(f"# {title}: {number} × {kind}\n" for kind, number in counts.most_common()), sep="", end="")
-    print("#", ", ".join(f"{number} {name}" for name, number in judging.counts.items()), f"in {seconds:.0f} s:", end=" ")
+    print(
+        "#", ", ".join(f"{number} {name}" for name, number in judging.counts.items()), f"in {seconds:.0f} s:", end=" "
+    )
     parts = ", ".join(f"{name} {1000 * each / played:.0f}" for name, each in used.items())
-    print(f"{3600 * played / seconds:.0f} programs an hour, {1000 * used.total() / played:.0f} ms of processor each ({parts})")
+    print(
+        f"{3600 * played / seconds:.0f} programs an hour, {1000 * used.total() / played:.0f} ms of processor each ({parts})"
+    )
     if chosen.keep and not kinds:
         print("# nothing differs, so nothing is kept")
     return not kinds

@@ -50,7 +50,9 @@ class Drivers:
         async with self._starting:
             if language not in self.processes:
                 argv, pipe = await asyncio.to_thread(_command, language), asyncio.subprocess.PIPE
-                self.processes[language] = await asyncio.create_subprocess_exec(*argv, stdin=pipe, stdout=pipe, limit=1 << 24)
+                self.processes[language] = await asyncio.create_subprocess_exec(
+                    *argv, stdin=pipe, stdout=pipe, limit=1 << 24
+                )
                 self._listeners.append(asyncio.create_task(self._listen(self.processes[language])))
         if self.processes[language].returncode is not None:
             raise RuntimeError(f"the driver for {client} has ended with {self.processes[language].returncode}")
@@ -84,7 +86,11 @@ class Drivers:
 def _command(language: str) -> list[str]:
     if language == "java":
         return java_programs.program(java_programs.with_program("Driver"), "Driver")
-    return [go_program.program("driver")] if language == "franz-go" else [sys.executable, "-m", "longtests.judge.python_driver"]
+    return (
+        [go_program.program("driver")]
+        if language == "franz-go"
+        else [sys.executable, "-m", "longtests.judge.python_driver"]
+    )
 
 
 class User:
@@ -104,7 +110,10 @@ class User:
         return await stage.drivers.order(self._client, do=what, **where, **more)
 
     async def send(self, count: int, keys: bool = True, size: int = 0, wait: bool = True) -> Any:
-        rows = [[f"k{n}" if keys else None, f"{len(self.seen)}" + "." * size, self._stage.began_ms + n] for n in range(count)]
+        rows = [
+            [f"k{n}" if keys else None, f"{len(self.seen)}" + "." * size, self._stage.began_ms + n]
+            for n in range(count)
+        ]
         return await self.do("send", records=rows, wait=wait)
 
     async def __aenter__(self) -> User:
@@ -119,7 +128,9 @@ class User:
 
 
 @step
-async def client_create(stage: Stage, client: str = "java", topic: str = "a", configs: Mapping[str, str] = NOTHING) -> Any:
+async def client_create(
+    stage: Stage, client: str = "java", topic: str = "a", configs: Mapping[str, str] = NOTHING
+) -> Any:
     async with User(stage, client, topic) as user:
         await user.do("create", configs=dict(configs))
         await await_topic(stage, topic)
@@ -140,7 +151,9 @@ async def client_publish(
 
 
 @step
-async def client_transact(stage: Stage, client: str = "java", topic: str = "a", ends: Sequence[str] = ("commit",)) -> Any:
+async def client_transact(
+    stage: Stage, client: str = "java", topic: str = "a", ends: Sequence[str] = ("commit",)
+) -> Any:
     """One transaction after the other: "commit", "abort", "drop" (an abort that waits for no record), "lose" (another takes over)."""
     if topic not in stage.partitions:
         return None
@@ -160,7 +173,10 @@ async def client_transact(stage: Stage, client: str = "java", topic: str = "a", 
         stage.over = True
     if stage.over:
         await stage.settle()
-        return [user.seen, [row[1:] if isinstance(row, list) else row for row in await client_read(stage, client, topic, True)]]
+        return [
+            user.seen,
+            [row[1:] if isinstance(row, list) else row for row in await client_read(stage, client, topic, True)],
+        ]
     return user.seen
 
 
@@ -181,7 +197,9 @@ async def client_read(stage: Stage, client: str = "java", topic: str = "a", comm
 
 
 @step
-async def client_consume(stage: Stage, client: str = "java", topic: str = "a", protocol: str = "classic", commit: bool = True) -> Any:
+async def client_consume(
+    stage: Stage, client: str = "java", topic: str = "a", protocol: str = "classic", commit: bool = True
+) -> Any:
     """A member joins a group, reads what the group has not read, commits or not, and leaves."""
     stage.undo.setdefault("readers", lambda: groups.delete_group(stage, "readers"))
     found = await _read(stage, client, topic, True, group=stage.name("readers"), protocol=protocol, commit=commit)

@@ -12,7 +12,7 @@ import tempfile
 import time
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator
-from contextlib import ExitStack, asynccontextmanager, closing, contextmanager
+from contextlib import ExitStack, asynccontextmanager, closing, contextmanager, suppress
 from itertools import islice
 from pathlib import Path
 from typing import Any
@@ -60,7 +60,9 @@ class Memory:
 
     def __init__(self, path: Path | str) -> None:
         self._file = sqlite3.connect(path, isolation_level=None)
-        self._file.executescript("PRAGMA synchronous=OFF; CREATE TABLE IF NOT EXISTS plays (program BLOB PRIMARY KEY, seen TEXT)")
+        self._file.executescript(
+            "PRAGMA synchronous=OFF; CREATE TABLE IF NOT EXISTS plays (program BLOB PRIMARY KEY, seen TEXT)"
+        )
         sources = [HERE / f"{name}.py" for name in ("stage", "topics", "records", "groups", "queues", "clients")]
         sources.append(HERE.parent / "interop" / "java" / "pom.xml")
         self._steps = hashlib.sha256(b"".join(each.read_bytes() for each in sources) + repr(KAFKA).encode()).digest()
@@ -86,6 +88,7 @@ class Court:
         self.drivers = Drivers()
         self.counts = Counter[str]()
         self.excused = Counter[str]()
+        self.differing = Counter[str]()
         self.unsteady = Counter[str]()
         """Kinds of differences that did not repeat."""
         self._kafka, self._nebula, self._memory, self._abreast = kafka, nebula, memory, abreast
@@ -143,7 +146,11 @@ class Court:
 
         async def shows(smaller: Program) -> bool:
             nonlocal program
-            found = await self.repeated(smaller) if careful else first_difference(smaller, *await self.plays(smaller, False))
+            found = (
+                await self.repeated(smaller)
+                if careful
+                else first_difference(smaller, *await self.plays(smaller, False))
+            )
             if found is None or found.kind != finding.kind:
                 return False
             program = smaller[: found.at + 1]
@@ -160,9 +167,11 @@ class Court:
             return program, again
         return (whole, finding) if careful else await self.shrunk(whole, finding, True)  # chance has misled it
 
-    async def judge_all(self, programs: Iterable[tuple[str, Program]], found: Callable[[str, Program, Finding], None]) -> Counter[str]:
-        """Judge programs with names, and tell `found` the first of each kind of difference, shrunk. Returns how often each kind came."""
-        kinds, left = Counter[str](), _alone_together(programs)
+    async def judge_all(
+        self, programs: Iterable[tuple[str, Program]], found: Callable[[str, Program, Finding], None]
+    ) -> None:
+        """Judge programs with names, and tell `found` the first of each kind of difference, shrunk."""
+        kinds, left = self.differing, _alone_together(programs)
 
         async def work() -> None:
             for name, program in left:
@@ -174,7 +183,6 @@ class Court:
         async with asyncio.TaskGroup() as workers:
             for _ in range(self._abreast):
                 workers.create_task(work())
-        return kinds
 
 
 def _alone_together(programs: Iterable[tuple[str, Program]]) -> Iterator[tuple[str, Program]]:
@@ -217,9 +225,11 @@ def brokers(source: Path | None = None) -> Iterator[Brokers]:
 
 
 @asynccontextmanager
-async def court(both: Brokers, memory: Path | str = ":memory:", abreast: int = 24) -> AsyncIterator[Court]:
+async def court(
+    kafka: HostPort, nebula: HostPort, memory: Path | str = ":memory:", abreast: int = 24
+) -> AsyncIterator[Court]:
     with closing(Memory(memory)) as remembered:
-        made = Court(both.kafka.address, both.nebula.client_address("n1"), remembered, abreast)
+        made = Court(kafka, nebula, remembered, abreast)
         try:
             await made.plays(OPENING, True)
             yield made
@@ -231,10 +241,19 @@ def processor_seconds(both: Brokers, judging: Court) -> Counter[str]:
     """What each part has used so far."""
 
     def used(pid: int) -> float:
-        return sum(map(int, Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[11:13])) / os.sysconf("SC_CLK_TCK")
+        with suppress(OSError):  # Ctrl-C has ended it too
+            return sum(map(int, Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[11:13])) / os.sysconf(
+                "SC_CLK_TCK"
+            )
+        return 0.0
 
     clients = sum(used(each.pid) for each in judging.drivers.processes.values())
-    return Counter(Kafka=used(both.kafka.pid), Nebula=used(both.nebula.processes["n1"].pid), player=time.process_time(), clients=clients)
+    return Counter(
+        Kafka=used(both.kafka.pid),
+        Nebula=used(both.nebula.processes["n1"].pid),
+        player=time.process_time(),
+        clients=clients,
+    )
 
 
 def kept() -> list[tuple[str, Program]]:

@@ -71,7 +71,10 @@ def _by_topic(places: Any) -> dict[str, list[int]]:
 
 def _assignment(stage: Stage, places: Sequence[Place]) -> bytes:
     """As consumers write it."""
-    rows = [_text(stage.name(topic)) + struct.pack(f">i{len(each)}i", len(each), *each) for topic, each in _by_topic(places).items()]
+    rows = [
+        _text(stage.name(topic)) + struct.pack(f">i{len(each)}i", len(each), *each)
+        for topic, each in _by_topic(places).items()
+    ]
     return struct.pack(">hi", 0, len(rows)) + b"".join(rows) + struct.pack(">i", -1)
 
 
@@ -79,7 +82,10 @@ def _assigned(stage: Stage, data: bytes) -> set[Place]:
     places, at = set(), 6
     for _ in range(int.from_bytes(data[2:6], "big")):
         (size,) = struct.unpack_from(">h", data, at)
-        topic, (count,) = stage.plain(data[at + 2 : at + 2 + size].decode()), struct.unpack_from(">i", data, at + 2 + size)
+        topic, (count,) = (
+            stage.plain(data[at + 2 : at + 2 + size].decode()),
+            struct.unpack_from(">i", data, at + 2 + size),
+        )
         places |= {(topic, index) for index in struct.unpack_from(f">{count}i", data, at + 6 + size)}
         at += 6 + size + 4 * count
     return places
@@ -107,11 +113,16 @@ async def _join_classic(stage: Stage, member: Member) -> None:
             member.id, member.epoch = answer["member_id"], answer["generation_id"]
             stage.aliases[member.id] = member.who
         if not code:
-            ids = {stage.aliases.get(row["member_id"]) or row["group_instance_id"]: row["member_id"] for row in answer["members"]}
+            ids = {
+                stage.aliases.get(row["member_id"]) or row["group_instance_id"]: row["member_id"]
+                for row in answer["members"]
+            }
             readers = [each for each in _members(stage, member.group) if each.who in ids]
             dealt: dict[str, list[Place]] = {each: [] for each in ids}
             for place in sorted({place for each in readers for place in _places(stage, each.topics)}):
-                dealt[min((each.who for each in readers if place[0] in each.topics), key=lambda who: len(dealt[who]))].append(place)
+                dealt[
+                    min((each.who for each in readers if place[0] in each.topics), key=lambda who: len(dealt[who]))
+                ].append(place)
             rows = [{"member_id": ids[who], "assignment": _assignment(stage, places)} for who, places in dealt.items()]
             agreed = {"protocol_type": "consumer", "protocol_name": answer["protocol_name"], "assignments": rows}
             answer = await stage.call("SyncGroup", 5, {**member.named(stage), **agreed}, member.line)
@@ -123,7 +134,11 @@ def _heartbeat(stage: Stage, member: Member) -> Body:
     body, owned = member.named(stage), _by_topic(member.owned)
     if not member.told:
         names = [stage.name(topic) for topic in member.topics]
-        body |= {"subscribed_topic_names": names, "subscribed_topic_regex": member.pattern, "server_assignor": member.assignor}
+        body |= {
+            "subscribed_topic_names": names,
+            "subscribed_topic_regex": member.pattern,
+            "server_assignor": member.assignor,
+        }
     if member.epoch == 0:
         parts = [{"subtopology_id": topic, "source_topics": [stage.name(topic)]} for topic in member.topics]
         body |= {"rebalance_timeout_ms": LONG_MS, "process_id": member.who, "client_tags": []}
@@ -156,7 +171,9 @@ async def _turn(stage: Stage, member: Member) -> bool:
             rows = answer["assignment"]["topic_partitions"]
             member.owned = {(stage.plain(row["topic_id"]), index) for row in rows for index in row["partitions"]}
         if answer.get("active_tasks") is not None:
-            member.owned = {(row["subtopology_id"], index) for row in answer["active_tasks"] for index in row["partitions"]}
+            member.owned = {
+                (row["subtopology_id"], index) for row in answer["active_tasks"] for index in row["partitions"]
+            }
         if answer.get("status") is not None:
             member.status = sorted(row["status_code"] for row in answer["status"])
     return not member.error and before == (member.epoch, member.owned)
@@ -168,10 +185,17 @@ async def _assigned_all(stage: Stage, group: str) -> bool:
     kinds = {each.kind for each in members} - {"classic"}
     if not kinds or any(each.status for each in members):
         return True
-    if len(members) > 1 and (await describe_group(stage, group, min(kinds))).get("group_state") in ("Assigning", "Reconciling"):
+    if len(members) > 1 and (await describe_group(stage, group, min(kinds))).get("group_state") in (
+        "Assigning",
+        "Reconciling",
+    ):
         return False
     read = {place for each in members for place in each.owned}
-    return bool(read) if any(each.pattern for each in members) else read == _places(stage, [t for m in members for t in m.topics])
+    return (
+        bool(read)
+        if any(each.pattern for each in members)
+        else read == _places(stage, [t for m in members for t in m.topics])
+    )
 
 
 @step
@@ -190,7 +214,11 @@ async def rest(stage: Stage, group: str = "g", seconds: float = 3.0) -> Any:
             each.joining.cancel()
             stage.over = True
     read = sorted(place for each in members for place in each.owned)
-    seen = {"rests": quiet, "out": {each.who: error_name(each.error) for each in began if each.error}, "read": sorted(set(read))}
+    seen = {
+        "rests": quiet,
+        "out": {each.who: error_name(each.error) for each in began if each.error},
+        "read": sorted(set(read)),
+    }
     if all(each.kind != "share" for each in members):
         alike = len({tuple(each.topics) for each in members}) == 1
         seen |= {"twice": len(read) - len(set(read)), "each": alike and sorted(len(each.owned) for each in members)}
@@ -209,8 +237,12 @@ async def _hurry(stage: Stage, group: str, kind: str) -> None:
         await configure(stage, "group", group, AT_ONCE[kind])
 
 
-def _new_member(stage: Stage, who: str, group: str, kind: str, topics: Sequence[str], static: bool, assignor: Any) -> Member:
-    member = stage.members[group, who] = Member(who, group, kind, topics, who if static else None, assignor, stage.new_line())
+def _new_member(
+    stage: Stage, who: str, group: str, kind: str, topics: Sequence[str], static: bool, assignor: Any
+) -> Member:
+    member = stage.members[group, who] = Member(
+        who, group, kind, topics, who if static else None, assignor, stage.new_line()
+    )
     if kind != "classic":
         member.id = secrets.token_urlsafe(16)
         stage.aliases[member.id] = who
@@ -283,7 +315,10 @@ def _speaker(stage: Stage, who: str, group: str, epoch: int) -> Body:
     """A member in a request, also one that has left. `epoch` is added to the right one."""
     member = stage.members.get((group, who))
     if member is None or not member.id:
-        return {"group_id": stage.name(group), **({"member_id": who, "generation_id": 1, "member_epoch": 1} if who else {})}
+        return {
+            "group_id": stage.name(group),
+            **({"member_id": who, "generation_id": 1, "member_epoch": 1} if who else {}),
+        }
     return {name: value + epoch if isinstance(value, int) else value for name, value in member.named(stage).items()}
 
 
@@ -344,4 +379,6 @@ async def describe_group(stage: Stage, group: str = "g", kind: str = "consumer",
 @step
 async def list_groups(stage: Stage, states: Sequence[str] = (), kinds: Sequence[str] = (), v: int = 5) -> Any:
     answer = await stage.call("ListGroups", v, {"states_filter": list(states), "types_filter": list(kinds)})
-    return stage.plain({**answer, "groups": [row for row in answer["groups"] if row["group_id"].startswith(stage.prefix)]})
+    return stage.plain(
+        {**answer, "groups": [row for row in answer["groups"] if row["group_id"].startswith(stage.prefix)]}
+    )

@@ -87,7 +87,21 @@ def simpler(program: Program) -> Iterator[Program]:
                 yield [*program[:at], Step(name, given), *program[at + 1 :]]
 
 
-NUMBERS = ("-2", "-1", "0", "1", "2", "3", "100", "1000", "3000", "60000", "1048576", "2147483647", "9223372036854775807")
+NUMBERS = (
+    "-2",
+    "-1",
+    "0",
+    "1",
+    "2",
+    "3",
+    "100",
+    "1000",
+    "3000",
+    "60000",
+    "1048576",
+    "2147483647",
+    "9223372036854775807",
+)
 ODD = ("", " 5 ", "many", "1.5", "9223372036854775808", None)
 TRUTHS = ("true", "false", "TRUE", "yes")
 TOPIC_CONFIGS = {
@@ -142,7 +156,9 @@ class Author:
         self.random = Random(seed)
         self.oddness = self.random.choice((0.3, 1, 1, 2))
         """Some programs do little that is unusual, and so get far."""
-        self.kinds = self.one(["classic"], ["consumer"], ["classic", "consumer"], ["classic", "consumer"], ["streams"], ["share"])
+        self.kinds = self.one(
+            ["classic"], ["consumer"], ["classic", "consumer"], ["classic", "consumer"], ["streams"], ["share"]
+        )
         self.client = self.one(*clients.CLIENTS)
 
     def one(self, *choices: Any) -> Any:
@@ -167,10 +183,15 @@ class Author:
         return {"topic": self.topic(), "partition": self.mostly(0, 1, 1, 1, 7, -1)}
 
     def configs(self, table: Any, odds: float = 0.08) -> dict[str, Any]:
-        return {name: self.mostly(self.one(*table[name]), *ODD, odds=odds) for name in self.some(*table, most=self.one(1, 1, 2))}
+        return {
+            name: self.mostly(self.one(*table[name]), *ODD, odds=odds)
+            for name in self.some(*table, most=self.one(1, 1, 2))
+        }
 
     def pattern(self) -> str:
-        body = self.one(".*", "a", "[ab]", "(a|b)", "[^a]", r"\w+", "a.*", "x?.", "(?i:A)", "[a-y]{1,2}", r"\Qa\E", "(", r"a\b")
+        body = self.one(
+            ".*", "a", "[ab]", "(a|b)", "[^a]", r"\w+", "a.*", "x?.", "(?i:A)", "[a-y]{1,2}", r"\Qa\E", "(", r"a\b"
+        )
         return f"{self.one('', '', '^', chr(92) + 'A')}@{body}{self.one('', '', '$', chr(92) + 'z')}"
 
     def publish(self, **more: Any) -> Step:
@@ -216,8 +237,13 @@ class Author:
         )  # fmt: skip
 
     def configuring(self) -> Iterator[Step]:
-        configs, kinds = self.configs(GROUP_CONFIGS), self.mostly(self.some("user", "client-id"), ["group"], ["user", "ip"])
-        key = self.mostly("producer_byte_rate", "request_percentage", "controller_mutation_rate", "connection_creation_rate", "speed")
+        configs, kinds = (
+            self.configs(GROUP_CONFIGS),
+            self.mostly(self.some("user", "client-id"), ["group"], ["user", "ip"]),
+        )
+        key = self.mostly(
+            "producer_byte_rate", "request_percentage", "controller_mutation_rate", "connection_creation_rate", "speed"
+        )
         yield self.one(
             *[_step("configure", kind="group", name="c", configs=configs, how=self.mostly("set", "delete", "replace", "append"))] * 4,
             _step("describe_configs", kind="group", name="c", keys=self.one(None, [], list(configs))),
@@ -227,7 +253,10 @@ class Author:
         )  # fmt: skip
 
     def publishing(self) -> Iterator[Step]:
-        who, slip = self.mostly("i1", "i2"), self.mostly("", "again", "gap", "behind", "epoch before", "epoch after", odds=0.3)
+        who, slip = (
+            self.mostly("i1", "i2"),
+            self.mostly("", "again", "gap", "behind", "epoch before", "epoch after", odds=0.3),
+        )
         yield self.one(
             self.publish(acks=self.mostly(-1, 1, 2)), self.publish(), self.publish(who=who, slip=slip), self.publish(who=who, slip=slip),
             self.look(), self.look(), self.look(),
@@ -243,7 +272,9 @@ class Author:
         who, old = self.mostly("x1", "x2", "y1", odds=0.25), self.one(False, True)
         slip = self.mostly("", "again", "gap", "epoch before", "epoch after", "not added", "outside")
         commits = [self.one(True, False) for _ in range(self.mostly(1, 2, 3, odds=0.3))]
-        end = _step("end", who=who, commits=commits, lost=self.mostly(False, True), epoch=self.mostly(0, -1, 1, odds=0.05))
+        end = _step(
+            "end", who=who, commits=commits, lost=self.mostly(False, True), epoch=self.mostly(0, -1, 1, odds=0.05)
+        )
         states = self.mostly([], ["Ongoing"], ["Empty", "CompleteCommit"], ["Open"], odds=0.4)
         rare = self.one(
             _step("describe_transactions", ids=self.some("x", "y")), _step("describe_transactions"), _step("describe_producers"),
@@ -304,7 +335,10 @@ class Author:
 
     def using_clients(self) -> Iterator[Step]:
         by = {"client": self.client, "topic": "a"}
-        ends = [self.one("commit", "commit", "abort", self.mostly("abort", "drop", "lose", odds=0.5)) for _ in range(self.one(1, 2, 4))]
+        ends = [
+            self.one("commit", "commit", "abort", self.mostly("abort", "drop", "lose", odds=0.5))
+            for _ in range(self.one(1, 2, 4))
+        ]
         drawn = {"count": self.one(1, 3), "keys": self.mostly(True, False), "size": self.mostly(0, 2000)}
         yield self.one(
             _step("client_create", client=self.client, topic=self.any_topic(), configs=self.mostly({}, self.configs(PUBLISH_CONFIGS, 0))),
@@ -322,10 +356,18 @@ class Author:
         }  # fmt: skip
         themes = self.random.choices(list(weights), list(weights.values()), k=self.one(1, 1, 2, 2, 3))
         configs = self.mostly({}, self.configs(PUBLISH_CONFIGS, 0), odds=0.25)
-        steps = [_step("create", partitions=self.one(1, 2, 2, 3) if self.grouping in themes else self.mostly(1, 2), configs=configs)]
+        steps = [
+            _step(
+                "create",
+                partitions=self.one(1, 2, 2, 3) if self.grouping in themes else self.mostly(1, 2),
+                configs=configs,
+            )
+        ]
         steps += self.mostly([], [_step("create", topic="b")], odds=0.25)
         if self.queueing in themes:
-            configs = self.mostly({"share.auto.offset.reset": "earliest"}, {}) | self.mostly({}, self.configs(QUEUE_CONFIGS, 0), odds=0.5)
+            configs = self.mostly({"share.auto.offset.reset": "earliest"}, {}) | self.mostly(
+                {}, self.configs(QUEUE_CONFIGS, 0), odds=0.5
+            )
             steps += [_step("configure", kind="group", name="q", configs=configs), self.publish(topic="a", partition=0)]
         if self.transacting in themes:
             steps.append(_step("init", old=self.one(False, True)))

@@ -28,7 +28,9 @@ def _until(last: int, poll: Callable[[], Iterable[tuple[int, int, bytes | None, 
     found: list[Any] = []
     deadline = time.monotonic() + PATIENT_S
     while not (found and found[-1][0] >= last) and time.monotonic() < deadline:
-        found += [[at, key and key.decode(), value and value.decode()] for index, at, key, value in poll() if index == 0]
+        found += [
+            [at, key and key.decode(), value and value.decode()] for index, at, key, value in poll() if index == 0
+        ]
     return found
 
 
@@ -46,7 +48,9 @@ class Librdkafka:
     def open(self, order: Order) -> None:
         more = {"transactional.id": order.transactional} if order.transactional else {}
         more |= {"compression.type": order.codec, "enable.idempotence": order.idempotent, "linger.ms": 1000}
-        self._producer = confluent_kafka.Producer({**self._settings(order), **more, "message.timeout.ms": PATIENT_S * 1000})
+        self._producer = confluent_kafka.Producer(
+            {**self._settings(order), **more, "message.timeout.ms": PATIENT_S * 1000}
+        )
         self._producer.list_topics(order.topic, PATIENT_S)  # or it looks for the topic only after a second
         if order.transactional:
             self._producer.init_transactions(PATIENT_S)
@@ -57,7 +61,9 @@ class Librdkafka:
     def send(self, order: Order) -> Any:
         told: list[Any] = []
         for key, value, at in order.records:
-            self._producer.produce(order.topic, value, key, 0, lambda error, made: told.append((error, made)), timestamp=at)
+            self._producer.produce(
+                order.topic, value, key, 0, lambda error, made: told.append((error, made)), timestamp=at
+            )
         if order.wait:
             self._producer.flush()
         for error, _ in told:
@@ -93,7 +99,9 @@ class Librdkafka:
 
             found = _until(order.last, poll)
             if order.commit:
-                consumer.commit(offsets=[confluent_kafka.TopicPartition(order.topic, 0, order.last + 1)], asynchronous=False)
+                consumer.commit(
+                    offsets=[confluent_kafka.TopicPartition(order.topic, 0, order.last + 1)], asynchronous=False
+                )
         return found
 
 
@@ -120,7 +128,10 @@ class KafkaPython:
 
     def send(self, order: Order) -> Any:
         send = self._producer.send
-        sent = [send(order.topic, value.encode(), key and key.encode(), partition=0, timestamp_ms=at) for key, value, at in order.records]
+        sent = [
+            send(order.topic, value.encode(), key and key.encode(), partition=0, timestamp_ms=at)
+            for key, value, at in order.records
+        ]
         if not order.wait:
             return None
         self._producer.flush()
@@ -147,7 +158,9 @@ class KafkaPython:
                 consumer.subscribe([order.topic])
             else:
                 consumer.assign([place])
-            found = _until(order.last, lambda: [(0, got.offset, got.key, got.value) for got in consumer.poll(1000).get(place, ())])
+            found = _until(
+                order.last, lambda: [(0, got.offset, got.key, got.value) for got in consumer.poll(1000).get(place, ())]
+            )
             if order.commit:
                 consumer.commit({place: kafka.OffsetAndMetadata(order.last + 1, "", -1)})
         return found
@@ -161,7 +174,11 @@ class Ours:
             client.create_topic(order.topic, 1, 1, order.configs)
 
     def open(self, order: Order) -> None:
-        settings = {"compression": order.codec, "idempotence": order.idempotent, "transactional_id": order.transactional or None}
+        settings = {
+            "compression": order.codec,
+            "idempotence": order.idempotent,
+            "transactional_id": order.transactional or None,
+        }
         self._client = NebulaClient(order.address, delivery_timeout=PATIENT_S, **settings)
         if order.transactional:  # it takes its id over with its first transaction
             with self._client.transaction():
@@ -190,9 +207,18 @@ class Ours:
 
     def read(self, order: Order) -> Any:
         isolation = "read_committed" if order.committed else "read_uncommitted"
-        how = {"group": order.group, "protocol": order.protocol, "auto_commit": False} if order.group else {"partition": 0}
-        with NebulaClient(order.address, isolation=isolation, fetch_max_wait=0.05) as client, client.consume(order.topic, **how) as read:
-            found = _until(order.last, lambda: [(got.partition, got.offset, got.key, got.value) for got in read.poll(1)])
+        how = (
+            {"group": order.group, "protocol": order.protocol, "auto_commit": False}
+            if order.group
+            else {"partition": 0}
+        )
+        with (
+            NebulaClient(order.address, isolation=isolation, fetch_max_wait=0.05) as client,
+            client.consume(order.topic, **how) as read,
+        ):
+            found = _until(
+                order.last, lambda: [(got.partition, got.offset, got.key, got.value) for got in read.poll(1)]
+            )
             if order.commit:
                 read.commit({(order.topic, 0): order.last + 1})
         return found

@@ -29,7 +29,9 @@ class Session:
 async def _send(stage: Stage, worker: Member, call: str, batches: Sequence[Body] = (), **more: Any) -> tuple[Any, Body]:
     """The errors of an answer, and its partition."""
     session = worker.queue
-    rows = [{**stage.topic(session.topic), "partitions": [{"partition_index": 0, "acknowledgement_batches": list(batches)}]}]
+    rows = [
+        {**stage.topic(session.topic), "partitions": [{"partition_index": 0, "acknowledgement_batches": list(batches)}]}
+    ]
     body = {**worker.named(stage), "share_session_epoch": session.epoch, "topics": rows, **more}
     answer = await worker.line.call(call, 2, body)
     if not answer["error_code"]:
@@ -56,9 +58,17 @@ async def take(
         if failed or part.get("acquired_records"):
             break
     rows = part.get("acquired_records", ())
-    deliveries = {at: row["delivery_count"] for row in rows for at in range(row["first_offset"], row["last_offset"] + 1)}
-    given = [row[0] for row in records_of(stage, part.get("records")) if row[0] in deliveries and row[1] not in ("commit", "abort")]
-    if gaps := sorted(set(deliveries) - set(given)):  # a client answers for offsets without a record, and its program never sees them
+    deliveries = {
+        at: row["delivery_count"] for row in rows for at in range(row["first_offset"], row["last_offset"] + 1)
+    }
+    given = [
+        row[0]
+        for row in records_of(stage, part.get("records"))
+        if row[0] in deliveries and row[1] not in ("commit", "abort")
+    ]
+    if gaps := sorted(
+        set(deliveries) - set(given)
+    ):  # a client answers for offsets without a record, and its program never sees them
         batches = [{"first_offset": at, "last_offset": at, "acknowledge_types": [ANSWERS["gap"]]} for at in gaps]
         failed += (await _send(stage, worker, "ShareAcknowledge", batches))[0]
         if not given and not failed:
@@ -69,13 +79,17 @@ async def take(
 
 
 @step
-async def answer(stage: Stage, who: str = "w1", group: str = "q", hows: Sequence[str] = ("accept",), only: Any = None) -> Any:
+async def answer(
+    stage: Stage, who: str = "w1", group: str = "q", hows: Sequence[str] = ("accept",), only: Any = None
+) -> Any:
     """A worker answers for what it was given last, or `only` for a slice of it, with `hows` in turns. Or it does "close" or "die"."""
     worker = stage.members.get((group, who))
     if worker is None or worker.queue is None or not hows:
         return None
     if hows[0] in ("close", "die"):
-        failed = (await _send(stage, worker, "ShareAcknowledge", share_session_epoch=-1))[0] if hows[0] == "close" else []
+        failed = (
+            (await _send(stage, worker, "ShareAcknowledge", share_session_epoch=-1))[0] if hows[0] == "close" else []
+        )
         worker.line.close()
         worker.queue = None
         await stage.pause()
@@ -96,7 +110,9 @@ async def answer(stage: Stage, who: str = "w1", group: str = "q", hows: Sequence
 async def forget(stage: Stage, topic: str = "a", most: int = 500) -> Any:
     """The worker of a new queue takes records and is silent until their locks have run out. Then it takes again."""
     group = f"forgetful{len(stage.members)}"
-    await configure(stage, "group", group, {"share.auto.offset.reset": "earliest", "share.record.lock.duration.ms": str(LOCK_MS)})
+    await configure(
+        stage, "group", group, {"share.auto.offset.reset": "earliest", "share.record.lock.duration.ms": str(LOCK_MS)}
+    )
     first = await take(stage, "w1", group, topic, most)
     await asyncio.sleep(LOCK_MS / 1000 + (3 if stage.careful else 1))
     return [first, await take(stage, "w1", group, topic, most)]

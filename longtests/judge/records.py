@@ -71,7 +71,9 @@ async def producer(stage: Stage, who: str) -> Producer:
 
 
 @step
-async def add(stage: Stage, who: str = "x1", topics: Sequence[str] = ("a",), partition: int = 0, epoch: int = 0, v: int = 3) -> Any:
+async def add(
+    stage: Stage, who: str = "x1", topics: Sequence[str] = ("a",), partition: int = 0, epoch: int = 0, v: int = 3
+) -> Any:
     named = {f"v3_and_below_{name}": value for name, value in (await producer(stage, who)).named(epoch).items()}
     rows = [{"name": stage.name(topic), "partitions": [partition]} for topic in topics]
     return await stage.ask("AddPartitionsToTxn", v, {**named, "v3_and_below_topics": rows})
@@ -109,16 +111,23 @@ async def publish(
         return {"error": error_name(row["error_code"])}
     if by and batch is not by.last.get(place):
         by.sequences[place], by.last[place] = sequence + count, batch
-    return {"offset": row["base_offset"], "start": row.get("log_start_offset"), "stamped": row["log_append_time_ms"] > 0}
+    return {
+        "offset": row["base_offset"],
+        "start": row.get("log_start_offset"),
+        "stamped": row["log_append_time_ms"] > 0,
+    }
 
 
 @step
-async def end(stage: Stage, who: str = "x1", commits: Sequence[bool] = (True,), lost: bool = False, epoch: int = 0) -> Any:
+async def end(
+    stage: Stage, who: str = "x1", commits: Sequence[bool] = (True,), lost: bool = False, epoch: int = 0
+) -> Any:
     """Transactions end, one right after the other. The answers may be `lost`, so that the producer keeps its epoch."""
     if stage.ending - {who[0]}:
         await stage.settle()
     by, seen = await producer(stage, who), []
     stage.ending.add(who[0])
+    by.last.clear()  # a client sends nothing again once it ends the transaction
     for commit in commits:
         answer = await stage.call("EndTxn", 3 if by.old else 5, {**by.named(epoch), "committed": commit})
         if not lost:
@@ -142,7 +151,9 @@ async def time_out(stage: Stage, who: str = "x1", old: bool = False, topic: str 
 @step
 async def describe_transactions(stage: Stage, ids: Sequence[str] = ("x",)) -> Any:
     seen = await stage.ask("DescribeTransactions", 0, {"transactional_ids": [stage.name(each) for each in ids]})
-    return [{**row, "transaction_start_time_ms": row["transaction_start_time_ms"] > 0} for row in seen["transaction_states"]]
+    return [
+        {**row, "transaction_start_time_ms": row["transaction_start_time_ms"] > 0} for row in seen["transaction_states"]
+    ]
 
 
 @step
@@ -150,7 +161,9 @@ async def list_transactions(stage: Stage, states: Sequence[str] = (), pattern: s
     """In the pattern, "@" stands for the play's prefix."""
     body = {"state_filters": list(states), "duration_filter": longer}
     body["producer_id_filters"] = [each for each in stage.aliases if isinstance(each, int)] or [1 << 60]
-    return await stage.ask("ListTransactions", 2, {**body, "transactional_id_pattern": pattern.replace("@", stage.prefix)})
+    return await stage.ask(
+        "ListTransactions", 2, {**body, "transactional_id_pattern": pattern.replace("@", stage.prefix)}
+    )
 
 
 @step
@@ -185,9 +198,17 @@ async def read(
         (row,) = (await stage.call("Fetch", v, body))["responses"][0]["partitions"]
         found += (more := records_of(stage, row["records"]))
         # A broker may name more aborted transactions than the records need.
-        aborted |= {each["first_offset"]: each for each in row["aborted_transactions"] or () if more and each["first_offset"] <= more[-1][0]}
+        aborted |= {
+            each["first_offset"]: each
+            for each in row["aborted_transactions"] or ()
+            if more and each["first_offset"] <= more[-1][0]
+        }
         if not more or most == 1 or more[-1][0] + 1 >= row["last_stable_offset" if committed else "high_watermark"]:
-            return {**stage.plain(row, "records", "aborted_transactions"), "records": found, "aborted": stage.plain([*aborted.values()])}
+            return {
+                **stage.plain(row, "records", "aborted_transactions"),
+                "records": found,
+                "aborted": stage.plain([*aborted.values()]),
+            }
         part["fetch_offset"] = more[-1][0] + 1
 
 
@@ -196,7 +217,11 @@ async def find_offset(
     stage: Stage, topic: str = "a", partition: int = 0, mark: int = -1, time: int | None = None, committed: bool = False, v: int = 9
 ) -> Any:  # fmt: skip
     part = {"partition_index": partition, "timestamp": mark if time is None else stage.began_ms + time}
-    body = {"isolation_level": int(committed), "topics": [{**stage.topic(topic), "partitions": [part]}], "timeout_ms": 30_000}
+    body = {
+        "isolation_level": int(committed),
+        "topics": [{**stage.topic(topic), "partitions": [part]}],
+        "timeout_ms": 30_000,
+    }
     (row,) = (await stage.call("ListOffsets", v, body))["topics"][0]["partitions"]
     return {**stage.plain(row), "timestamp": stage.time(row["timestamp"])}
 

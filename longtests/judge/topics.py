@@ -136,7 +136,9 @@ def _resource(stage: Stage, kind: str, name: str) -> Body:
 
 def _chosen(configs: Any) -> dict[str, Any]:
     rows = [(row["name"], row["value"], row["config_source"]) for row in configs]
-    return {name: value for name, value, source in rows if source in SET_BY_SOMEBODY and (name, value, source) != KAFKAS_OWN}
+    return {
+        name: value for name, value, source in rows if source in SET_BY_SOMEBODY and (name, value, source) != KAFKAS_OWN
+    }
 
 
 async def _configs(stage: Stage, resource: Body, keys: Any, v: int = 4) -> Body:
@@ -168,7 +170,9 @@ async def configure(
     wanted = {} if how == "delete" else {key: value for key, value in configs.items() if value is not None}
     # Kafka's broker hears of it after its controller has answered. Of a list that is edited, only the broker knows the result.
     async for _ in stage.tries(0.2 if how in ("append", "subtract") else 1):
-        chosen = _chosen((await _configs(stage, resource, None if how == "replace" else list(configs) or None))["configs"])
+        chosen = _chosen(
+            (await _configs(stage, resource, None if how == "replace" else list(configs) or None))["configs"]
+        )
         if _spelt(chosen) == _spelt(wanted):
             break
     if kind == "cluster":
@@ -218,7 +222,9 @@ async def set_feature(
 
 
 @step
-async def set_quota(stage: Stage, kinds: Sequence[str] = ("user",), key: str = "producer_byte_rate", value: Any = None) -> Any:
+async def set_quota(
+    stage: Stage, kinds: Sequence[str] = ("user",), key: str = "producer_byte_rate", value: Any = None
+) -> Any:
     """For a user or a client that never comes. None removes it."""
     entity = [{"entity_type": kind, "entity_name": stage.name("u")} for kind in kinds]
 

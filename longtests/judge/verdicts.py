@@ -25,7 +25,9 @@ class Finding(NamedTuple):
     @property
     def kind(self) -> str:
         """What findings with one cause are likely to share."""
-        words = [each if isinstance(each, str | bool | None) else type(each).__name__ for each in (self.kafka, self.nebula)]
+        words = [
+            each if isinstance(each, str | bool | None) else type(each).__name__ for each in (self.kafka, self.nebula)
+        ]
         return f"{self.step.name} {self.path}: {words[0]} / {words[1]}"
 
     def __str__(self) -> str:
@@ -64,6 +66,7 @@ def _number(value: Any) -> float:
 OTHER_BOUNDS: dict[str, Callable[[Any], bool]] = {
     "compression.gzip.level": lambda value: _number(value) == 0,
     "max.message.bytes": lambda value: 64 << 20 < _number(value) < 1 << 31,
+    "retention.bytes": lambda value: _number(value) < -1,
     "segment.bytes": lambda value: 1024 <= _number(value) < 1 << 20,
     "streams.initial.rebalance.delay.ms": lambda value: 300_000 < _number(value) < 1 << 31,
     "unclean.leader.election.enable": lambda value: str(value).lower() == "true",
@@ -81,12 +84,15 @@ def _other_bounds(f: Finding) -> bool:
 def _two_mistakes(f: Finding) -> bool:
     """Both refuse, and one of them for the topic's sake alone."""
     both = f.path.endswith(".error") and f.kafka and f.nebula
-    return both and f.step.name in ("create", "configure") and {f.kafka, f.nebula} & {"UNKNOWN_TOPIC_OR_PARTITION", "TOPIC_ALREADY_EXISTS"}
+    wrong = f.step.name in ("create", "configure") or f.step.get("acks") == 2
+    return both and wrong and {f.kafka, f.nebula} & {"UNKNOWN_TOPIC_OR_PARTITION", "TOPIC_ALREADY_EXISTS"}
 
 
 def _feature_stays(f: Finding) -> bool:
     """Nebula says that it stays. Or it is one of Kafka's own build, which has another level than Nebula names."""
-    refused = f.nebula == "INVALID_UPDATE_VERSION" and f.kafka is None and (f.step.get("down") or f.step.get("level") == 0)
+    refused = (
+        f.nebula == "INVALID_UPDATE_VERSION" and f.kafka is None and (f.step.get("down") or f.step.get("level") == 0)
+    )
     return f.step.name == "set_feature" and (refused or f.step.get("name") == "kraft.version")
 
 
@@ -112,7 +118,9 @@ EXCUSES = (
 )  # fmt: skip
 
 
-def first_difference(program: Program, kafka: list[Any], nebula: list[Any], excused: Counter[str] | None = None) -> Finding | None:
+def first_difference(
+    program: Program, kafka: list[Any], nebula: list[Any], excused: Counter[str] | None = None
+) -> Finding | None:
     """The first that no row explains. `excused` counts the others, by their rows."""
     for at, (step, theirs, ours) in enumerate(zip(program, kafka, nebula, strict=False)):
         for unequal in _unequal(theirs, ours):

@@ -35,7 +35,7 @@ DIFFERENCES = (
     Difference(
         "replication", "Fetch ElectLeaders DescribeQuorum AlterPartitionReassignments",
         "followers fetch; elections may be unclean",
-        "never unclean; each partition has a quorum; a few move at a time",
+        "never unclean, and told only where held; each partition has a quorum; a few move at a time",
         "each partition is a Raft group",
     ),
     Difference(
@@ -48,8 +48,8 @@ DIFFERENCES = (
         "a topic survives a node, and old records go sooner",
     ),
     Difference(
-        "configs", _CONFIGS,
-        "also for threads, loggers, tiered storage; many for one broker", "[these](configs.md), some with other bounds",
+        "configs", f"{_CONFIGS} ListConfigResources AlterClientQuotas",
+        "also for threads, loggers, clients' metrics; many for one broker", "[these](configs.md), some with other bounds",
         "what cannot work is refused, and replicas must agree",
     ),
     Difference(
@@ -93,7 +93,16 @@ DIFFERENCES = (
     ),
     Difference(
         "malformed requests", "",
-        "UNKNOWN_SERVER_ERROR, or no answer", "the error names the mistake", "the client can mend it",
+        "often UNKNOWN_SERVER_ERROR, or no answer", "the error names the mistake, or one of two", "the client can mend it",
+    ),
+    Difference(
+        "queues", "ShareFetch DescribeShareGroupOffsets",
+        "the start is told after a first answer", "at once; an answer may hold fewer records that failed, or the rest of a batch",
+        "the last try is always alone",
+    ),
+    Difference(
+        "times", "Produce ListTransactions",
+        "a repeated batch has an append time, and an idle id a duration", "they have none", "neither is true",
     ),
     Difference(
         "a new group of our own client", "", "begins at `latest`", "at `earliest`", "no record is skipped silently",

@@ -1,7 +1,8 @@
 """Tables of requests that Nebula and Apache Kafka must answer alike; a module added here is found by itself.
 
-A module has `cases()`, which yields (name, API key, version, body); `ACCEPTED`, name -> why Nebula answers something else;
-and may have `COMPARED`, names of fields that are compared here although `DIFFERS` leaves them out elsewhere.
+A module has `cases()`, which yields (name, API key, version, body); `ACCEPTED`, name -> the row of `nebula.wire.differences`
+that says why Nebula answers something else; and may have `COMPARED`, names of fields that are compared here although `DIFFERS` leaves
+them out elsewhere.
 """
 
 from __future__ import annotations

@@ -8,7 +8,7 @@ from typing import Any
 from longtests.interop.cases.base import Case, topic
 
 ACCEPTED: dict[str, str] = {
-    "unknown operation": "INVALID_REQUEST; Kafka fails with an unknown server error",
+    "unknown operation": "malformed requests",
 }
 SET, DELETE, APPEND, SUBTRACT = range(4)
 TOPIC, BROKER = 2, 4

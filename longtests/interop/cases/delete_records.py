@@ -9,7 +9,7 @@ from longtests.interop.cases.base import Case, fetch, produce, topic
 from longtests.interop.cases.base import batch as records
 
 ACCEPTED: dict[str, str] = {
-    "fetch below the start": "both bounds are filled in; Kafka says -1",
+    "fetch below the start": "offsets out of range",
 }
 
 

@@ -8,7 +8,7 @@ from typing import Any
 from longtests.interop.cases.base import Answers, Body, Case, batch, produce, topic
 
 ACCEPTED: dict[str, str] = {
-    "describe no name": "the empty name is illegal, the others are described; Kafka fails with an unknown server error",
+    "describe no name": "malformed requests",
 }
 COMPARED = {"topic_authorized_operations"}
 

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from longtests.interop.cases.base import Case
 
 ACCEPTED: dict[str, str] = {
-    "metadata unknown v1": "the answer waits for the topic it creates; Kafka says UNKNOWN_TOPIC_OR_PARTITION first",
+    "metadata unknown v1": "waiting",
 }
 
 

@@ -8,7 +8,7 @@ from typing import Any
 from longtests.interop.cases.base import Case, topic
 
 ACCEPTED: dict[str, str] = {
-    "elect all": "topics without a partition that was moved are left out; Kafka lists them, without partitions",
+    "elect all": "replication",
 }
 
 

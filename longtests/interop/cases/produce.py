@@ -8,8 +8,8 @@ from collections.abc import Iterator
 from longtests.interop.cases.base import Case, bad, batch, produce
 
 ACCEPTED: dict[str, str] = {
-    "codec": "an unknown codec is UNSUPPORTED_COMPRESSION_TYPE; Kafka fails with an unknown server error",
-    "no records": "a request without records is refused; Kafka does not answer it at all",
+    "codec": "malformed requests",
+    "no records": "malformed requests",
 }
 
 

@@ -7,9 +7,7 @@ from collections.abc import Iterator
 from longtests.interop.cases.base import Case, fetch, offsets
 
 ACCEPTED: dict[str, str] = {
-    f"fetch {offset} v{version}": "an answer out of range tells both bounds (gotcha 14); Kafka tells -1"
-    for offset in (8, 9, -1, 100)
-    for version in (4, 8, 11, 12)
+    f"fetch {offset} v{version}": "offsets out of range" for offset in (8, 9, -1, 100) for version in (4, 8, 11, 12)
 }
 
 

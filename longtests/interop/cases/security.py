@@ -6,9 +6,7 @@ from collections.abc import Iterator
 
 from longtests.interop.cases.base import Case
 
-ACCEPTED: dict[str, str] = {
-    "describe transactions": "no node coordinates transactions: Kafka asks for another coordinator, which is not to be found here",
-}
+ACCEPTED: dict[str, str] = {}
 ANY = {"resource_type_filter": 1, "pattern_type_filter": 1, "operation": 1, "permission_type": 1}
 RULE = {
     "resource_type": 2, "resource_name": "judged", "resource_pattern_type": 3, "principal": "User:a", "host": "*",
@@ -29,6 +27,7 @@ def cases() -> Iterator[Case]:
     yield "a user's quotas", 48, 0, {"components": [{"entity_type": "user", "match_type": 0, "match": "a"}]}
     yield "all SCRAM users", 50, 0, {"users": None}
     yield "SCRAM users by name", 50, 0, {"users": [{"name": "a"}, {"name": "a"}, {"name": "b"}]}
+    yield "a coordinator of transactions", 10, 3, {"key": "a", "key_type": 1}
     yield "describe transactions", 65, 0, {"transactional_ids": ["a", ""]}
     yield "list transactions", 66, 0, {}
     yield "list transactions by state", 66, 2, {"state_filters": ["Ongoing", "ongoing"], "producer_id_filters": [5]}

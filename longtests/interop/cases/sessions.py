@@ -8,11 +8,11 @@ from typing import Any
 from longtests.interop.cases.base import Answers, Body, Case, batch, produce, topic
 
 ACCEPTED: dict[str, str] = {
-    "session by id: out of range": "an answer out of range tells both bounds (gotcha 14); Kafka tells -1",
-    "session by id: still out of range": "the same",
-    "session by id: an unknown id": "the same",
-    "session by id: still unknown": "the same",
-    "session by id: the unknown one forgotten": "the same",
+    "session by id: out of range": "offsets out of range",
+    "session by id: still out of range": "offsets out of range",
+    "session by id: an unknown id": "offsets out of range",
+    "session by id: still unknown": "offsets out of range",
+    "session by id: the unknown one forgotten": "offsets out of range",
 }
 NO_TOPIC = b"\1" * 16
 Make = Callable[[Answers], Body]

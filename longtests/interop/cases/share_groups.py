@@ -8,8 +8,7 @@ from typing import Any
 
 from longtests.interop.cases.base import Case, batch, produce, topic
 
-LATER = "Kafka tells a member where to read with its second heartbeat; here the first one waits until the group has begun there"
-ACCEPTED: dict[str, str] = {"share: join": LATER}
+ACCEPTED: dict[str, str] = {"share: join": "waiting"}
 BRIEF: dict[str, Any] = {
     "group_id": "queue", "member_id": "m", "member_epoch": 0, "rack_id": None, "subscribed_topic_names": None
 }  # fmt: skip

@@ -9,7 +9,7 @@ from longtests.interop.cases.base import Answers, Case, topic
 from longtests.interop.cases.consumer_groups import committed
 
 ACCEPTED = {
-    "streams: describe the empty one": "Others get the tasks of a member that leaves at once, in Kafka with their next heartbeat.",
+    "streams: describe the empty one": "waiting",
 }
 BRIEF: dict[str, Any] = {
     "group_id": "streamed", "member_id": "m", "member_epoch": 0, "endpoint_information_epoch": 0, "instance_id": None, "rack_id": None,

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 from longtests.interop.cases.base import Answers, Body, Case, batch, offsets, topic
 
 ACCEPTED: dict[str, str] = {
-    "metadata by no id": "UNKNOWN_TOPIC_ID; Kafka fails with an unknown server error",
+    "metadata by no id": "malformed requests",
 }
 COMPARED = {"topic_authorized_operations", "aborted_transactions"}
 NO_TOPIC = b"\1" * 16

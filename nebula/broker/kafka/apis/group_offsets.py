@@ -75,7 +75,7 @@ class OffsetApi:
             shard = self.groups.shard(body["group_id"], nameless=True)
             group, member = _committing(shard, body, version, self.groups.now(), in_transaction=producer is not None)
         except GroupError as refused:
-            return refused_rows(body, code_of(refused))
+            return self._refused(body, code_of(refused))
         if member is not None and isinstance(group, AssignedGroup):
             places = (
                 group.place_of(row["name"], part["partition_index"])
@@ -83,7 +83,7 @@ class OffsetApi:
                 for part in row["partitions"]
             )
             if not all(may_commit(member, place, body["generation_id_or_member_epoch"]) for place in places):
-                return refused_rows(body, _stale(in_transaction=producer is not None))
+                return self._refused(body, _stale(in_transaction=producer is not None))
         topics = refused_rows(body, 0)
         offsets: dict[tuple[str, int], Committed] = {}
         for wanted, answered in zip(body["topics"], topics, strict=True):
@@ -105,6 +105,14 @@ class OffsetApi:
             for row in (row for topic in topics for row in topic["partitions"]):
                 row["error_code"] = row["error_code"] or code_of(refused)
         return topics
+
+    def _refused(self, body: bodies.OffsetCommitRequest, code: int) -> list[bodies.OffsetCommitAnswerTopics]:
+        """Rows with `code`. A partition that does not exist says that instead, as in Kafka."""
+        rows = refused_rows(body, code)
+        for topic in rows:
+            for row in topic["partitions"]:
+                row["error_code"] = self._unknown(self.cluster.topic(topic["name"]), row["partition_index"]) or code
+        return rows
 
     def _refusal(self, topic: Topic | None, part: bodies.OffsetCommitRequestPartitions, metadata_max: int) -> int:
         too_large = len(part["committed_metadata"] or "") > metadata_max
@@ -148,9 +156,7 @@ class OffsetApi:
         """The shard of a group, once it is certain that this node has it. :raises GroupError: it has not, or this member may not read."""
         shard = self.groups.shard(name, nameless=True)
         group = shard.groups.get(name)
-        if group is not None:
-            _check_commits(group)
-        if isinstance(group, AssignedGroup):
+        if isinstance(group, AssignedGroup) and group.commits:
             check_reader(group, member_id, epoch)
         try:
             await shard.replica.confirmed()
@@ -256,6 +262,9 @@ class OffsetApi:
             "member_id": body.get("member_id", ""), "group_instance_id": body.get("group_instance_id"),
             "topics": cast("list[bodies.OffsetCommitRequestTopics]", body["topics"]),
         }  # fmt: skip
+        rows = self._refused(named, 0)
+        if all(row["error_code"] for topic in rows for row in topic["partitions"]):
+            return {"topics": rows}  # nothing joins the transaction
         try:
             shard = self.groups.shard(name)
             place = TopicPartition(GROUPS_TOPIC, shard.index)
@@ -266,7 +275,7 @@ class OffsetApi:
             code = code_of(refused)
             if code == errors.PRODUCER_FENCED:  # clients do not know it here
                 code = errors.INVALID_PRODUCER_EPOCH
-            return {"topics": refused_rows(named, known_code("TxnOffsetCommit", version, code))}
+            return {"topics": self._refused(named, known_code("TxnOffsetCommit", version, code))}
         return {"topics": await self._commit(named, BEFORE_IDS, producer)}
 
 
@@ -281,7 +290,8 @@ def _committing(
     if generation >= 0 and body["group_id"] not in shard.groups:
         raise GroupError(errors.GROUP_ID_NOT_FOUND if version >= 9 else errors.ILLEGAL_GENERATION)
     group, member_id, instance_id = shard.any_group(body["group_id"]), body["member_id"], body.get("group_instance_id")
-    _check_commits(group)
+    if not group.commits:
+        raise GroupError(errors.GROUP_ID_NOT_FOUND, f"Group {group.name} is not a consumer group.")
     if isinstance(group, Group):
         group.check_commit(member_id, instance_id, generation, now, in_transaction=in_transaction)
         return group, None
@@ -292,12 +302,6 @@ def _committing(
     except GroupError as refused:
         stale = refused.kafka_code == errors.STALE_MEMBER_EPOCH
         raise GroupError(_stale(in_transaction=in_transaction), str(refused)) if stale else refused from None
-
-
-def _check_commits(group: AnyGroup) -> None:
-    """:raises GroupError: it has no offsets that members _commit."""
-    if not group.commits:
-        raise GroupError(errors.GROUP_ID_NOT_FOUND, f"Group {group.name} is not a consumer group.")
 
 
 def _stale(*, in_transaction: bool) -> int:

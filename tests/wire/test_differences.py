@@ -1,0 +1,24 @@
+"""The table of differences from Kafka."""
+
+from pathlib import Path
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula import wire
+from nebula.wire.differences import DIFFERENCES, with_table
+
+PAGE = Path(__file__).resolve().parents[2] / "docs" / "differences.md"
+
+
+class TableTests(SynchronousTestCase):
+    """Its rows, and the page that shows them."""
+
+    def test_calls(self) -> None:
+        """If this failed, a row would name a call that does not exist, and the protocol's page would lack its remark."""
+        self.assertEqual({call for row in DIFFERENCES for call in row.calls.split()} - set(wire.NUMBERS), set())
+
+    def test_page(self) -> None:
+        """If this failed, the manual would tell of other differences than the judge lets pass. `make reference` writes it."""
+        page = PAGE.read_text()
+        self.assertEqual(page, with_table(page))
+        self.assertIn(DIFFERENCES[-1].reason, page)
