@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine, Iterable, Mapping
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any, TypeVar
 
 from nebula.client import NebulaClient
@@ -16,9 +17,18 @@ from nebula.errors.client import ClientError
 from nebula.model import Offset, TopicPartition
 from nebula.wire.errors import NONE
 
+S = TypeVar("S")
 T = TypeVar("T")
+AT_ONCE = 32
+"""Small calls that are under way together: a sync or an election serves many at once."""
 FETCHED = 8 << 20
 """Bytes of one answer, unless its first batch is larger."""
+
+
+def side_by_side(ask: Callable[[S], T], items: Iterable[S]) -> list[T]:
+    """What `ask` gives for each item, in their order. Thousands of small calls, one after the other, would mostly wait."""
+    with ThreadPoolExecutor(AT_ONCE) as pool:
+        return list(pool.map(ask, items))
 
 
 class ClusterAccess:

@@ -9,11 +9,13 @@ from contextlib import suppress
 from dataclasses import replace
 from datetime import UTC, datetime
 from itertools import islice
+from typing import Any
 
 from nebula.backup.batches import kept
 from nebula.backup.catalog import BackupFailed, Catalog, KeptCommit, KeptTopic
-from nebula.backup.cluster_access import ClusterAccess
+from nebula.backup.cluster_access import ClusterAccess, side_by_side
 from nebula.backup.places import Place
+from nebula.client import GroupRow
 from nebula.client.core.acls import Acl
 from nebula.client.core.admin import Config
 from nebula.client.core.positions import whole
@@ -134,7 +136,7 @@ class Making:
         if topics is None:
             self._look_at_access()
         names = self._client.topics() if topics is None else list(topics)
-        found = {name: known for name in names if (known := self._topic(name)) is not None}
+        found = {name: known for name, known in zip(names, side_by_side(self._topic, names), strict=True) if known}
         places = {
             name: [TopicPartition(name, number) for number in range(len(topic.partitions))]
             for name, (topic, _configs) in found.items()
@@ -148,20 +150,16 @@ class Making:
             )
 
     def _look_at_groups(self, topics: Collection[str] | None) -> None:
-        for group in self._client.groups():
-            if group.kind == SHARE:
-                starts = self._cluster.share_starts(group.name)
-                kept = {place: start for place, start in starts.items() if topics is None or place.topic in topics}
-                if kept:
-                    self.catalog.share_groups[group.name] = [[*place, start] for place, start in sorted(kept.items())]
-                continue
-            rows = [
-                KeptCommit(*place, each.offset, each.metadata)
-                for place, each in sorted(self._cluster.commits(group.name).items())
-                if topics is None or place.topic in topics
-            ]
-            if rows:
-                self.catalog.groups[group.name] = rows
+        def places(group: GroupRow) -> Mapping[TopicPartition, Any]:
+            return self._cluster.share_starts(group.name) if group.kind == SHARE else self._cluster.commits(group.name)
+
+        groups = self._client.groups()
+        for group, found in zip(groups, side_by_side(places, groups), strict=True):
+            rows = [(place, at) for place, at in sorted(found.items()) if topics is None or place.topic in topics]
+            if rows and group.kind == SHARE:
+                self.catalog.share_groups[group.name] = [[*place, start] for place, start in rows]
+            elif rows:
+                self.catalog.groups[group.name] = [KeptCommit(*place, at.offset, at.metadata) for place, at in rows]
 
     def _look_at_access(self) -> None:
         defaults = self._cluster.defaults().values()

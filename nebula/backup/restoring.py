@@ -8,16 +8,16 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from typing import Any, NamedTuple
 
 from nebula.backup.batches import placed
 from nebula.backup.catalog import BackupFailed, Catalog, KeptTopic
 from nebula.backup.checking import Gap, uncovered, whole_batches
-from nebula.backup.cluster_access import ClusterAccess
+from nebula.backup.cluster_access import ClusterAccess, side_by_side
 from nebula.backup.making import RESTORING, chunks
 from nebula.backup.places import Place
+from nebula.client import Node
 from nebula.client.core.acls import Acl
 from nebula.client.core.commits import CommittedOffset
 from nebula.errors.client import ClientError, ConnectError, GroupNotEmpty, OutOfOrderSequence, TimedOut
@@ -36,8 +36,6 @@ WHILE_FILLED = {
 than the topic asks for. A majority has each batch all the same."""
 SENT = 1 << 20
 """Bytes of one request, unless its first batch is larger."""
-ABREAST = 32
-"""Topics that are created at a time: each waits for a sync and an election, which serve many at once."""
 TRIES, PAUSE_S = 20, 0.2
 """How often a request is sent that fails for a passing reason; and the first pause, which grows."""
 
@@ -77,10 +75,10 @@ class Restoring:
         """
         there = set(self._client.topics())
         taken = [wish for wish in wishes if wish.into in there and not self._is_filled(wish.into)]
-        # Topics are opened in order, when all are full.
-        opening = (
-            len(taken) < len(wishes) and taken == wishes[: len(taken)] and all(wish.into in there for wish in wishes)
-        )
+        # Topics are opened when all are full.
+        opening = len(taken) < len(wishes) and all(wish.into in there for wish in wishes)
+        if len({wish.into for wish in wishes}) < len(wishes):
+            raise BackupFailed("two topics cannot be restored under one name")
         for wish in wishes:
             if wish.name not in self._catalog.topics:
                 known = ", ".join(sorted(self._catalog.topics)[:5]) or "none"
@@ -117,8 +115,7 @@ class Restoring:
             elif wish.into not in self._opened:
                 self._cluster.set_configs(wish.into, {**self._configs, **WHILE_FILLED})
 
-        with ThreadPoolExecutor(ABREAST) as pool:
-            list(pool.map(prepare, wishes))
+        side_by_side(prepare, wishes)
         for wish in wishes:
             topic = self._catalog.topics[wish.name]
             for number, (first, end) in enumerate(topic.partitions):
@@ -192,10 +189,12 @@ class Restoring:
 
     def open(self, wishes: list[Wish]) -> None:
         """Give the topics their own configs: from now on they take records."""
-        for wish in wishes:
-            if wish.into not in self._opened:
-                own = {**self._catalog.topics[wish.name].configs, **self._configs}
-                self._cluster.set_configs(wish.into, {**dict.fromkeys(WHILE_FILLED), **own})
+
+        def give(wish: Wish) -> None:
+            own = {**self._catalog.topics[wish.name].configs, **self._configs}
+            self._cluster.set_configs(wish.into, {**dict.fromkeys(WHILE_FILLED), **own})
+
+        side_by_side(give, [wish for wish in wishes if wish.into not in self._opened])
 
     @contextmanager
     def _unless_refused(self, what: str) -> Iterator[None]:
@@ -223,17 +222,22 @@ class Restoring:
 
     def groups(self) -> None:
         """Set the groups' offsets, unless topics are open already: then they were set, and may have moved on."""
-        if self._opened:
-            return
-        for group, rows in self._catalog.groups.items():
-            found = self._within((row.topic, row.partition, row.offset, row.metadata) for row in rows)
-            if offsets := {place: CommittedOffset(offset, *rest) for place, offset, rest in found}:
-                with self._unless_refused(f"group {group}"):
-                    self._cluster.commit(group, offsets)
-        for group, places in self._catalog.share_groups.items():
-            if starts := {place: start for place, start, _rest in self._within(places)}:
-                with self._unless_refused(f"share group {group}"):
-                    self._cluster.begin_share(group, starts)
+        if not self._opened:
+            side_by_side(self._group, self._catalog.groups)
+            side_by_side(self._share_group, self._catalog.share_groups)
+
+    def _group(self, group: str) -> None:
+        found = self._within(
+            (row.topic, row.partition, row.offset, row.metadata) for row in self._catalog.groups[group]
+        )
+        if offsets := {place: CommittedOffset(offset, *rest) for place, offset, rest in found}:
+            with self._unless_refused(f"group {group}"):
+                self._cluster.commit(group, offsets)
+
+    def _share_group(self, group: str) -> None:
+        if starts := {place: start for place, start, _rest in self._within(self._catalog.share_groups[group])}:
+            with self._unless_refused(f"share group {group}"):
+                self._cluster.begin_share(group, starts)
 
     def access(self) -> None:
         """Put back users, rights, quotas and the configs of the whole cluster. What the cluster has beside them stays."""
@@ -253,16 +257,16 @@ class Restoring:
 
     def _users(self, rows: list[list[Any]]) -> None:
         there = {user.name for user in self._client.users()}
-        for row in rows:
-            if row[0] not in there:
-                self._set_credential(json.dumps(row))
+        nodes = self._client.nodes()
+        side_by_side(
+            lambda row: self._set_credential(nodes, json.dumps(row)), [row for row in rows if row[0] not in there]
+        )
         both = sorted(there.intersection(row[0] for row in rows))
         if both:
             self.notes.append(f"users that the cluster has already keep their passwords: {', '.join(both)}")
 
-    def _set_credential(self, row: str) -> None:
+    def _set_credential(self, nodes: list[Node], row: str) -> None:
         """Have any node do it: some may be down."""
-        nodes = self._client.nodes()
         for node in nodes:
             try:
                 return self._client.order(node.id, "credentials", row)

@@ -10,6 +10,7 @@ from datetime import date, time
 from typing import Any
 
 import pyarrow as pa
+import pyarrow.compute as pc
 
 from nebula.errors.client import InvalidArgument
 from nebula.tables import FORMATS
@@ -125,6 +126,11 @@ def _flat(table: pa.Table) -> pa.Table:
         if not any(each(field.type) for each in (is_.is_primitive, is_.is_string, is_.is_decimal)) or is_.is_interval(
             field.type
         ):
+            if is_.is_list(field.type) and not table[number].null_count and not len(pc.list_flatten(table[number])):
+                table = table.set_column(
+                    number, field.name, pa.repeat("[]", len(table))
+                )  # most records have no headers
+                continue
             cells = [
                 each if each is None or isinstance(each, str) else json_text(each)
                 for each in plain_cells(table[number])
