@@ -60,7 +60,7 @@ class Operator(User):
     async def call(self, api_key: int, version: int, body: dict[str, Any]) -> dict[str, Any]:
         """A call that the client has no method for."""
         core = self.client._core
-        asked: Deferred[Any] = self.client._call(
+        asked: Deferred[Any] = self.client._ask(
             lambda deadline: core.cluster.any_node(api_key, body, deadline, version), None
         )
         return dict((await asked).body)

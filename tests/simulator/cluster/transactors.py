@@ -130,7 +130,7 @@ class Transactor(User):
         until = self.cluster.clock.now + 2 * TIMEOUT_MS / 1000
         while self.cluster.clock.now < until:
             try:
-                code = await self.client._call(lambda _deadline: self._led(partition, attempt), None)
+                code = await self.client._ask(lambda _deadline: self._led(partition, attempt), None)
             except ClientError:
                 code = errors.REQUEST_TIMED_OUT
             if code not in AGAIN:
@@ -192,7 +192,7 @@ class Transactor(User):
                 await cluster.connection(self._coordinators[kind], "main").call(api_key, body, PATIENCE_S, version)
             ).body
 
-        return await self.client._call(ask, None)
+        return await self.client._ask(ask, None)
 
 
 class Auditor(User):
