@@ -95,6 +95,16 @@ class CommandTests(SynchronousTestCase):
             self.refused("NEB-1405", "group", command, "cli")
         self.refused("NEB-1405", "group", "delete", "cli", "--yes")
 
+    def test_sql(self) -> None:
+        """If this failed, a topic of Kafka could not be read as a table."""
+        self.done("topic", "create", "cli-sums", "-p", "2")
+        self.done(
+            "produce", "cli-sums", "-z", "lz4", "-K", "=", text="".join(f'k{n}={{"n": {n}}}\n' for n in range(1000))
+        )
+        self.assertEqual(
+            rows("sql", 'select count(*) as rows, max(n) as n from "cli-sums"', "-s", "1h"), [{"rows": 1000, "n": 999}]
+        )
+
     def test_nodes_and_figures(self) -> None:
         """If this failed, one could not see a Kafka cluster's nodes and leaders, or measure it."""
         port = broker().address[1]

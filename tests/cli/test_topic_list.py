@@ -1,4 +1,4 @@
-"""`nebula topic list` in a cluster with many topics."""
+"""`nebula topic list` in a cluster with many topics, and `nebula bench` in one that makes none by itself."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import json
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from nebula.testing import Broker
 from tests.cli.running import nebula
 from tests.client.server import Server
 
@@ -29,3 +30,14 @@ class TopicListTests(SynchronousTestCase):
             self.assertEqual({(row["partitions"], row["records"], row["leaderless"]) for row in rows}, {(2, 0, 0)})
             counts.append(len(server.world.requests))
         self.assertEqual(counts[0], counts[1])
+
+
+class BenchTests(SynchronousTestCase):
+    """Against a node on which publishing creates no topic, as where clients log in."""
+
+    def test_its_own_topic(self) -> None:
+        """If this failed, the command would say that a topic is missing which nobody has typed."""
+        with Broker(auto_create=False) as broker:
+            for words, count in ((["publish", "-n", "20"], 20), (["latency", "other", "-r", "50", "-t", "0.1"], 5)):
+                ran = nebula("bench", *words, "-o", "json", "-b", broker.bootstrap)
+                self.assertEqual((ran.code, json.loads(ran.out or "{}").get("records")), (0, count), ran)
