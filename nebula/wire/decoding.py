@@ -16,10 +16,9 @@ from collections.abc import Callable
 from itertools import groupby
 from typing import Any
 
-from nebula.model import DecodeError
+from nebula.model import Buffer, DecodeError
 from nebula.wire.schema import Field
 from nebula.wire.source import FunctionSource
-from nebula.wire.varints import read_uvarint
 
 MAX_STRING = 32_767
 """Bytes of a string. Older versions have no room for more, so this holds for all versions, as in Kafka."""
@@ -209,3 +208,16 @@ def _bad_length(name: str, length: int) -> None:
 
 def _too_many(name: str, count: int, there: int) -> None:
     raise DecodeError(f"{count} elements of {name} are too many, with {there} bytes left")
+
+
+def read_uvarint(view: Buffer, at: int) -> tuple[int, int]:
+    """The value, and the index behind it. :raises DecodeError: it is wider than 32 bits. :raises IndexError: it is cut short."""
+    result = shift = 0
+    while shift < 35:
+        byte = view[at]
+        at += 1
+        result |= (byte & 0x7F) << shift
+        if byte < 0x80:
+            return result, at
+        shift += 7
+    raise DecodeError("a varint wider than 32 bits")

@@ -15,7 +15,6 @@ from nebula.model import Buffer
 from nebula.wire.decoding import NUMBERS
 from nebula.wire.schema import NEVER, Field
 from nebula.wire.source import FunctionSource
-from nebula.wire.varints import COMPACT, uvarint
 
 NO_ID = bytes(16)
 NULL_STRUCT, PRESENT, NO_TAGS = b"\xff", b"\x01", b"\x00"
@@ -196,3 +195,23 @@ def _put_tags(out: list[Buffer], body: dict[str, Any], known: list[tuple[int, st
         write(part, value)
         raw = b"".join(part)
         out.append(uvarint(tag) + uvarint(len(raw)) + raw)
+
+
+def uvarint(number: int) -> bytes:
+    """`number` as an unsigned varint."""
+    out = bytearray()
+    while number > 0x7F:
+        out.append(number & 0x7F | 0x80)
+        number >>= 7
+    out.append(number)
+    return bytes(out)
+
+
+class CompactLengths(dict[int, bytes]):
+    """Encoded compact lengths, by length. Nearly all are short, and those are made only once."""
+
+    def __missing__(self, size: int) -> bytes:
+        return uvarint(size + 1)
+
+
+COMPACT = CompactLengths({size: uvarint(size + 1) for size in range(-1, 256)})

@@ -12,7 +12,8 @@ import struct
 from typing import NamedTuple
 
 from nebula.model import Offset
-from nebula.wire.varints import COMPACT, read_uvarint
+from nebula.wire.decoding import read_uvarint
+from nebula.wire.encoding import COMPACT
 
 _VERSION = struct.Struct(">hh")
 _SHORT = struct.Struct(">h")
