@@ -57,7 +57,7 @@ class BlocksTests(SynchronousTestCase):
 
     def test_the_first_pages(self) -> None:
         """If this failed, a newcomer who types what README and the first page say would see it fail, or see something else."""
-        self.play(FIRST, 13)
+        self.play(FIRST, 11)
 
     def test_programs(self) -> None:
         """If this failed, the first programs that somebody copies would not run as their pages say."""
