@@ -19,9 +19,9 @@ class CommittedRecords:
         })  # fmt: skip
         self._consumer.assign([TopicPartition(topic, number, 0) for number in range(partitions)])
 
-    def read(self) -> int:
+    def read(self, seconds: float = 0.3) -> int:
         """How many values have come. :raises KafkaException: reading has failed for good."""
-        for record in self._consumer.consume(500, 0.3):
+        for record in self._consumer.consume(500, seconds):
             error = record.error()
             if error is None:
                 self.values[record.partition()].append(record.value().decode())

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import fcntl
 import os
+from collections.abc import Callable
 from pathlib import Path
 
 from longtests.interop.java_tools import POMS, QUICK, classpath, jars
@@ -18,20 +19,34 @@ def with_program(name: str, library: str = "") -> str:
     :param library: one more jar that the program needs, by its name in Maven. What that jar needs itself is not fetched.
     """
     folder = Path(jars()) / "programs" / name
+    fetch = ["dependency:copy", f"-Dartifact={library}"] if library else []
+    return _built(folder, library, fetch, lambda: _classes(folder))
+
+
+def with_own_jars(name: str) -> str:
+    """The class path of a program with the jars that the file NAME.xml names, and without those of Kafka's tools."""
+    folder, pom = Path(jars()) / "programs" / name, POMS / f"{name}.xml"
+    fetch = ["-f", str(pom), "dependency:copy-dependencies"]
+    return _built(folder, pom.read_text(), fetch, lambda: os.pathsep.join((str(folder / "classes"), classpath(folder))))
+
+
+def _built(folder: Path, needs: str, fetch: list[str], classes: Callable[[], str]) -> str:
+    """Have Maven `fetch` jars, and compile the folder's program into the first entry of its class path, unless that was done."""
     folder.mkdir(parents=True, exist_ok=True)
-    source = POMS / f"{name}.java"
-    wanted = library + source.read_text()
+    source = POMS / f"{folder.name}.java"
+    wanted = needs + source.read_text()
     with open(folder / "lock", "w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         mark = folder / "complete"
         if not mark.exists() or mark.read_text() != wanted:
-            if library:
-                fetch = ["mvn", "-q", "-B", "dependency:copy", f"-Dartifact={library}"]
-                run([*fetch, f"-DoutputDirectory={folder}"], seconds=300)
+            if fetch:
+                for old in folder.glob("*.jar"):
+                    old.unlink()
+                run(["mvn", "-q", "-B", *fetch, f"-DoutputDirectory={folder}"], seconds=300)
             compiler = ["java", *QUICK, "-m", "jdk.compiler/com.sun.tools.javac.Main"]
-            run([*compiler, "-cp", _classes(folder), "-d", str(folder), str(source)], seconds=120)
+            run([*compiler, "-cp", classes(), "-d", classes().split(os.pathsep)[0], str(source)], seconds=120)
             mark.write_text(wanted)
-    return _classes(folder)
+    return classes()
 
 
 def _classes(folder: Path) -> str:
