@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from longtests.console import browser
-from longtests.interop import go_program, java_tools, test_kafkajs
+from longtests.interop import go_program, java_programs, java_tools, test_kafkajs
 
 
 def main() -> None:
     """What is there already is left alone."""
     java_tools.jars()
+    java_programs.with_own_jars("SpringCopy")
     test_kafkajs.packages()
     go_program.program("login")
     browser.packages()
