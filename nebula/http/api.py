@@ -29,7 +29,7 @@ CHALLENGE = b'Basic realm="Nebula", charset="UTF-8"'
 class ConsoleSource(Protocol):
     """What HTTP must know of it; `broker.console.console.Console` fits by shape. Its failures may have a `status` and a `remedy`."""
 
-    def reader(self, authorization: str, host: str) -> Any:
+    def reader(self, authorization: str, host: str) -> object:
         """Who asks, by the header of that name and the address. It fails if people must log in."""
 
     def answer(self, path: list[str], query: Query, reader: Any) -> Awaitable[Mapping[str, object]]:
@@ -41,7 +41,7 @@ class ConsoleSource(Protocol):
     def records(self, query: Query, reader: Any) -> AsyncIterator[SearchLine]:
         """The lines of a search."""
 
-    def act(self, name: str, body: Any, reader: Any) -> Awaitable[ActionAnswer]:
+    def act(self, name: str, body: object, reader: Any) -> Awaitable[ActionAnswer]:
         """Change something, or tell what would change."""
 
 
@@ -55,11 +55,11 @@ class Leaf(Resource):
         super().__init__()
         self.console = console
 
-    def reader(self, request: Request) -> Any:
+    def reader(self, request: Request) -> object:
         """Who asks."""
         return self.console().reader(*who(request))
 
-    def reply(self, request: Request, answer: Callable[[Any], Awaitable[object]]) -> int:
+    def reply(self, request: Request, answer: Callable[[object], Awaitable[object]]) -> int:
         """Send what `answer` gives to the reader when it is known, unless the client has gone."""
         gone: list[Failure] = []
         request.notifyFinish().addErrback(gone.append)
@@ -129,7 +129,7 @@ class EventsLeaf(Leaf):
         self.streams.add(stream)
         stream.send(b": events of all nodes\n\n")
 
-        def tell(name: str, place: str, data: Mapping[str, Any]) -> None:
+        def tell(name: str, place: str, data: Mapping[str, object]) -> None:
             try:
                 self.reader(request)
             except NebulaError:  # the user was removed, or has another password
@@ -256,7 +256,7 @@ class ActionsLeaf(Leaf):
         """Carry it out. No foreign web page can send such a request: browsers ask the node before they send these headers."""
         name = (request.postpath or [b""])[0].decode("utf-8", "replace")
 
-        async def act(reader: Any) -> object:
+        async def act(reader: object) -> object:
             kind = (request.getHeader(b"content-type") or b"").partition(b";")[0].strip().lower()
             origin, host = request.getHeader(b"origin"), request.getHeader(b"host")
             foreign = origin is not None and urlsplit(origin).netloc != (host or b"")

@@ -6,7 +6,7 @@ The renderer adds `_total` to the names of counters.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Awaitable, Callable, Iterable, Iterator
 from operator import add
 from typing import NamedTuple
 
@@ -15,6 +15,9 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Histo
 from prometheus_client.registry import Collector
 
 from nebula.http.source import Labels, NodeSource
+
+SLICE = 2000
+"""Samples that are taken in one turn of the reactor: some milliseconds."""
 
 
 class MetricInfo(NamedTuple):
@@ -168,18 +171,23 @@ def by_topic(values: Iterable[tuple[str, Labels, float]]) -> list[tuple[str, Lab
 
 
 class MetricsSnapshot:
-    """All metrics at one moment. They are taken on the reactor's thread, and may become text on any thread."""
+    """All metrics, at about one moment. They are taken on the reactor's thread, and may become text on any thread."""
 
-    def __init__(self, source: NodeSource, by: str = "partition") -> None:
+    def __init__(self, by: str = "partition") -> None:
         """`by`: "partition", or "topic" for one value for each topic."""
         self.by = by
         self.values: list[tuple[str, Labels, float]] = []
         self.histograms: list[tuple[str, Labels, list[tuple[str, int]], float]] = []
-        for name, labels, value in source.samples():
+
+    async def take(self, source: NodeSource, rest: Callable[[], Awaitable[object]]) -> None:
+        """Take them, with a rest after each SLICE."""
+        for number, (name, labels, value) in enumerate(source.samples(), 1):
             if isinstance(value, int | float):
                 self.values.append((name, labels, value))
             else:
                 self.histograms.append((name, labels, value.cumulative(), value.total_s))
+            if not number % SLICE:
+                await rest()
 
 
 class NodeCollector(Collector):

@@ -9,8 +9,9 @@ from typing import Any
 
 from prometheus_client import CONTENT_TYPE_LATEST
 from twisted.internet.defer import Deferred, DeferredList, maybeDeferred
-from twisted.internet.interfaces import IAddress, IListeningPort, IProtocolFactory, IReactorTime
+from twisted.internet.interfaces import IAddress, IDelayedCall, IListeningPort, IProtocolFactory, IReactorTime
 from twisted.internet.protocol import connectionDone
+from twisted.internet.task import deferLater
 from twisted.internet.threads import deferToThread
 from twisted.logger import Logger
 from twisted.protocols.policies import ProtocolWrapper, WrappingFactory
@@ -199,7 +200,7 @@ class PromptConnection(ProtocolWrapper):
     silent = True
     """No whole header has come."""
     _head = b""
-    _late: Any = None
+    _late: IDelayedCall | None = None
     _at_once = 0
     """Requests of the latest read."""
 
@@ -306,10 +307,11 @@ class HttpServer:
             mount(root)
         return root
 
-    def _metrics(self) -> Deferred[PageAnswer]:
+    async def _metrics(self) -> PageAnswer:
         """The text is made on another thread: with five thousand partitions that takes a fifth of a second."""
-        text: Deferred[bytes] = self._aside(render, MetricsSnapshot(self._source, self._metrics_by))
-        return text.addCallback(lambda body: (200, CONTENT_TYPE_LATEST.encode(), body))
+        taken = MetricsSnapshot(self._metrics_by)
+        await taken.take(self._source, lambda: deferLater(self.connections.reactor, 0))
+        return 200, CONTENT_TYPE_LATEST.encode(), await self._aside(render, taken)
 
     def _health(self) -> PageAnswer:
         wrong = self._source.alive()

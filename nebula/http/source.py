@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
-from typing import Annotated, Any, Protocol, TypedDict
+from typing import Annotated, Protocol, TypedDict
 
 from twisted.internet.defer import Deferred
 
@@ -26,7 +26,7 @@ Event = TypedDict(
 Event.__doc__ = "Something that happened. Fields that do not apply are null."
 Query = Mapping[str, list[str]]
 """The parameters of a request, by name."""
-Tell = Callable[[str, str, Mapping[str, Any]], object]
+Tell = Callable[[str, str, Mapping[str, object]], object]
 """Takes a message of a stream: its name, its place in the events (or nothing), and its data."""
 Labels = tuple[str, ...]
 

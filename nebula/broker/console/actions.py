@@ -5,7 +5,6 @@ from __future__ import annotations
 import shlex
 from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
-from typing import Any
 
 from nebula.broker.console.action_outcome import ActionOutcome
 from nebula.broker.console.chaos import Chaos
@@ -14,7 +13,7 @@ from nebula.broker.console.granting import Granter
 from nebula.broker.console.internal_calls import InternalCalls
 from nebula.broker.console.node_removal import NodeRemoval
 from nebula.broker.console.patience import LeaderMoving
-from nebula.broker.console.tables import BadQuestion, near, text, whole
+from nebula.broker.console.tables import ActionBody, BadQuestion, near, text, whole
 from nebula.broker.console.topics import no_topic
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.publish import InProcessPublisher
@@ -31,7 +30,7 @@ TOPICS = 2
 """Kafka's number for topics among the resources that have configs."""
 SHOWN = 500
 """Changes that one answer lists."""
-AskSpan = Callable[[str, int, int, int], Awaitable[Any]]
+AskSpan = Callable[[str, int, int, int], Awaitable[tuple[Offset, Offset, int]]]
 """Asks where the records of a time range are: topic, partition, from and to in milliseconds."""
 
 
@@ -50,13 +49,13 @@ class Actions:
         self._check = check
         self._leader = leader
         self._chaos = chaos
-        self._all: dict[str, Callable[[Mapping[str, Any], Caller, bool], Awaitable[ActionOutcome]]] = {
+        self._all: dict[str, Callable[[ActionBody, Caller, bool], Awaitable[ActionOutcome]]] = {
             "publish": self._publish, "topic-create": self._create, "topic-configure": self._configure, "topic-delete": self._delete,
             "group-reset": self._reset, "group-delete": self._delete_group, "node-yield": mover.give_up, "node-drain": mover.drain,
             "node-remove": mover.remove, "right-add": granter.add, "right-remove": granter.remove, "chaos": self._break,
         }  # fmt: skip
 
-    async def act(self, name: str, body: Mapping[str, Any], reader: Caller) -> ActionAnswer:
+    async def act(self, name: str, body: ActionBody, reader: Caller) -> ActionAnswer:
         """Do what an action says, or tell what it would do. :raises BadQuestion: it cannot be done."""
         if name not in self._all:
             raise BadQuestion(f"There is no action {name!r}.", near(name, self._all), 404)
@@ -64,13 +63,13 @@ class Actions:
         done = await self._all[name](body, reader, doing)
         return {"done": doing, "text": done.text, "command": done.command, "changes": list(done.changes[:SHOWN])}
 
-    async def _break(self, body: Mapping[str, Any], reader: Caller, doing: bool) -> ActionOutcome:
+    async def _break(self, body: ActionBody, reader: Caller, doing: bool) -> ActionOutcome:
         self._check(reader, Operation.ALTER, Resource.CLUSTER, CLUSTER_NAME)
         return await self._chaos.act(body, list(self._snapshot.news), doing)
 
     # ── topics ──────────────────────────────────────────────────────────────────────────────────────────────────────
 
-    async def _publish(self, body: Mapping[str, Any], reader: Caller, doing: bool) -> ActionOutcome:
+    async def _publish(self, body: ActionBody, reader: Caller, doing: bool) -> ActionOutcome:
         topic, partition = text(body, "topic"), body.get("partition")
         self._check(reader, Operation.WRITE, Resource.TOPIC, topic)
         known = self._snapshot.state.topics.topics.get(topic)
@@ -95,7 +94,7 @@ class Actions:
         place = await self._publisher.publish(topic, key, value, headers, partition)
         return ActionOutcome(f"Published to {topic}-{place['partition']} at offset {place['offset']:,}.", command)
 
-    async def _create(self, body: Mapping[str, Any], reader: Caller, doing: bool) -> ActionOutcome:
+    async def _create(self, body: ActionBody, reader: Caller, doing: bool) -> ActionOutcome:
         topic, configs = text(body, "topic"), _plain(body)
         partitions, replicas = (whole(body, name, -1, (1 << 15) - 1) for name in ("partitions", "replicas"))
         row = {
@@ -109,7 +108,7 @@ class Actions:
         command = shlex.join([*words, *(word for name, value in configs.items() for word in ("-c", f"{name}={value}"))])
         return ActionOutcome(f"The topic {topic} {'is' if doing else 'would be'} created.", command)
 
-    async def _configure(self, body: Mapping[str, Any], reader: Caller, doing: bool) -> ActionOutcome:
+    async def _configure(self, body: ActionBody, reader: Caller, doing: bool) -> ActionOutcome:
         name, configs = text(body, "topic"), _plain(body)
         self._check(reader, Operation.ALTER_CONFIGS, Resource.TOPIC, name)
         topic = self._snapshot.state.topics.topics.get(name)
@@ -131,7 +130,7 @@ class Actions:
             f"{len(rows)} configs of {name} {'are' if doing else 'would be'} changed.", command, changes
         )
 
-    async def _delete(self, body: Mapping[str, Any], reader: Caller, doing: bool) -> ActionOutcome:
+    async def _delete(self, body: ActionBody, reader: Caller, doing: bool) -> ActionOutcome:
         name = text(body, "topic")
         self._check(reader, Operation.DELETE, Resource.TOPIC, name)
         topic = self._snapshot.state.topics.topics.get(name)
@@ -159,7 +158,7 @@ class Actions:
             raise LeaderMoving(f"{group} has no coordinator right now.")
         return leader
 
-    async def _delete_group(self, body: Mapping[str, Any], reader: Caller, doing: bool) -> ActionOutcome:
+    async def _delete_group(self, body: ActionBody, reader: Caller, doing: bool) -> ActionOutcome:
         group = text(body, "group")
         self._check(reader, Operation.DELETE, Resource.GROUP, group)
         if doing:
@@ -168,7 +167,7 @@ class Actions:
         command = shlex.join(["nebula", "group", "delete", group, "--yes"])
         return ActionOutcome(f"The group {group} and its offsets {'are' if doing else 'would be'} deleted.", command)
 
-    async def _reset(self, body: Mapping[str, Any], reader: Caller, doing: bool) -> ActionOutcome:
+    async def _reset(self, body: ActionBody, reader: Caller, doing: bool) -> ActionOutcome:
         group, topic, to = text(body, "group"), text(body, "topic"), body.get("to")
         self._check(reader, Operation.READ, Resource.GROUP, group)
         self._check(reader, Operation.READ, Resource.TOPIC, topic)
@@ -213,7 +212,7 @@ class Actions:
             said = f"{'skips' if doing else 'would skip'} {counted(-again, 'record')} of {topic}"
         return ActionOutcome(f"{group} {said}.{_moved(topic, to, after)}", _reset_command(group, topic, to), changes)
 
-    async def _target(self, topic: str, index: int, to: Any) -> Offset | None:
+    async def _target(self, topic: str, index: int, to: object) -> Offset | None:
         """The offset to begin at; None if the partition stays as it is."""
         if isinstance(to, Mapping):
             if str(index) not in to:
@@ -232,7 +231,7 @@ class Actions:
         )
 
 
-def _moved(topic: str, to: Any, after: Mapping[int, Offset]) -> str:
+def _moved(topic: str, to: object, after: Mapping[int, Offset]) -> str:
     """A warning about offsets that the partitions do not have; empty if there are none."""
     moved = [
         f"{topic}-{n} at {offset:,}" for n, offset in after.items() if isinstance(to, Mapping) and to[str(n)] != offset
@@ -240,7 +239,7 @@ def _moved(topic: str, to: Any, after: Mapping[int, Offset]) -> str:
     return f" Not all offsets are there: it goes on in {', '.join(moved)}." if moved else ""
 
 
-def _plain(body: Mapping[str, Any]) -> dict[str, str | None]:
+def _plain(body: ActionBody) -> dict[str, str | None]:
     """The configs of a topic: `3d` is understood as well."""
     configs = body.get("configs") or {}
     if not isinstance(configs, Mapping):
@@ -251,10 +250,10 @@ def _plain(body: Mapping[str, Any]) -> dict[str, str | None]:
         raise BadQuestion(f"{wrong}.") from wrong
 
 
-def _reset_command(group: str, topic: str, to: Any) -> str:
+def _reset_command(group: str, topic: str, to: object) -> str:
     start = ["nebula", "group", "reset", group, "-t", topic]
     if isinstance(to, Mapping):
         return "; ".join(
             shlex.join([*start, "-p", index, "--to", str(offset), "--yes"]) for index, offset in to.items()
         )
-    return shlex.join([*start, "--to", to if isinstance(to, str) else f"@{int(to * 1000)}", "--yes"])
+    return shlex.join([*start, "--to", f"@{int(to * 1000)}" if isinstance(to, int | float) else str(to), "--yes"])

@@ -10,7 +10,7 @@ import json
 import os
 import socket
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from typing import Any
 
 from twisted.internet.defer import Deferred
@@ -18,7 +18,7 @@ from twisted.internet.threads import deferToThread
 
 from nebula.broker.console.action_outcome import ActionOutcome
 from nebula.broker.console.injected_faults import SLOW_S, InjectedFault, current, note
-from nebula.broker.console.tables import BadQuestion, near, text, whole
+from nebula.broker.console.tables import ActionBody, BadQuestion, near, text, whole
 from nebula.http.answers.changes import ChaosAnswer, FaultRow
 from nebula.model import NodeName
 from nebula.ports import short_path
@@ -58,7 +58,7 @@ class Chaos:
         ]
         return {"deeds": self._deeds() if self.there else [], "mishaps": rows}
 
-    async def act(self, body: Mapping[str, Any], nodes: list[NodeName], doing: bool) -> ActionOutcome:
+    async def act(self, body: ActionBody, nodes: list[NodeName], doing: bool) -> ActionOutcome:
         """Do to a node what somebody asks for. :raises BadQuestion: this is no cluster for coding, or it cannot be done."""
         if not self.there:
             raise BadQuestion("These nodes are not broken on purpose.", "`nebula demo --keep` has nodes for that.", 403)
@@ -75,7 +75,7 @@ class Chaos:
             return self._inject(InjectedFault(do, node, other, time.time() + self._lasts(body)), doing)
         return await self._order(node, do) if doing else ActionOutcome(f"{do} would be done to {node}.")
 
-    def _lasts(self, body: Mapping[str, Any]) -> int:
+    def _lasts(self, body: ActionBody) -> int:
         seconds = whole(body, "seconds", LASTS_S)
         if not 0 < seconds <= MOST_S:
             raise BadQuestion(f"seconds is {seconds}.", f"It is from 1 to {MOST_S}.")

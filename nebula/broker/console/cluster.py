@@ -17,6 +17,7 @@ from nebula.broker.console.percentiles import percentile_ms
 from nebula.broker.console.report_types import NodeGauges
 from nebula.broker.control.links import Links
 from nebula.broker.watch.troubles import filling
+from nebula.cluster.topics import INTERNAL
 from nebula.errors.words import counted
 from nebula.http.answers.cluster import (
     ClusterHealth,
@@ -148,7 +149,7 @@ class ClusterAnswers:
             "troubles": troubles,
             "nodes": [self._node(node) for node in seen],
             "partitions": {
-                "total": sum(len(topic.partitions) for topic in snapshot.visible()),
+                "total": sum(len(topic.partitions) for name, topic in snapshot.state.topics.topics.items() if name not in INTERNAL),
                 "leaderless": states["leaderless"], "behind": states["behind"] + states["silent"], "moving": states["moving"],
             },
             "rates": {

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 
 from nebula.broker.console.node_snapshot import NodeSnapshot, Rate, total
 from nebula.broker.console.partition_health import ExpectedPartition, PartitionHealth, Totals, judge
@@ -127,10 +127,6 @@ class ClusterSnapshot:
     def of_topic(self, topic: Topic) -> list[PartitionHealth]:
         """The health of its partitions, in order. A topic that was made just now has none yet."""
         return [self.health[info.group] for info in topic.partitions if info.group in self.health]
-
-    def visible(self) -> Iterator[Topic]:
-        """The topics of users, by name."""
-        return (topic for name, topic in sorted(self.state.topics.topics.items()) if name not in INTERNAL)
 
     def rate(self, groups: list[GroupID] | None = None, node: NodeName | None = None) -> Rate | None:
         """What goes in and out of some partitions, or of all that users see; on one node, or on all that are heard. None if it is not

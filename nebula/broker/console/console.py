@@ -1,7 +1,7 @@
 """Console: one source for the whole cluster, on whichever node somebody looks at.
 
-It keeps a snapshot of the cluster up to date while somebody asks (`report_rounds.py`). Answers are made of what is in memory, so they take
-a few milliseconds at most.
+It keeps a snapshot of the cluster up to date while somebody asks (`report_rounds.py`). Answers are made of what is in memory, and long
+ones in slices.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ import re
 import time
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Mapping
+from functools import partial
 from inspect import isawaitable
 from typing import Any, NamedTuple, cast
 from urllib.parse import parse_qs, unquote, urlsplit
@@ -52,6 +53,7 @@ from nebula.broker.kafka.host import ServiceHost
 from nebula.broker.kafka.publish import InProcessPublisher
 from nebula.broker.network.peer_calls import PeerCalls
 from nebula.broker.process.clock import within
+from nebula.broker.process.turns import Pace
 from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
 from nebula.cluster.topics import INTERNAL
 from nebula.errors.words import counted
@@ -64,7 +66,7 @@ from nebula.http.answers.paths import AnswerPage, AnswerThing, ApiPages, ApiThin
 from nebula.http.answers.records import SearchLine
 from nebula.http.answers.topics import TopicAnswer
 from nebula.http.source import Event, Query, Tell
-from nebula.model import GroupID, NebulaError, NodeName
+from nebula.model import GroupID, NebulaError, NodeName, Offset
 
 PATIENCE_S = 2.0
 """Seconds that one question to another node may take."""
@@ -131,21 +133,21 @@ class Console:
         await cluster.wait_until(lambda: cluster.live_leader(group)[0] is not None, PATIENCE_S)
         return cluster.live_leader(group)[0]
 
-    def _hand_over(self, name: NodeName) -> Awaitable[Any]:
+    def _hand_over(self, name: NodeName) -> Awaitable[object]:
         return patiently(self._broker.reactor, lambda: self._ask(name, "yield", None))
 
-    def _span(self, topic: str, index: int, from_ms: int, to_ms: int) -> Awaitable[Any]:
+    def _span(self, topic: str, index: int, from_ms: int, to_ms: int) -> Awaitable[tuple[Offset, Offset, int]]:
         """Where the records of a time range are, as the leader of their partition has it."""
         cluster = self._broker.cluster
 
-        def ask() -> Deferred[Any]:
+        def ask() -> Deferred[tuple[Offset, Offset, int]]:
             known = cluster.topic(topic)
             leader = cluster.live_leader(known.partitions[index].group)[0] if known is not None else None
             return self._ask(leader or cluster.me.node, "span", [topic, index, from_ms, to_ms])
 
         return patiently(self._broker.reactor, ask)
 
-    def _ask(self, name: NodeName, call: str, params: Any) -> Deferred[Any]:
+    def _ask(self, name: NodeName, call: str, params: object) -> Deferred[Any]:
         """Ask a node, which may be this one."""
         if name == self._broker.cluster.me.node:
             return self._calls.answer(call, params)
@@ -211,7 +213,7 @@ class Console:
         follower = LiveStream(reader, after or one(query, "after"), query.get("kind", []), query.get("watch", []))
 
         def begin(tell: Tell) -> Callable[[], None]:
-            def told(name: str, place: str, data: Mapping[str, Any]) -> None:
+            def told(name: str, place: str, data: Mapping[str, object]) -> None:
                 if name == "answer" or self._readers.sees(reader, Resource.CLUSTER, CLUSTER_NAME):
                     tell(name, place, data)  # events tell of all topics and groups
 
@@ -236,7 +238,7 @@ class Console:
         if self._searches >= MOST_SEARCHES:
             raise BadQuestion(f"{self._searches} searches go on already.", "Wait for one to end, or stop one.", 503)
 
-        def ask(index: int, call: str, params: list[Any]) -> Deferred[Any]:
+        def ask(index: int, call: str, params: list[object]) -> Deferred[Any]:
             self._readers.check(reader, Operation.READ, Resource.TOPIC, name)  # a live search may outlast the right
             here = self._searcher.has(name, index)
             leader = None if here else self._broker.cluster.live_leader(topic.partitions[index].group)[0]
@@ -252,7 +254,7 @@ class Console:
         finally:
             self._searches -= 1
 
-    async def act(self, name: str, body: Any, reader: Caller) -> ActionAnswer:
+    async def act(self, name: str, body: object, reader: Caller) -> ActionAnswer:
         """Change something, or tell what would change.
 
         :raises BadQuestion: this node's console changes nothing, the reader may not do that, or it cannot be done.
@@ -303,28 +305,29 @@ class AnswersByPath:
         self._cluster = ClusterAnswers(snapshot, links, events.gone)
         self._topics = TopicAnswers(snapshot, self._groups.readers)
         history, raft = HistoryAnswers(snapshot, past, time.time), RaftAnswers(snapshot)
+        pace = partial(Pace, broker.turns)
         self._pages: ApiPages = {
             "cluster": lambda _query, reader: self._overview(reader),
             "me": lambda _query, reader: me(reader),
             "stop": lambda query, _reader: self._cluster.stop(self._nodes(query)),
             "nodes": lambda _query, _reader: self._cluster.nodes(),
-            "map": lambda query, _reader: raft.map(query),
+            "map": lambda query, _reader: raft.map(query, pace()),
             "raft": lambda query, _reader: raft.rows(query),
             "topics": lambda query, reader: self._topics.rows(
-                query, lambda name: readers.sees(reader, Resource.TOPIC, name)
+                query, lambda name: readers.sees(reader, Resource.TOPIC, name), pace()
             ),
             "groups": lambda query, reader: self._groups.rows(
-                query, lambda name: readers.sees(reader, Resource.GROUP, name)
+                query, lambda name: readers.sees(reader, Resource.GROUP, name), pace()
             ),
             "transactions": lambda query, reader: transactions(
                 snapshot, lambda node: ask(node, "transactions", None), self._groups.readers(),
                 lambda name: readers.sees(reader, Resource.TRANSACTIONAL_ID, name), query,
             ),
-            "history": lambda query, _reader: history.history(query),
+            "history": lambda query, _reader: history.history(query, pace()),
             "timeline": lambda query, _reader: timeline(events.events(), query),
             "events": lambda query, _reader: {"entries": [each.told for each in events.after(one(query, "after"))]},
-            "rights": lambda query, _reader: permissions.rights(query),
-            "users": permissions.users,
+            "rights": lambda query, _reader: permissions.rights(query, pace()),
+            "users": lambda query, reader: permissions.users(query, reader, pace()),
             "may": lambda query, _reader: permissions.may(query),
             "chaos": lambda _query, _reader: chaos.told(),
         }  # fmt: skip
@@ -375,7 +378,7 @@ class AnswersByPath:
 
 
 LONGEST_S = 600
-ReadArchive = Callable[[NodeName, float, float], Awaitable[Any]]
+ReadArchive = Callable[[NodeName, float, float], Awaitable[ArchivedPeriod]]
 """Asks a node what it remembers of a time."""
 
 
@@ -387,7 +390,7 @@ class HistoryAnswers:
         self._ask = ask
         self._wall_s = wall_s
 
-    async def history(self, query: Query) -> HistoryAnswer:
+    async def history(self, query: Query, pace: Pace) -> HistoryAnswer:
         """The cluster at `at`, and the events of the seconds after it."""
         now = self._wall_s()
         at = moment(query, "at", now)
@@ -401,7 +404,7 @@ class HistoryAnswers:
             {"node": name, "from": gap[0], "until": gap[1]} for name, past in pasts.items() for gap in past.gaps
         ]
         return {
-            "at": at, "until": until, "kept_from": min(kept, default=None), "map": self._map(pasts),
+            "at": at, "until": until, "kept_from": min(kept, default=None), "map": await self._map(pasts, pace),
             "events": sorted(events, key=lambda event: event["ts"]), "gaps": gaps,
         }  # fmt: skip
 
@@ -416,7 +419,7 @@ class HistoryAnswers:
 
         return Deferred.fromCoroutine(ask())
 
-    def _map(self, pasts: dict[NodeName, ArchivedPeriod]) -> MapAnswer:
+    async def _map(self, pasts: dict[NodeName, ArchivedPeriod], pace: Pace) -> MapAnswer:
         """Two letters for each partition that there is now, as in /api/map."""
         whole = all(past.led is not None for past in pasts.values())
         leaders: dict[tuple[str, int], str] = {}
@@ -424,7 +427,7 @@ class HistoryAnswers:
             for key in ((name, index) for name, indices in (past.led or {}).items() for index in indices):
                 leaders[key] = SEVERAL if key in leaders else DIGITS[place % len(DIGITS)]
         topics: dict[str, TopicLetters] = {}
-        for name, topic in sorted(self._snapshot.state.topics.topics.items()):
+        async for name, topic in pace.through(sorted(self._snapshot.state.topics.topics.items()), 6):
             if name not in INTERNAL:
                 row = [
                     leaders.get((name, index), NOBODY if whole else UNHEARD) for index in range(len(topic.partitions))
@@ -471,7 +474,7 @@ class LiveStream:
         for entry in events.after(self._place):
             if entry.event is None or not self._kinds or entry.event["kind"] in self._kinds:
                 kind, what = entry.told
-                self.tell(kind, entry.place, cast(Mapping[str, Any], what))
+                self.tell(kind, entry.place, cast(Mapping[str, object], what))
         self._place = events.place
         for path in self.watched:
             answer = answers[path, self.reader.principal]

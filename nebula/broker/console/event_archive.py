@@ -11,7 +11,7 @@ import json
 import os
 from collections.abc import Callable, Generator, Iterable, Mapping
 from contextlib import suppress
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from twisted.internet.defer import Deferred
 
@@ -64,7 +64,7 @@ class EventArchive:
         self._note("b", {})
         events.listen(lambda event: self._note("e", event))
 
-    def _note(self, kind: str, what: Mapping[str, Any]) -> None:
+    def _note(self, kind: str, what: Mapping[str, object]) -> None:
         self._waiting.append(f"{self._wall_s():.3f} {kind} {json.dumps(what, ensure_ascii=False)}\n")
 
     def flush(self) -> None:

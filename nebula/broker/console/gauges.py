@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import platform
 import time
-from typing import Any
+from collections.abc import Mapping
 
 from nebula import __version__, kernel, wire
 from nebula.addresses import text_of
@@ -50,10 +50,10 @@ PERSONAL = {
 """Settings that are meant to differ between nodes."""
 
 
-def _text(value: Any) -> str:
+def _text(value: object) -> str:
     if isinstance(value, tuple):
         return " ".join(map(str, value))
-    if hasattr(value, "items"):
+    if isinstance(value, Mapping):
         return ",".join(f"{name}:{text_of(address)}" for name, address in value.items())
     return str(value).lower() if isinstance(value, bool) else str(value)
 

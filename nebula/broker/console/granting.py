@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Callable, Mapping
-from typing import Any
+from collections.abc import Callable
 
 from nebula.broker.console.action_outcome import ActionOutcome
 from nebula.broker.console.cluster_snapshot import ClusterSnapshot
 from nebula.broker.console.internal_calls import InternalCalls
 from nebula.broker.console.permissions import operation_of, principal_of, resource_of, words
-from nebula.broker.console.tables import BadQuestion, text
+from nebula.broker.console.tables import ActionBody, BadQuestion, text
 from nebula.broker.kafka.connection import Caller
 from nebula.cluster.access.acls import ANYWHERE, CLUSTER_NAME, Filter, Operation, Pattern, Resource, Rule, told
 from nebula.errors.rights import user
@@ -19,7 +18,7 @@ DENY, ALLOW = 2, 3
 """Kafka's numbers."""
 
 
-def asked(body: Mapping[str, Any]) -> Rule:
+def asked(body: ActionBody) -> Rule:
     """The rule that is meant, by the fields that /api/rights has. :raises BadQuestion: there can be none like it."""
     resource, name = resource_of(text(body, "kind"), str(body.get("name") or ""))
     return Rule(
@@ -41,7 +40,7 @@ class Granter:
         self._internal_calls = internal_calls
         self._check = check
 
-    async def add(self, body: Mapping[str, Any], reader: Caller, doing: bool) -> ActionOutcome:
+    async def add(self, body: ActionBody, reader: Caller, doing: bool) -> ActionOutcome:
         """Add a rule."""
         self._check(reader, Operation.ALTER, Resource.CLUSTER, CLUSTER_NAME)
         rule = asked(body)
@@ -58,7 +57,7 @@ class Granter:
             f"{'Added' if doing else 'This would be added'}: {told(rule)}.", _command("add", rule, True)
         )
 
-    async def remove(self, body: Mapping[str, Any], reader: Caller, doing: bool) -> ActionOutcome:
+    async def remove(self, body: ActionBody, reader: Caller, doing: bool) -> ActionOutcome:
         """Remove a rule, and no other that is like it."""
         self._check(reader, Operation.ALTER, Resource.CLUSTER, CLUSTER_NAME)
         rule, acls = asked(body), self._snapshot.state.access.acls

@@ -8,6 +8,7 @@ from nebula.broker.console.cluster_snapshot import ClusterSnapshot
 from nebula.broker.console.group_reports import OLD_S
 from nebula.broker.console.report_types import GroupPortrait, GroupReport
 from nebula.broker.console.tables import BadQuestion, near, table
+from nebula.broker.process.turns import Pace
 from nebula.cluster.groups.records import TOPIC
 from nebula.http.answers.cluster import WorstLag
 from nebula.http.answers.groups import ConsumerGroupRow, GroupAnswer, GroupsAnswer
@@ -32,9 +33,9 @@ class GroupAnswers:
             for row in self._snapshot.news[name].groups.values():
                 yield name, row
 
-    def rows(self, query: Query, seen: Callable[[str], bool]) -> GroupsAnswer:
+    async def rows(self, query: Query, seen: Callable[[str], bool], pace: Pace) -> GroupsAnswer:
         """The list. `seen`: may the reader know of this group?"""
-        mine = [_row(name, report) for name, report in self._all() if seen(report["group"])]
+        mine = [_row(name, report) async for name, report in pace.through(self._all(), 4) if seen(report["group"])]
         numbers, rows = table(mine, "group", query)
         return {**numbers, "rows": rows, "incomplete": self.incomplete()}
 

@@ -3,7 +3,7 @@ rights and into the same audit log."""
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from typing import Any
 
 from twisted.internet.defer import Deferred, maybeDeferred
@@ -29,7 +29,7 @@ VERSIONS = {
 FORM = (str, dict, str, str)
 """What peers send with the call "errand": the call, its body, the principal, and its address."""
 CALL_S = 15.0
-CallNode = Callable[[NodeName, str, Any], Awaitable[Any]]
+CallNode = Callable[[NodeName, str, object], Awaitable[Any]]
 FindNode = Callable[[], Awaitable[NodeName]]
 """Looks up who coordinates a group now."""
 
@@ -51,7 +51,7 @@ class InternalCalls:
         return within(self._reactor, CALL_S, made)
 
     async def run(
-        self, call: str, body: dict[str, Any], reader: Caller, rows: str = "", coordinator: FindNode | None = None
+        self, call: str, body: Mapping[str, object], reader: Caller, rows: str = "", coordinator: FindNode | None = None
     ) -> Any:  # fmt: skip
         """Make a call, here or at a coordinator. While the one who has to be asked moves, it is made again.
 

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping
-from typing import Any
+from collections.abc import Awaitable, Callable
 
 from nebula.broker.console.action_outcome import ActionOutcome
 from nebula.broker.console.cluster_snapshot import ClusterSnapshot
 from nebula.broker.console.internal_calls import InternalCalls
 from nebula.broker.console.partition_words import partitions_in_words
-from nebula.broker.console.tables import BadQuestion, near, text
+from nebula.broker.console.tables import ActionBody, BadQuestion, near, text
 from nebula.broker.kafka.connection import Caller
 from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
 from nebula.cluster.placement import drained
@@ -26,7 +25,7 @@ class NodeRemoval:
     """Actions about nodes."""
 
     def __init__(
-        self, snapshot: ClusterSnapshot, internal_calls: InternalCalls, hand_over: Callable[[NodeName], Awaitable[Any]],
+        self, snapshot: ClusterSnapshot, internal_calls: InternalCalls, hand_over: Callable[[NodeName], Awaitable[object]],
         check: Callable[[Caller, Operation, Resource, str], None],
     ) -> None:  # fmt: skip
         """:param hand_over: has a node give away what it leads."""
@@ -35,14 +34,14 @@ class NodeRemoval:
         self._hand_over = hand_over
         self._check = check
 
-    def _node(self, body: Mapping[str, Any], reader: Caller) -> NodeName:
+    def _node(self, body: ActionBody, reader: Caller) -> NodeName:
         self._check(reader, Operation.ALTER, Resource.CLUSTER, CLUSTER_NAME)
         name = text(body, "node")
         if name not in self._snapshot.news:
             raise BadQuestion(f"There is no node {name!r}.", near(name, self._snapshot.news), 404)
         return name
 
-    async def give_up(self, body: Mapping[str, Any], reader: Caller, doing: bool) -> ActionOutcome:
+    async def give_up(self, body: ActionBody, reader: Caller, doing: bool) -> ActionOutcome:
         """Have a node give its leaderships to others. Partitions that prefer it come back to it after some seconds."""
         name = self._node(body, reader)
         if name not in self._snapshot.heard:
@@ -53,7 +52,7 @@ class NodeRemoval:
         gives = "gives" if doing else "would give"
         return ActionOutcome(f"{name} {gives} the lead of {partitions_in_words(led)} to other nodes.")
 
-    async def drain(self, body: Mapping[str, Any], reader: Caller, doing: bool) -> ActionOutcome:
+    async def drain(self, body: ActionBody, reader: Caller, doing: bool) -> ActionOutcome:
         """Have all replicas of a node move to the others."""
         name, state = self._node(body, reader), self._snapshot.state
         places = {
@@ -84,7 +83,7 @@ class NodeRemoval:
         )
 
     async def _move(self, moves: list[tuple[tuple[str, int], list[NodeName]]], reader: Caller) -> None:
-        topics: dict[str, list[dict[str, Any]]] = {}
+        topics: dict[str, list[dict[str, object]]] = {}
         for (topic, index), replicas in moves:
             row = {"partition_index": index, "replicas": [self._snapshot.id_of(each) for each in replicas]}
             topics.setdefault(topic, []).append(row)
@@ -105,7 +104,7 @@ class NodeRemoval:
         if name in self._snapshot.heard:
             raise BadQuestion(f"{name} runs.", "Stop it first.", 409)
 
-    async def remove(self, body: Mapping[str, Any], reader: Caller, doing: bool) -> ActionOutcome:
+    async def remove(self, body: ActionBody, reader: Caller, doing: bool) -> ActionOutcome:
         """Have the cluster forget a node that was drained and stopped."""
         name = self._node(body, reader)
         if not doing:

@@ -7,9 +7,9 @@ node that it is about. Thousands of replicas are gone through in slices, and one
 from __future__ import annotations
 
 import uuid
-from collections.abc import Awaitable, Callable, Hashable, Iterable
+from collections.abc import Awaitable, Callable, Hashable, Iterable, Sequence
 from itertools import takewhile
-from typing import Any, Generic, NamedTuple, TypeVar
+from typing import Generic, NamedTuple, TypeVar
 
 from twisted.internet.defer import Deferred
 
@@ -93,8 +93,8 @@ class NodeReporter:
         self._gauges = gauges
         self._groups = groups
         self._traffic = traffic
-        self._replica_sheet: VersionedRows[GroupID] = VersionedRows()
-        self._group_sheet: VersionedRows[str] = VersionedRows()
+        self._replica_sheet: VersionedRows[GroupID, Sequence[object]] = VersionedRows()
+        self._group_sheet: VersionedRows[str, GroupReport] = VersionedRows()
         self._asleep: dict[GroupID, tuple[int, Term, Offset]] = {}
         """Replicas that slept at the latest look: how often they had been read from, their term, and how much was committed."""
         self._now: NodeGauges
@@ -152,18 +152,21 @@ class NodeReporter:
         self._asleep = asleep
         self._replica_sheet.keep(replicas)
         found = await self._groups(pace)
-        for name, row in found.items():
+        async for name, row in pace.through(found.items(), 2):
             self._group_sheet.put(name, row)
         self._group_sheet.keep(found)
+        if self._replica_sheet.forget_gone() | self._group_sheet.forget_gone():
+            self.life = uuid.uuid4().hex[:12]  # so everybody asks for all again
         self._now = self._gauges()
         self._look += 1
         self._gathered = self._reactor.seconds()
 
 
 K = TypeVar("K", bound=Hashable)
+V = TypeVar("V")
 
 
-class VersionedRows(Generic[K]):
+class VersionedRows(Generic[K, V]):
     """Rows by key that know when they changed, so that whoever asks again gets only what is new to it.
 
     Every change has a serial number. A reader names the last one that it knows.
@@ -171,11 +174,11 @@ class VersionedRows(Generic[K]):
 
     def __init__(self) -> None:
         self.serial = 0
-        self._rows: dict[K, tuple[int, Any]] = {}
+        self._rows: dict[K, tuple[int, V]] = {}
         self._gone: dict[K, int] = {}
         """Keys that were dropped, and when. Whoever does not know them need not hear of it."""
 
-    def put(self, key: K, row: Any) -> None:
+    def put(self, key: K, row: V) -> None:
         """Keep `row`, and count it as a change if it differs from the one before."""
         known = self._rows.get(key)
         if known is None or known[1] != row:
@@ -191,7 +194,14 @@ class VersionedRows(Generic[K]):
             del self._rows[key]
             self._gone[key] = self.serial
 
-    def since(self, serial: int, most: int) -> tuple[int, list[Any], list[K]]:
+    def forget_gone(self) -> bool:
+        """Forget the dropped keys if they are too many. True if so: readers cannot learn of them any more."""
+        many = len(self._gone) > len(self._rows) + ROWS
+        if many:
+            self._gone.clear()
+        return many
+
+    def since(self, serial: int, most: int) -> tuple[int, list[V], list[K]]:
         """The serial number to ask with next time, at most so many rows that changed after `serial`, and the keys that are gone."""
         new = list(takewhile(lambda each: each[0] > serial, reversed(self._rows.values())))
         rows = new[: -most - 1 : -1]

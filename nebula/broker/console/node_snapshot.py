@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterable, Sequence
-from typing import Any, NamedTuple, cast
+from typing import NamedTuple, cast
 
 from nebula.broker.console.node_report import ReplicaRow
 from nebula.broker.console.report_types import GroupReport, NodeAbout, NodeAccount, NodeGauges
@@ -29,13 +29,13 @@ def total(rates: Iterable[Rate]) -> Rate:
     return Rate(*map(sum, zip(Rate(), *rates, strict=True)))
 
 
-def replica_row(row: Sequence[Any]) -> ReplicaRow:
+def replica_row(row: Sequence[object]) -> ReplicaRow:
     """A row as it comes from JSON, where tuples are lists. A node of an older version may leave out the last fields."""
-    fields: Iterable[Any] = (
+    fields = (
         tuple(tuple(part) if isinstance(part, list) else part for part in each) if isinstance(each, list) else each
         for each in row
     )
-    return ReplicaRow(*fields)
+    return ReplicaRow(*cast(ReplicaRow, fields))
 
 
 class NodeSnapshot:
@@ -71,7 +71,7 @@ class NodeSnapshot:
         self._seconds = 0.0
         """How long that was after the one before."""
 
-    def ask(self) -> list[Any]:
+    def ask(self) -> list[object]:
         """The parameters of the question for what is new."""
         return [
             self.life,
@@ -115,7 +115,7 @@ class NodeSnapshot:
             if same
         }
 
-    def _take_replicas(self, serial: int, rows: list[Any], gone: list[GroupID]) -> None:
+    def _take_replicas(self, serial: int, rows: list[Sequence[object]], gone: list[GroupID]) -> None:
         self._replica_serial = serial
         for each in rows:
             row = replica_row(each)

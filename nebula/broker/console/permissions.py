@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Awaitable, Callable, Iterable
-from typing import Any
 
 from twisted.internet.defer import Deferred, gatherResults
 
@@ -13,6 +12,7 @@ from nebula.broker.console.tables import BadQuestion, near, one, table
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.rights import Authorizer
 from nebula.broker.process.clock import Clock
+from nebula.broker.process.turns import Pace
 from nebula.cluster.access.acls import (
     ANYBODY,
     CLUSTER_NAME,
@@ -43,7 +43,7 @@ FRESH_S = 5.0
 MOST_TOLD = 5_000
 """Rules that a node names as needed. With more, it is not known which were not."""
 MOST_QUOTAS = 100
-AskUsedRules = Callable[[NodeName], Awaitable[Any]]
+AskUsedRules = Callable[[NodeName], Awaitable[list[Rule] | None]]
 """Asks a node which rules decided something there since it started; None if they are too many."""
 
 
@@ -105,12 +105,13 @@ class PermissionAnswers:
         self._known: tuple[set[Rule], float | None] = set(), None
         self._asked_at = float("-inf")
 
-    async def rights(self, query: Query) -> RightsAnswer:
+    async def rights(self, query: Query, pace: Pace) -> RightsAnswer:
         """The rules. With `unused` those that nobody needed."""
         rules = self._snapshot.state.access.acls.rules if self._authorizer.guarded else set()
         used, since = await self._needed() if rules else (set(), None)
         rows: list[UsedRuleRow] = [
-            {**row_of(rule), "used": True if rule in used else None if since is None else False} for rule in rules
+            {**row_of(rule), "used": True if rule in used else None if since is None else False}
+            async for rule in pace.through(rules, 10)
         ]
         if one(query, "unused"):
             rows = [row for row in rows if row["used"] is False]
@@ -141,7 +142,7 @@ class PermissionAnswers:
 
         return Deferred.fromCoroutine(ask())
 
-    def users(self, query: Query, reader: Caller) -> UsersAnswer:
+    async def users(self, query: Query, reader: Caller, pace: Pace) -> UsersAnswer:
         """Everybody who has a password, a right of their own, or every right."""
         access = self._snapshot.state.access
         quotas = self._authorizer.may(reader, Operation.DESCRIBE_CONFIGS, Resource.CLUSTER, CLUSTER_NAME)
@@ -157,7 +158,7 @@ class PermissionAnswers:
                 "super": principal in self._authorizer.super_users, "rights": count,
                 "quotas": limits.get(((USER, user(principal)),), {}) if quotas else None,
             }
-            for principal, count in rights.items()
+            async for principal, count in pace.through(rights.items(), 4)
         ]  # fmt: skip
         named = {((USER, row["user"]),) for row in rows}
         others: list[OtherQuotaRow] = [

@@ -8,6 +8,7 @@ from nebula.broker.console.cluster_snapshot import ClusterSnapshot
 from nebula.broker.console.node_report import ReplicaRow
 from nebula.broker.console.partition_health import PartitionHealth, letters
 from nebula.broker.console.tables import one, page_of, table
+from nebula.broker.process.turns import Pace
 from nebula.cluster.topics import INTERNAL
 from nebula.http.answers.partitions import (
     LeaderClaim,
@@ -33,12 +34,12 @@ class RaftAnswers:
     def __init__(self, snapshot: ClusterSnapshot) -> None:
         self._snapshot = snapshot
 
-    def map(self, query: Query) -> MapAnswer:
+    async def map(self, query: Query, pace: Pace) -> MapAnswer:
         """Two letters for each partition."""
         snapshot = self._snapshot
         places = {name: place for place, name in enumerate(snapshot.news)}
         topics: dict[str, TopicLetters] = {}
-        for name, topic in sorted(snapshot.state.topics.topics.items()):
+        async for name, topic in pace.through(sorted(snapshot.state.topics.topics.items()), 6):
             if name not in INTERNAL or one(query, "internal"):
                 pairs = [letters(health, places) for health in snapshot.of_topic(topic)]
                 topics[name] = {"leaders": "".join(a for a, _ in pairs), "states": "".join(b for _, b in pairs)}

@@ -4,7 +4,6 @@ does."""
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import Any
 
 from twisted.internet.defer import Deferred
 from twisted.logger import Logger
@@ -22,7 +21,7 @@ PATIENCE_S = 0.5
 """Seconds that a round waits for answers. A node that hangs is not waited for again until it has answered."""
 IDLE_S = 5.0
 """Seconds without a question after which the rounds end."""
-AskReport = Callable[[NodeName, list[Any]], Deferred[NodeAccount]]
+AskReport = Callable[[NodeName, list[object]], Deferred[NodeAccount]]
 """Asks a node for its account."""
 
 
@@ -139,7 +138,8 @@ class ReportRounds:
             account = await self._ask(name, news.ask())
             news.take(account, self._clock.seconds())
             self._told(account)
-            more = account["more"]
+            if more := account["more"]:
+                await self._turns.next()  # this node's own parts come without a pause
 
     def _refused(self, failure: Failure, name: NodeName) -> None:
         if not failure.check(NebulaError):  # else it is gone, or of a version without accounts

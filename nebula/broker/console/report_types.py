@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from typing import Any, NotRequired, TypedDict
+from collections.abc import Sequence
+from typing import NotRequired, TypedDict
 
 from nebula.http.answers.cluster import Trouble
 from nebula.http.answers.groups import GroupPartition, LagForecast, LagSeries, MemberRow, RebalanceRow
@@ -91,10 +92,10 @@ class NodeAccount(TypedDict):
     """The look at all replicas that this is of."""
     age: float
     """Seconds since that look."""
-    replicas: tuple[int, list[Any], list[GroupID]]
+    replicas: tuple[int, list[Sequence[object]], list[GroupID]]
     """The serial number to ask with next time, new rows, and what is gone."""
     more: bool
     """Does another part follow?"""
     groups: tuple[int, list[GroupReport], list[str]]
-    beats: list[Any]
+    beats: Sequence[tuple[int, float, float, float | None]]
     events: list[Event]

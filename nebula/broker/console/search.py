@@ -33,7 +33,7 @@ AT_ONCE = 100
 """Partitions that are asked for their ends in one turn."""
 MOST_SAVED = 1_000_000
 """Records in one download."""
-AskPartition = Callable[[int, str, list[Any]], Awaitable[Any]]
+AskPartition = Callable[[int, str, list[object]], Awaitable[Any]]
 """Asks a node that has the partition: its number, the call, and what follows the topic and the number in its parameters."""
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import difflib
 import math
+from bisect import bisect_left
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, TypeVar, cast
 
@@ -14,6 +15,10 @@ from nebula.model import NebulaError
 ROWS, MOST_ROWS = 30, 500
 LONGEST = 100
 """Digits of a number. Python refuses to read one of thousands."""
+COMPARED = 40
+"""Names on either side that are compared with a misspelt one. Each takes up to a tenth of a millisecond."""
+ActionBody = Mapping[str, object]
+"""The parameters of an action, as they came: `text` and `whole` say what is wrong with one."""
 AnyRow = TypeVar("AnyRow")
 NamedRow = TypeVar("NamedRow", bound=Mapping[str, object])
 
@@ -30,8 +35,17 @@ class BadQuestion(NebulaError):
 
 def near(name: str, known: Iterable[str]) -> str:
     """A hint for somebody who misspelt a name; empty if nothing is like it."""
-    found = difflib.get_close_matches(name, list(known), 1, 0.5)
+    names, name = list(known), name[:LONGEST]
+    if len(names) > 2 * COMPARED:  # a slip leaves the beginning or the end as it is
+        forwards, backwards = sorted(names), sorted(each[::-1] for each in names)
+        names = [*_around(forwards, name), *(each[::-1] for each in _around(backwards, name[::-1]))]
+    found = difflib.get_close_matches(name, names, 1, 0.5)
     return f"Did you mean {found[0]!r}?" if found else ""
+
+
+def _around(names: list[str], name: str) -> list[str]:
+    first = max(0, bisect_left(names, name) - COMPARED // 2)
+    return names[first : first + COMPARED]
 
 
 def one(query: Query, name: str, default: str = "") -> str:
@@ -100,11 +114,11 @@ def _sorted(found: list[NamedRow], wanted: str) -> list[NamedRow]:
     return known + [row for row in found if row[column] is None]
 
 
-def patch(old: Any, new: Any) -> Any:
+def patch(old: object, new: object) -> object:
     """What makes `new` of `old`, as a JSON merge patch (RFC 7396). An empty one means that nothing has changed."""
     if not isinstance(old, dict) or not isinstance(new, dict):
         return new
-    changes: dict[str, Any] = {name: None for name in old if name not in new and old[name] is not None}
+    changes: dict[str, object] = {name: None for name in old if name not in new and old[name] is not None}
     for name, value in new.items():
         if name not in old:
             if value is not None:
@@ -114,7 +128,7 @@ def patch(old: Any, new: Any) -> Any:
     return changes
 
 
-def text(body: Mapping[str, Any], name: str) -> str:
+def text(body: ActionBody, name: str) -> str:
     """A parameter that is a text. :raises BadQuestion: it is none."""
     found = body.get(name)
     if not isinstance(found, str):
@@ -122,7 +136,7 @@ def text(body: Mapping[str, Any], name: str) -> str:
     return found
 
 
-def whole(body: Mapping[str, Any], name: str, default: int, most: int = 1 << 63) -> int:
+def whole(body: ActionBody, name: str, default: int, most: int = 1 << 63) -> int:
     """A parameter that is a whole number. :raises BadQuestion: it is none, or too large."""
     found = body.get(name)
     if found is None:

@@ -7,7 +7,8 @@ from collections.abc import Callable, Mapping
 from nebula.broker.console.cluster_snapshot import ClusterSnapshot
 from nebula.broker.console.node_snapshot import per_s
 from nebula.broker.console.partition_health import LETTERS, PartitionHealth
-from nebula.broker.console.tables import BadQuestion, near, one, table
+from nebula.broker.console.tables import BadQuestion, near, one, page_of, table
+from nebula.broker.process.turns import Pace
 from nebula.cluster.config_units import in_words
 from nebula.cluster.configs import DEFINITIONS
 from nebula.cluster.topics import INTERNAL, Topic
@@ -36,16 +37,18 @@ class TopicAnswers:
         self._snapshot = snapshot
         self._readers = readers
 
-    def rows(self, query: Query, seen: Callable[[str], bool]) -> TopicsAnswer:
+    async def rows(self, query: Query, seen: Callable[[str], bool], pace: Pace) -> TopicsAnswer:
         """The list. `seen`: may the reader know of this topic?"""
-        topics = [
-            topic
-            for name, topic in self._snapshot.state.topics.topics.items()
-            if (name not in INTERNAL or one(query, "internal")) and seen(name)
-        ]
-        readers = self._readers()
-        numbers, rows = table((self._row(topic, readers.get(topic.name, [])) for topic in topics), "topic", query)
-        return {**numbers, "rows": rows}
+        internal, part, readers = one(query, "internal"), one(query, "q").lower(), self._readers()
+        everything = pace.through(self._snapshot.state.topics.topics.items(), 3)
+        topics = {name: topic async for name, topic in everything if (internal or name not in INTERNAL) and seen(name)}
+        names = sorted(name for name in topics if part in name.lower())
+        if one(query, "sort", "topic") == "topic":  # then only the rows of the page are made
+            numbers, names = page_of(names, len(topics), query)
+            return {**numbers, "rows": [self._row(topics[name], readers.get(name, [])) for name in names]}
+        made = [self._row(topics[name], readers.get(name, [])) async for name in pace.through(names, 15)]
+        numbers, rows = table(made, "topic", query)
+        return {**numbers, "total": len(topics), "rows": rows}
 
     def _row(self, topic: Topic, readers: list[TopicReader]) -> TopicRow:
         health = self._snapshot.of_topic(topic)

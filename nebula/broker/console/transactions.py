@@ -32,8 +32,9 @@ class OpenHere(TypedDict):
     """The producer's number, a topic and a partition."""
 
 
-def open_here(coordinators: TransactionCoordinators, troubles: Troubles) -> OpenHere:
+async def open_here(coordinators: TransactionCoordinators, troubles: Troubles) -> OpenHere:
     """The answer to the peers' call "transactions"."""
+    await troubles.note_open()
     coordinated = (
         (max(0, now_ms - row.started_ms) / 1000, row.producer_id, name, row.status.label, row.timeout_ms / 1000)
         for shard in coordinators.shards()

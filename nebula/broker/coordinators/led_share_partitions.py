@@ -119,7 +119,7 @@ class LedSharePartitions:
         out = Counter[GroupTopic]()
         for key, led in self._led.items():
             out[GroupTopic(key.group, key.topic_id)] += led.machine.out if led.machine is not None else 0
-        for each, counts in self._outcomes.items():
+        for each, counts in list(self._outcomes.items()):
             topic = self._cluster.topic(None, bytes.fromhex(each.topic_id))
             if topic is not None:
                 yield "nebula_group_records_out", (each.group, topic.name), out[each]

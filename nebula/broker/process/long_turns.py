@@ -45,7 +45,7 @@ def stack_of(frame: FrameType | None) -> Stack:
     names = []
     while frame is not None:
         module = frame.f_globals.get("__name__", "")
-        if module.startswith("nebula."):
+        if module.startswith("nebula.") and frame.f_code.co_name != "<lambda>":
             names.append(f"{module.rpartition('.')[2]}.{frame.f_code.co_qualname.partition('.<locals>')[0]}")
         frame = frame.f_back
     return tuple(dict.fromkeys(reversed(names)))

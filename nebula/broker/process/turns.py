@@ -6,7 +6,8 @@ If each had a slice in every turn, a hundred clients that come back at once woul
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable, Iterable
+from typing import TypeVar
 
 from twisted.internet.defer import Deferred
 from twisted.logger import Logger
@@ -14,6 +15,7 @@ from twisted.logger import Logger
 from nebula.broker.process.clock import Clock
 from nebula.broker.process.reactor import at_turn_end
 
+T = TypeVar("T")
 AT_ONCE = 64
 """Waiting requests that are answered in one turn, a quarter of a millisecond each. One record may wake thousands."""
 
@@ -87,3 +89,10 @@ class Pace:
         """Let the others have their turn."""
         await self._turns.next()
         self._left = self.SLICE
+
+    async def through(self, items: Iterable[T], units: int) -> AsyncIterator[T]:
+        """The items as they are now, with rests between them. Each takes so many units."""
+        for item in list(items):
+            yield item
+            if self.spend(units):
+                await self.rest()

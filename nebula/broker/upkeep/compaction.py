@@ -8,10 +8,12 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import TypeVar
 
+from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 
 from nebula.broker.process.clock import DatedClock
 from nebula.broker.process.jobs import Job
+from nebula.broker.process.turns import Pace, Turns
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas
 from nebula.broker.upkeep.cleaner import Cleaner
@@ -26,6 +28,8 @@ from nebula.storage.rewriting import CompactionPlan, KeyMap, RewrittenSegment, m
 from nebula.storage.segment import Segment
 
 R = TypeVar("R")
+UNITS = 30
+"""Work of judging one log, in microseconds."""
 
 
 def compactable(replica: Replica) -> list[Segment]:
@@ -134,6 +138,8 @@ def _look_at(replica: Replica, now_ms: int, policy: CompactionConfig) -> Compact
 class CompactionRounds:
     """`look` is to be called about once a second."""
 
+    log = Logger()
+
     def __init__(
         self, every_s: float, state: Callable[[], ClusterState], me: NodeName, replicas: Replicas, cleaner: Cleaner,
         clock: DatedClock,
@@ -146,37 +152,54 @@ class CompactionRounds:
         self._cleaner = cleaner
         self._clock = clock
         self._looked_at = clock.seconds()
+        self._looking = False
         self._current: Replica | None = None
 
     def look(self) -> None:
         """Begin a pass over the log that needs it most, when the last pass is over and it is time for another."""
         now = self._clock.seconds()
         every = min(self._backoff_s(), self._every_s)
-        if now < self._looked_at + every or (self._current is not None and self._cleaner.is_busy(self._current)):
+        busy = self._looking or (self._current is not None and self._cleaner.is_busy(self._current))
+        if now < self._looked_at + every or busy:
             return
         self._looked_at = now
         self._current = None
+        Deferred.fromCoroutine(self._choose()).addErrback(
+            lambda failure: self.log.failure("no log was chosen for compaction", failure)
+        )
+
+    async def _choose(self) -> None:
         doubt_ms = self._clock.doubt_ms()
-        best, now_ms = (False, 0.0), self._clock.wall_ms() - doubt_ms
+        now_ms, due = self._clock.wall_ms() - doubt_ms, list[tuple[bool, float, TopicPartition]]()
         if now_ms < 0:  # no other node has told its time yet
             return
-        chosen: tuple[Replica, int, CompactionConfig] | None = None
         topics = self._state().topics.topics
-        policies = {name: policy for name, t in topics.items() if (policy := CompactionConfig.of(t.configs)).compact}
-        places = (TopicPartition(name, index) for name in policies for index in range(len(topics[name].partitions)))
-        for place in places:
-            replica = self._replicas.by_name.get(place)
-            if replica is None or self._cleaner.is_busy(replica):
-                continue
-            policy = policies[place.topic]
-            found = self._cleaner.guard(replica, _look_at, replica, now_ms, policy)
-            if isinstance(found, CompactionGain) and is_due(found, policy) and (found.overdue, found.dirty) > best:
-                best, chosen = (found.overdue, found.dirty), (replica, found.segments, policy)
-        if chosen is not None:
-            self._current, count, policy = chosen
+        compacted = [name for name, topic in topics.items() if "compact" in topic.configs.get("cleanup.policy", "")]
+        places = [TopicPartition(name, index) for name in compacted for index in range(len(topics[name].partitions))]
+        self._looking = True
+        try:
+            async for place in Pace(Turns(self._clock)).through(places, UNITS):
+                if found := self._gain(place, now_ms):
+                    due.append((found[1].overdue, found[1].dirty, place))
+        finally:
+            self._looking = False
+        # The log is judged again: it may have changed while the others were looked at.
+        if due and (found := self._gain(max(due, key=lambda each: each[:2])[2], now_ms)):
+            self._current, gain, policy = found
             # A pass writes down when tombstones go. That has to be late enough by the latest of the clocks, too.
             policy = policy._replace(tombstone_ms=policy.tombstone_ms + 2 * doubt_ms)
-            self._cleaner.guard(self._current, CompactionPass, self._cleaner, self._current, count, now_ms, policy)
+            self._cleaner.guard(
+                self._current, CompactionPass, self._cleaner, self._current, gain.segments, now_ms, policy
+            )
+
+    def _gain(self, place: TopicPartition, now_ms: int) -> tuple[Replica, CompactionGain, CompactionConfig] | None:
+        """What a pass over a partition would gain; None if none is due here."""
+        replica, topic = self._replicas.by_name.get(place), self._state().topics.topics.get(place.topic)
+        if replica is None or topic is None or self._cleaner.is_busy(replica):
+            return None
+        policy = CompactionConfig.of(topic.configs)
+        found = self._cleaner.guard(replica, _look_at, replica, now_ms, policy)
+        return (replica, found, policy) if isinstance(found, CompactionGain) and is_due(found, policy) else None
 
     def _backoff_s(self) -> float:
         return float(in_force(CLEANER_BACKOFF, self._state().configs_of(self._me))) / 1000

@@ -10,6 +10,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from nebula.broker.process.clock import DatedClock, pause
+from nebula.broker.process.turns import Pace, Turns
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas
 from nebula.broker.upkeep.cleaner import Cleaner
@@ -66,7 +67,8 @@ class RetentionRounds:
         Deferred.fromCoroutine(self._round()).addBoth(over)
 
     async def _round(self) -> None:
-        policies = {topic.name: RetentionConfig.of(topic.configs) for topic in self._state().topics.topics.values()}
+        topics = Pace(Turns(self._clock)).through(self._state().topics.topics.values(), 10)
+        policies = {topic.name: RetentionConfig.of(topic.configs) async for topic in topics}
         for name in COORDINATED & policies.keys():  # what is too old there is for the coordinators to say
             policies[name] = policies[name]._replace(delete=False)
         consumed = await self._consumed(self._question(policies))

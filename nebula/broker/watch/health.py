@@ -14,6 +14,7 @@ from nebula.broker.control.view import ClusterView
 from nebula.broker.disk.space import Room
 from nebula.broker.process.clock import Clock, pause
 from nebula.broker.process.counters import Sample
+from nebula.broker.process.turns import Pace, Turns
 from nebula.broker.replicas.environment import CONTROLLER
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas
@@ -23,6 +24,8 @@ from nebula.model import GroupID, NebulaError, NodeName, Offset
 GRACE_S = 1.0
 """Seconds for a replica to get to where its leader was. Under load some records are always on their way, and that is no lag."""
 STEP_S = 0.05
+UNITS = 1
+"""Work of a look at one replica. It takes longer than that, but a node that starts has few turns to spare."""
 LOST_DISK = "a new disk; the old one has the vote"
 SHOWN = 5
 """An answer names so many replicas, and counts the others."""
@@ -98,7 +101,7 @@ class Health:
             return ["it is not registered with the cluster yet"]
         goals, missing = await self._goals()
         missing += self._refusals()
-        behind, unfit = list(goals.items()), self._unfit()
+        behind, unfit = list(goals.items()), await self._unfit()
         deadline = self._clock.seconds() + GRACE_S
         while (
             True
@@ -121,7 +124,7 @@ class Health:
         replica = self._replicas.groups.get(group)
         return replica is not None and replica.end.offset < goal
 
-    def _unfit(self) -> list[tuple[GroupID, str]]:
+    async def _unfit(self) -> list[tuple[GroupID, str]]:
         """Replicas of this node that do not count yet, with their names. Their partitions have one voter less than it seems. If the next
         node were stopped now, they might lose their majority."""
         node, controller = self._cluster.me.node, self._replicas.groups.get(CONTROLLER)
@@ -132,9 +135,10 @@ class Health:
             and self._wrong(CONTROLLER)
         ):
             found.append((CONTROLLER, controller.name))
-        for name, topic in self._cluster.state.topics.topics.items():
-            for index, info in enumerate(topic.partitions):
-                if node in info.replicas and self._wrong(info.group):
+        pace = Pace(Turns(self._clock))
+        for name, topic in list(self._cluster.state.topics.topics.items()):
+            async for index, info in pace.through(enumerate(topic.partitions), UNITS):
+                if node in info.replicas and self._wrong(info.group) and self._cluster.topic(name) is not None:
                     found.append((info.group, f"{name}-{index}"))
         return found
 
@@ -168,7 +172,7 @@ class Health:
         left = sorted(self._replicas.groups)  # the controller, group 0, is named first
         while True:
             await self._led(left, deadline)
-            asks, leaderless = self._leaders(left)
+            asks, leaderless = await self._leaders(left)
             silent = await self._ask(asks, goals)
             left = sorted([*leaderless, *(group for leader in silent for group in asks[leader])])
             if not left or self._clock.seconds() >= deadline:
@@ -187,20 +191,22 @@ class Health:
     async def _led(self, groups: Iterable[GroupID], deadline: float) -> None:
         """Wait until all of them have a leader, or until the deadline. What has one is not looked at again: while a node starts there may
         be thousands without, for long."""
-        waiting = list(groups)
+        waiting, pace = list(groups), Pace(Turns(self._clock))
         while waiting:
             if waiting[-1] not in self._replicas.groups or self._cluster.live_leader(waiting[-1])[0] is not None:
                 waiting.pop()
+                if pace.spend(UNITS):
+                    await pace.rest()
             elif self._clock.seconds() < deadline:
                 await pause(self._clock, STEP_S)
             else:
                 return
 
-    def _leaders(self, groups: Iterable[GroupID]) -> tuple[dict[NodeName, list[GroupID]], dict[GroupID, Replica]]:
+    async def _leaders(self, groups: Iterable[GroupID]) -> tuple[dict[NodeName, list[GroupID]], dict[GroupID, Replica]]:
         """What to ask which other leader about, and the replicas whose groups have none."""
         asks: dict[NodeName, list[GroupID]] = {}
         leaderless: dict[GroupID, Replica] = {}
-        for group in groups:
+        async for group in Pace(Turns(self._clock)).through(groups, UNITS):
             replica = self._replicas.groups.get(group)
             leader = self._cluster.live_leader(group)[0] if replica is not None else self._cluster.me.node
             if replica is not None and leader is None:

@@ -37,7 +37,7 @@ class Observer(ReplicaListener):
         """Whoever shows a node is attached before the node begins. So `health` and `parts` are asked for when somebody looks.
 
         :param silence: seconds since a node was last heard.
-        :param parts: what gives samples.
+        :param parts: what gives samples. The node goes on between two of them, so each goes through copies of what may change.
         """
         self.events = EventLog(node)
         self._silence = silence

@@ -15,6 +15,8 @@ from itertools import islice
 from shlex import quote
 from typing import NamedTuple
 
+from twisted.internet.defer import Deferred
+
 from nebula.broker.control.links import Links
 from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.consumer_groups import AnyGroup, Coordinators
@@ -22,6 +24,7 @@ from nebula.broker.coordinators.lag import LagWatch, PartitionLag
 from nebula.broker.coordinators.transaction_coordinators import TIMEOUT_MOST_MS
 from nebula.broker.process.counters import Sample
 from nebula.broker.process.long_turns import LongTurns
+from nebula.broker.process.turns import Pace, Turns
 from nebula.broker.replicas.replicas import Replicas
 from nebula.broker.trust.own_certificates import SOON, OwnCertificates, name_of
 from nebula.broker.watch.clocks import ALIKE_S, ClusterClock
@@ -105,22 +108,25 @@ class Troubles:
             self._next = now + LOOK_S
             with suppress(OSError):  # a disk that fails ends the node at its next write
                 self._free.append((now, self._room()[0]))
-            self._note_open()
+            Deferred.fromCoroutine(self.note_open())
 
-    def _note_open(self) -> None:
-        now_ms = self._clock.wall_ms()
-        held = (
-            HeldPartition(place, *each)
-            for place, replica in self._replicas.by_name.items()
-            for each in replica.producers.state.transactions.open.items()
-        )
-        self._open = {each: self._open.get(each, now_ms) for each in held}
+    async def note_open(self) -> None:
+        """Go through the partitions for transactions that are open."""
+        now_ms, found = self._clock.wall_ms(), list[HeldPartition]()
+        async for place, replica in Pace(Turns(self._clock)).through(self._replicas.by_name.items(), 4):
+            found += [HeldPartition(place, *each) for each in replica.producers.state.transactions.open.items()]
+        self._open = {each: self._open.get(each, now_ms) for each in found}
 
     def held(self) -> list[tuple[HeldPartition, float]]:
-        """The open transactions in the partitions that this node leads, and for how many seconds it has known each."""
-        self._note_open()
+        """The noted transactions that are still open in partitions that this node leads, and for how many seconds it has known each."""
         now_ms, replicas = self._clock.wall_ms(), self._replicas.by_name
-        return [(each, (now_ms - since) / 1000) for each, since in self._open.items() if replicas[each.place].serving]
+        return [
+            (each, (now_ms - since) / 1000)
+            for each, since in self._open.items()
+            if (replica := replicas.get(each.place)) is not None
+            and replica.serving
+            and replica.producers.state.transactions.open.get(each.producer_id) == each.first
+        ]
 
     def all(self) -> list[Trouble]:
         """What is wrong now."""

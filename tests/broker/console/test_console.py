@@ -32,6 +32,7 @@ from nebula.broker.control.controller import ControllerUnreachable
 from nebula.broker.coordinators.lag import LagWatch
 from nebula.broker.kafka.login.logins import EACH, PERIOD_S
 from nebula.broker.kafka.login.passwords import credential
+from nebula.broker.process.turns import Pace
 from nebula.broker.watch.events import EventLog
 from nebula.cluster.access.acls import CLUSTER_NAME, AddRules, Filter, Operation, Pattern, RemoveRules, Resource, Rule
 from nebula.http.answers.changes import ACTIONS, ActionAnswer
@@ -214,7 +215,8 @@ class ConsoleTests(ConsoleCase):
         answers = GroupAnswers(snapshot, mock.Mock())
         self.assertEqual(answers.incomplete(), "n1 has not told of all groups yet.")
         snapshot.heard = frozenset()
-        self.assertEqual(answers.rows({}, lambda _name: True)["incomplete"], "n1 has not told of all groups yet.")
+        listed = Deferred.fromCoroutine(answers.rows({}, lambda _name: True, Pace(self.node.broker.turns)))
+        self.assertEqual(self.wait(listed)["incomplete"], "n1 has not told of all groups yet.")
         snapshot.health = {}  # the first round is over, and nobody has told of a replica
         self.assertEqual(answers.incomplete(), "Not all nodes have told of their groups yet.")
 
@@ -315,13 +317,13 @@ class SearchTests(ConsoleCase):
             "base_sequence": self.sequences[producer_id] - count,
             "attributes": 0x10,
         }
-        self.store(build_batch(rows, **(more if producer_id > 0 else {})))
+        batch = build_batch(rows, **(more if producer_id > 0 else {}))
+        self.node.replicas.by_name[TopicPartition("orders", 0)].append(batch, read_header(batch))
+        self.node.step_on(0.001)
 
     def end(self, producer_id: int, committed: bool) -> None:
-        self.store(end_batch(producer_id, 0, TransactionEnd(committed, 0), 0))
-
-    def store(self, batch: bytearray) -> None:
-        self.node.replicas.by_name[TopicPartition("orders", 0)].append(batch, read_header(batch))
+        batch = end_batch(producer_id, 0, TransactionEnd(committed, 0), 0)
+        self.node.replicas.by_name[TopicPartition("orders", 0)].appends.end_transaction(batch, lambda *_done: None)
         self.node.step_on(0.001)
 
     def test_transactions(self) -> None:
