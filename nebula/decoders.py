@@ -7,9 +7,9 @@ returns what `json.dumps` takes, or None if the bytes are not of its format. Dec
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from importlib.metadata import entry_points
-from typing import Any
+from typing import Any, Protocol
 
 from nebula.http.answers.records import RecordPart
 from nebula.model import Buffer
@@ -18,6 +18,15 @@ Decoder = Callable[[str, str, bytes], Any]
 GROUP = "nebula.decoders"
 CUT = 64 << 10
 """Characters of a text that are shown. A record may have a MiB, and a page shows thirty."""
+
+
+class RecordSchemas(Protocol):
+    """What a node's schema registry knows of records."""
+
+    def describes(self, topic: str) -> bool: ...
+    def decoded(
+        self, topic: str, part: str, data: bytes | None, headers: Sequence[tuple[str, bytes | None]]
+    ) -> tuple[str, str] | None: ...
 
 
 def installed() -> dict[str, Decoder]:
@@ -29,13 +38,14 @@ def installed() -> dict[str, Decoder]:
 
 
 def shown(
-    data: Buffer | None, topic: str = "", part: str = "value", decoders: Mapping[str, Decoder] | None = None, cut: int = CUT
+    data: Buffer | None, topic: str = "", part: str = "value", decoders: Mapping[str, Decoder] | None = None, cut: int = CUT,
+    by_schema: tuple[str, str] | None = None,
 ) -> RecordPart | None:  # fmt: skip
     """Some bytes as the console's API has them; None for null."""
     if data is None:
         return None
     data = bytes(data)
-    kind, text = _decoded(data, topic, part, decoders or {}) or _recognised(data, cut)
+    kind, text = _decoded(data, topic, part, decoders or {}) or by_schema or _recognised(data, cut)
     return {"kind": kind, "text": text[:cut], "bytes": len(data), "cut": len(text) > cut}
 
 

@@ -40,6 +40,7 @@ class Options(usage.Options):  # type: ignore[misc]
             "Endpoint string for console and metrics, or off (default TCP P+3000 on 127.0.0.1).",
         ],
         ["console", None, None, "The console on the HTTP port: read (default), write or off."],
+        ["http-data", None, None, "Records and the schema registry on the HTTP port: auto (default), on or off."],
         [
             "log-format",
             None,
@@ -229,6 +230,7 @@ def attach_all(node: Any, reactor: Any) -> None:
             node.observer, listen, reactor, console=console, has_tls=lambda: listener.tls is not None,
             check=lambda said, host, whole: node.console.admit(said, host, whole),
             prove=lambda said, host: node.console.prove(said, host), metrics_by=node.settings.metrics_by,
+            rest=lambda call: node.rest.answer(call),
         )  # fmt: skip
         node.attached.append(server)
     if is_supervised():

@@ -11,6 +11,7 @@ knows the node. Import contracts in `pyproject.toml` check that.
 
     node            the composition
     console         the whole cluster, for whoever looks at it    guard    the cluster's secret, while the node runs
+    rest            records and schemas by HTTP
     kafka           what clients may ask             watch      what a node shows of itself
     coordinators    consumer groups, transactions
     control         the cluster's state, followed    network    bytes to and from others    upkeep    logs lose what is old

@@ -18,7 +18,7 @@ from nebula import kernel
 from nebula.addresses import text_of
 from nebula.broker.console.chaos import Chaos
 from nebula.broker.console.console import Console
-from nebula.broker.console.console_users import ConsoleUsers
+from nebula.broker.console.console_users import ConsoleUsers, caller
 from nebula.broker.console.event_archive import EventArchive, led_by
 from nebula.broker.console.gauges import PRODUCE, Gauges, about
 from nebula.broker.console.group_reports import GroupReports
@@ -59,6 +59,7 @@ from nebula.broker.replicas.host import ReplicaHost
 from nebula.broker.replicas.repair import Repairs
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.samples import ReplicaSamples
+from nebula.broker.rest.service import RestService
 from nebula.broker.settings import NodeSettings
 from nebula.broker.upkeep.upkeep import Upkeep
 from nebula.broker.watch.clocks import ClusterClock
@@ -280,8 +281,10 @@ class NebulaNode(MultiService):
             group_reports.rows,
             traffic,
         )
-        searcher = PartitionSearcher(self.replicas, self.searches, hide=not self.settings.console_values)
         readers = ConsoleUsers(self.broker.rights, self.broker.logins)
+        self.rest = RestService(self.broker, self.clock, self.calls.serve, self._thread, readers.reader, caller)
+        hide = not self.settings.console_values
+        searcher = PartitionSearcher(self.replicas, self.searches, hide, self.rest.registry)
         self.console = Console(
             self.broker, reporter, group_reports, searcher, readers, self.calls, self.peers, self.broker.calls, self.publisher,
             lambda what, text: self.observer.events.tell("console", what, cause=text), memory.past,
@@ -360,6 +363,7 @@ class NebulaNode(MultiService):
         self.drain.write_caching.sync()
         self.broker.look()
         self.security.look()
+        self.rest.look()
         self.membership.look()
         for name, node in self.view.state.nodes.items():
             self.peers.introduce(name, *node.raft_address)
@@ -438,6 +442,7 @@ class NebulaNode(MultiService):
         for outcome in (gossip, *self.listeners.close()):
             await _as_deferred(outcome)
         self.repairs.stop()
+        self.rest.stop()
         for thread in self._threads:
             thread.stop()
         self.drain.write_caching.sync()

@@ -90,6 +90,9 @@ class NodeSettings:
     """What the console on the HTTP port may do: read, write (it may change the cluster), or off (there is none)."""
     console_values: bool = True
     """Whether the console shows the keys and values of records."""
+    http_data: str = "auto"
+    """Whether the HTTP port serves records and the schema registry: on, off or auto. auto is on, but off in an open cluster without
+    `insecure` if `listen_http` is set or the console shows no values."""
     metrics_by: str = "partition"
     """Whether metrics have a value for each partition, or only one for each topic: with thousands of partitions a scrape is a megabyte."""
     log_format: str = "auto"
@@ -324,6 +327,8 @@ def _settings(merged: dict[str, Any]) -> NodeSettings:
         raise StartRefused(f"NEB-1206 log_format: {merged['log_format']!r} is not auto, json or text")
     if str(merged.setdefault("console", "read")) not in ("read", "write", "off"):
         raise StartRefused(f"NEB-1206 console: {merged['console']!r} is not read, write or off")
+    if merged.setdefault("http_data", "auto") not in ("auto", "on", "off"):
+        raise StartRefused(f"NEB-1206 http_data: {merged['http_data']!r} is not auto, on or off")
     if merged.setdefault("metrics_by", "partition") not in ("partition", "topic"):
         raise StartRefused(f"NEB-1206 metrics_by: {merged['metrics_by']!r} is not partition or topic")
     if merged.setdefault("login", "auto") not in ("auto", "on", "off"):

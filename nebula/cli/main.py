@@ -18,6 +18,7 @@ COMMANDS = {
     "topic": ("nebula.cli.topic:topic", "Create, list, change and delete topics; produce and consume records."),
     "group": ("nebula.cli.groups:group", "List, describe, reset and delete consumer groups; show their lag."),
     "sql": ("nebula.cli.sql:sql", "Ask topics in SQL; write the answer as Parquet or CSV."),
+    "schema": ("nebula.cli.schemas:schema", "Register, check and list the schemas of records."),
     "txn": ("nebula.cli.transactions:txn", "List open transactions, and abort those that hold readers up."),
     "backup": ("nebula.cli.backup:backup", "Copy a running cluster, and put it back."),
     "acl": ("nebula.cli.acl:acl", "Say who may do what, and check it."),
@@ -47,7 +48,7 @@ ALIASES = {
     "produce": "topic produce", "publish": "topic produce", "pub": "topic produce", "send": "topic produce",
     "consume": "topic consume", "sub": "topic consume", "tail": "topic consume", "cat": "topic consume",
     "topics": "topic list", "ls": "topic list", "list": "topic list", "groups": "group list", "lag": "group lag",
-    "transactions": "txn list", "transaction": "txn",
+    "transactions": "txn list", "transaction": "txn", "schemas": "schema list",
     "status": "doctor", "health": "doctor", "check": "doctor", "nodes": "members", "brokers": "members",
     "contexts": "context list", "users": "user list", "profile": "context", "start": "node", "server": "node", "error": "errors",
 }  # fmt: skip

@@ -161,11 +161,13 @@ def _header(text: str) -> tuple[str, bytes]:
                    "%S %K sizes, %% a %.")  # fmt: skip
 @click.option("-J", "--json", "as_json", is_flag=True, help="Print each record as a line of JSON.")
 @click.option("-r", "--raw", is_flag=True, help="Print control characters to a terminal as they are, too.")
+@click.option("--decode/--no-decode", default=None,
+              help="Print keys and values that name a registered schema as JSON. That is usual, but not with -J or -r.")  # fmt: skip
 @brokers_option
 def consume(
     topics: tuple[str, ...], count: int | None, exit_at_end: bool, start: str, until: str | None, partitions: tuple[int, ...],
     group: str | None, protocol: str, key: str | None, grep: str | None, text: str, as_json: bool, raw: bool,
-    brokers: list[tuple[str, int]],
+    decode: bool | None, brokers: list[tuple[str, int]],
 ) -> None:  # fmt: skip
     """Print the records of one or more TOPICs, then wait for new ones until Ctrl-C. -n and -e end it sooner.
 
@@ -202,6 +204,10 @@ def consume(
                 for place, offset in places.items():
                     records.seek(place.topic, place.partition, offset)
                 found = chain(before, records)
+            if decode or (decode is None and not as_json and not raw):
+                from nebula.cli.schemas import decoded_records
+
+                found = decoded_records(client, found)
             done = stack.enter_context(progress("consuming", min(goal, count or goal)))
             _print(limited(found, wanted, count), pieces, raw, done)
 

@@ -39,6 +39,8 @@ PLAIN = {
     "cleanup.policy": "delete",
     "min.insync.replicas": "1",
     "nebula.restoring": "false",
+    "confluent.key.schema.validation": "false",
+    "confluent.value.schema.validation": "false",
 }
 """Topics whose batches are stored as they come and acknowledged by a majority."""
 
@@ -64,6 +66,8 @@ class Admission(NamedTuple):
     """Of the codec; None for the library's choice."""
     restoring: bool = False
     """Only batches of a backup are taken."""
+    schema_parts: tuple[str, ...] = ()
+    """Which of "key" and "value" must name a registered schema."""
 
     @classmethod
     def of(cls, configs: Mapping[str, str]) -> Admission:
@@ -79,6 +83,9 @@ class Admission(NamedTuple):
             CODECS.get(compression),
             _level(configs, compression),
             effective(configs, "nebula.restoring") == "true",
+            tuple(
+                part for part in ("key", "value") if effective(configs, f"confluent.{part}.schema.validation") == "true"
+            ),
         )
 
     def check(self, batch: memoryview) -> Header:

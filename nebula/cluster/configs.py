@@ -232,6 +232,13 @@ _ALL = (
         name="errors.deadletterqueue.group.enable", type="boolean", default="false", choices=("true", "false"), since=THIRD,
         doc="Whether share groups may write their dead letters to the topic.",
     ),
+    *(
+        Definition(
+            name=f"confluent.{part}.schema.validation", type="boolean", default="false", choices=("true", "false"), since=FOURTH,
+            doc=f"Whether each {part} that is not null must name a schema of the subject TOPIC-{part} in the registry.",
+        )
+        for part in ("key", "value")
+    ),
 )  # fmt: skip
 
 _NONE = " Without effect: "

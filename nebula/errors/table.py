@@ -225,6 +225,15 @@ NEB-2404 LoginNeeded
 NEB-2405 ForeignRequest
   what: A change was sent to the console's API without the headers that tell it from the request of a foreign web page.
   do: Send content-type: application/json and x-nebula-console: 1. The manual's page "The console's API" has an example.
+NEB-2501 RegistryRefusal
+  what: The schema registry refuses a request, or a schema cannot be parsed.
+  do: Read the reason in the message. `nebula schema check` says why a schema does not fit its subject.
+NEB-2502 UndecodableValue
+  what: A key or value names no schema that the registry knows, or its bytes do not fit that schema.
+  do: Check that its producer uses this cluster's registry. `nebula schema list` shows what is registered.
+NEB-2503 RecordRequestRefused
+  what: Records cannot be published or read by HTTP as asked.
+  do: Read the reason in the message. /openapi.json at the same port describes the requests.
 NEB-3001 NameNotResolved again
   what: The host name has no address.
   do: Check the spelling; `getent hosts NAME` must answer on this machine. In a container, use the name its network knows.

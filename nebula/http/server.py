@@ -25,6 +25,7 @@ from nebula.http.console import mount
 from nebula.http.downloads import encoded
 from nebula.http.events import Events
 from nebula.http.metrics import MetricsSnapshot, render
+from nebula.http.rest import AnswerCall, RestLeaf
 from nebula.http.source import NodeSource
 from nebula.model import NebulaError
 
@@ -275,10 +276,12 @@ class HttpServer:
         prove: Callable[[str, str], Deferred[None] | None] | None = None,
         metrics_by: str = "partition",
         has_tls: Callable[[], bool] = lambda: False,
+        rest: AnswerCall | None = None,
     ) -> None:
         """:param listen: begins to listen with a factory and gives the port, or raises StartRefused.
         :param console: gives the node's console once the node has begun. Without it there is none.
         :param has_tls: does the port that `listen` gives speak TLS too? Then only health is told without it, beyond loopback.
+        :param rest: answers for the schema registry, and for records.
         :param aside: calls a function with arguments off the reactor's thread.
         """
         self._source = source
@@ -290,6 +293,8 @@ class HttpServer:
         self.api = Api(console, reactor) if console is not None else None
         # Forms are not read: 4 MiB of tiny fields would take 12 s, before anybody has asked who sends them.
         site = QuietSite(self._root(), timeout=IDLE_S, reactor=reactor, parsePOSTFormSubmission=False)
+        if rest is not None:
+            RestLeaf(rest, reactor).mount(site.resource)
         site.check, site.prove = check or site.check, prove or site.prove
         site.has_tls = has_tls
         site.requestFactory = SmallRequest

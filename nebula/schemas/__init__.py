@@ -27,6 +27,8 @@ DEEPEST = 200
 class RegistryRefusal(NebulaError):
     """A request is refused. `number` is Confluent's code for the reason, and begins with the status of HTTP."""
 
+    code = "NEB-2501"
+
     def __init__(self, number: int, text: str) -> None:
         super().__init__(text)
         self.number = number
@@ -35,6 +37,8 @@ class RegistryRefusal(NebulaError):
 
 class UndecodableValue(NebulaError):
     """A key or value names a schema that is not known, or does not fit the one that it names."""
+
+    code = "NEB-2502"
 
 
 class SchemaText(NamedTuple):

@@ -97,19 +97,22 @@ class ConsoleUsers:
             self._logins.failed(host, HTTP, cast(LoginFailed, failure.value))
 
         kind, _, said = authorization.partition(" ")
+        if kind.lower() == "bearer":
+            return maybeDeferred(self._logins.by_bearer, said.strip()).addCallbacks(proved, failed)
         try:
             user, _, password = base64.b64decode(said, validate=True).decode().partition(":")
         except ValueError:
             user = password = ""
         if kind.lower() != "basic" or not user:
             return None
-        token = f"\0{user}\0{password}".encode()
-        return maybeDeferred(self._logins.plain(host).answer, token).addCallbacks(proved, failed)
+        return maybeDeferred(self._logins.by_password, host, user, password).addCallbacks(proved, failed)
 
     def _who(self, authorization: str) -> Proved | None:
-        """The user who sends this header, if the password was checked and is still the user's."""
+        """The user who sends this header, if the password was checked and is still the user's, or the token has not ended."""
         proved, key = self._known.get(_digest(authorization), (None, ""))
-        return proved if proved is not None and self._logins.key_of(proved, PLAIN) == key else None
+        if proved is None or (proved.until_ms is not None and proved.until_ms <= self._logins.wall_ms()):
+            return None
+        return proved if self._logins.key_of(proved, PLAIN) == key else None
 
     def reader(self, authorization: str, host: str) -> Caller:
         """The user whose name and password are in an HTTP request's `Authorization` header; in an open cluster the anonymous one.

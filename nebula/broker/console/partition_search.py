@@ -14,7 +14,7 @@ from nebula.broker.process.jobs import JobRunner
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas
 from nebula.cluster.partition_transactions import PartitionTransactions
-from nebula.decoders import CUT, Decoder, hidden, installed, shown
+from nebula.decoders import CUT, Decoder, RecordSchemas, hidden, installed, shown
 from nebula.http.answers.records import RecordPart, RecordRow, Uncommitted
 from nebula.model import Buffer, NebulaError, Offset, TopicPartition
 from nebula.records.batch import HEADER_SIZE, Header, walk
@@ -75,8 +75,9 @@ class UncommittedRecords:
 class PartitionSearcher:
     """Answers the peers' calls "span" and "look"."""
 
-    def __init__(self, replicas: Replicas, jobs: JobRunner, hide: bool) -> None:
+    def __init__(self, replicas: Replicas, jobs: JobRunner, hide: bool, schemas: RecordSchemas | None = None) -> None:
         """:param hide: do not show keys and values."""
+        self._schemas = schemas
         self._replicas = replicas
         self._jobs = jobs
         self._hide = hide
@@ -160,7 +161,7 @@ class PartitionSearcher:
                 if header.is_control:
                     continue
                 state = uncommitted.state(header)
-                for record in _wanted(chunk, at, header, wanted) if marked or state is None else ():
+                for record in self._wanted(place.topic, chunk, at, header, wanted) if marked or state is None else ():
                     if span[0] <= record.offset < span[1]:
                         if len(found) == MOST_FOUND:
                             count += record.offset - max(span[0], header.base_offset)
@@ -181,7 +182,9 @@ class PartitionSearcher:
         def text(data: bytes | None, part: str) -> RecordPart | None:
             if self._hide:
                 return hidden(data)
-            return shown(data, place.topic, part, self._decoders, 1 << 30 if whole else CUT)
+            schemas = self._schemas if part != "header" else None
+            known = schemas.decoded(place.topic, part, data, record.headers) if schemas is not None else None
+            return shown(data, place.topic, part, self._decoders, 1 << 30 if whole else CUT, known)
 
         return {
             "topic": place.topic, "partition": place.partition, "offset": record.offset, "ts": record.timestamp / 1000,
@@ -189,12 +192,20 @@ class PartitionSearcher:
             "headers": [{"name": name, "value": text(value, "header")} for name, value in record.headers], "transaction": state,
         }  # fmt: skip
 
+    def _wanted(self, topic: str, chunk: Buffer, at: int, header: Header, wanted: RecordFilter) -> list[Record]:
+        """The wanted records of one batch. Keys and values that have a schema are judged as they are shown."""
+        if header.newest_ms < wanted.from_ms:
+            return []
+        schemas, parts = self._schemas, [part for part in ("key", "value") if wanted.said[part]]
+        if parts and schemas is not None and schemas.describes(topic):
 
-def _wanted(chunk: Buffer, at: int, header: Header, wanted: RecordFilter) -> list[Record]:
-    """The wanted records of one batch."""
-    if header.newest_ms < wanted.from_ms:
-        return []
-    data = bytes(chunk[at + HEADER_SIZE : at + header.size])
-    if not wanted.may_be_in(decompress(header.codec, data, MAX_RECORDS_BYTES) if header.codec else data):
-        return []
-    return [record for record in read_records(chunk, at) if wanted.matches(record)]
+            def as_shown(record: Record) -> Record:
+                found = {part: schemas.decoded(topic, part, getattr(record, part), record.headers) for part in parts}
+                texts: dict[str, Any] = {part: each[1].encode() for part, each in found.items() if each}
+                return record._replace(**texts)
+
+            return [record for record in read_records(chunk, at) if wanted.matches(as_shown(record))]
+        data = bytes(chunk[at + HEADER_SIZE : at + header.size])
+        if not wanted.may_be_in(decompress(header.codec, data, MAX_RECORDS_BYTES) if header.codec else data):
+            return []
+        return [record for record in read_records(chunk, at) if wanted.matches(record)]

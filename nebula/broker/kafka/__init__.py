@@ -13,4 +13,5 @@ that it uses, and gets a `Caller` (who asks). It raises what is wrong, and `refu
 - `partition_servers`: which replica may serve what. `long_poll`: requests that wait for records.
 - `pattern_topics`: topics that consumers subscribe to by a regular expression.
 - `publish`: publishing from within the process, also of what share groups give up.
+- `schema_topic`: the schemas that are registered, and topics that take no others.
 """

@@ -51,6 +51,7 @@ from nebula.broker.kafka.produce_runs import ProduceRuns
 from nebula.broker.kafka.publish import DeadLetters, InProcessPublisher
 from nebula.broker.kafka.quotas import ClientQuotas
 from nebula.broker.kafka.rights import Authorizer
+from nebula.broker.kafka.schema_topic import SchemaTopic
 from nebula.broker.kafka.server import NodeServer, client_limits
 from nebula.broker.process.audit import Audit
 from nebula.broker.process.clock import Clock, DatedClock
@@ -95,7 +96,8 @@ class ServiceHost:
         self.backlog = PublishQueues(reactor)
         self.topic_metadata = TopicMetadataCache(cluster, replicas)
         self.share_sessions = ShareSessions(self._session_ended)
-        self.publisher = InProcessPublisher(cluster, replicas, self.topics, peers, reactor, self.wall_ms)
+        self.schemas = SchemaTopic(cluster, replicas, peers, clock, serve)
+        self.publisher = InProcessPublisher(cluster, replicas, self.topics, peers, reactor, self.wall_ms, self.schemas)
         self.letters = DeadLetters(cluster, self.topics, self.publisher)
         self.logins = Logins(
             cluster, self.rights, settings, self.tokens, self.checks, reactor, self.wall_ms, jobs(),
@@ -103,7 +105,16 @@ class ServiceHost:
         )  # fmt: skip
         batches = TransactionalBatches(self.transactions)
         produce = ProduceApi(
-            cluster, replicas, self.partitions, self.quotas, self.runs, batches, self.backlog, reactor, self.wall_ms
+            cluster,
+            replicas,
+            self.partitions,
+            self.quotas,
+            self.runs,
+            batches,
+            self.backlog,
+            reactor,
+            self.wall_ms,
+            self.schemas,
         )
         owners = produce, *self._owners(serve, listeners, report, order, awaited)
         self.calls = Calls(owners, cluster, replicas, self.rights, self.quotas, reactor)
@@ -184,6 +195,7 @@ class ServiceHost:
         self.audit.look()
         self.quotas.look()
         self.follower_reads.look()
+        self.schemas.look()
 
     def samples(self) -> Iterator[Sample]:
         """For metrics: connections, batches that wait, and how long each kind of request took."""

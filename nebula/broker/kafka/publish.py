@@ -13,6 +13,7 @@ from nebula.broker.control.links import Links
 from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.led_share_partitions import LedSharePartition
 from nebula.broker.kafka.apis.produce import checked
+from nebula.broker.kafka.schema_topic import SchemaTopic
 from nebula.broker.process.clock import Clock, pause
 from nebula.broker.replicas.replicas import Replicas
 from nebula.cluster.config_edits import LETTER_TOPICS, in_force
@@ -48,6 +49,7 @@ class InProcessPublisher:
         peers: Links,
         reactor: Clock,
         wall_ms: Callable[[], int],
+        schemas: SchemaTopic,
     ) -> None:
         self._cluster, self._replicas, self._topics, self._peers, self._reactor, self._wall_ms = (
             cluster,
@@ -57,6 +59,7 @@ class InProcessPublisher:
             reactor,
             wall_ms,
         )
+        self._schemas = schemas
         self._turn = 0
 
     def publish(
@@ -122,6 +125,8 @@ class InProcessPublisher:
         admission = replica.admit(known.configs)
         records = memoryview(batch)
         records, header = admission.take(replica.name, records, checked(admission, records), self._wall_ms())
+        if admission.schema_parts:
+            self._schemas.check(topic, admission.schema_parts, records)
         return {"partition": index, "offset": await replica.append(records, header)}
 
 

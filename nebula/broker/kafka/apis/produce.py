@@ -30,6 +30,7 @@ from nebula.broker.kafka.partition_servers import PartitionServers
 from nebula.broker.kafka.produce_runs import ProduceRuns
 from nebula.broker.kafka.quotas import ClientQuotas
 from nebula.broker.kafka.refusals import CallRefused, CloseConnection, PublishOverdue, code_of, known_code
+from nebula.broker.kafka.schema_topic import SchemaTopic
 from nebula.broker.process.clock import Clock, Timer
 from nebula.broker.process.reactor import at_turn_end
 from nebula.broker.replicas.replica import Replica
@@ -174,6 +175,7 @@ class ProduceApi:
     backlog: PublishQueues
     reactor: Clock
     wall_ms: Callable[[], int]
+    schemas: SchemaTopic
 
     def produce(
         self, body: bodies.ProduceRequest, version: int, caller: Caller
@@ -248,8 +250,10 @@ class ProduceApi:
             if behind:
                 raise CallRefused(behind, "a batch before this one was refused")
             now = self.wall_ms()
-            if looks_at_records(admission, header, now):
+            if admission.schema_parts or looks_at_records(admission, header, now):
                 call.look_at(header.count)
+            if admission.schema_parts:
+                self.schemas.check(topic.name, admission.schema_parts, records)
             batch, header = admission.take(replica.name, records, header, now)
             if header.attributes & LOG_APPEND_TIME:
                 row["log_append_time_ms"] = header.max_timestamp

@@ -6,6 +6,7 @@ import hmac
 import math
 import re
 import struct
+from base64 import b64encode
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterable, Sequence
 from enum import Enum
@@ -182,6 +183,20 @@ class Logins(ClusterListener):
     def plain(self, address: str) -> PlainExchange:
         """A login by the password itself, from there."""
         return PlainExchange(lambda user: self.credential_for(address, user, self._any_mechanism(user)), self.checks)
+
+    def by_password(self, address: str, user: str, password: str) -> Reply | Deferred[Reply]:
+        """A login by HTTP, as a user or with a delegation token's id and password. :raises LoginFailed: (perhaps as failure) no."""
+        token = self._tokens.living(user)
+        right = self._tokens.password(token) if token is not None else None
+        if right is not None and hmac.compare_digest(b64encode(right), password.encode()):
+            return Reply(b"", self._tokens.proved(user))
+        return self.plain(address).answer(f"\0{user}\0{password}".encode())
+
+    def by_bearer(self, token: str) -> Reply:
+        """A login by HTTP with a token of the identity provider. :raises LoginFailed: it is not to be trusted."""
+        if self._verifier is None:
+            raise LoginFailed("this node takes no bearer tokens")
+        return Reply(b"", self._verifier.verify(token))
 
     def _bearer(self, verifier: Verifier) -> Exchange:
         from nebula.broker.kafka.login.bearer import BearerExchange

@@ -1,0 +1,217 @@
+"""SchemaTopic: this node's copy of the schema registry, which follows the topic `_schemas`; and topics that take only known schemas.
+
+Each node asks the topic's leader for what is new: once a second, when the leader says that it has written, and before an answer that
+must not be old. So it needs no replica of its own.
+"""
+
+from __future__ import annotations
+
+import base64
+import math
+from collections.abc import Sequence
+
+from twisted.internet.defer import Deferred, DeferredList, TimeoutError
+from twisted.logger import Logger
+
+from nebula.broker.control.links import Links
+from nebula.broker.control.view import ClusterView
+from nebula.broker.process.clock import DatedClock, pause, within
+from nebula.broker.replicas.environment import ServeCall
+from nebula.broker.replicas.replica import Replica
+from nebula.broker.replicas.replicas import Replicas
+from nebula.cluster.admission import NAMED, RecordsRefused
+from nebula.cluster.topics import Topic
+from nebula.levels import FOURTH
+from nebula.model import InvalidBatch, NebulaError, NodeName, NotLeading, Offset, TopicPartition
+from nebula.raft import Overloaded
+from nebula.records.batch import walk
+from nebula.records.record import read_records
+from nebula.schemas.store import SCHEMAS_TOPIC, SchemaStore, context_of
+from nebula.schemas.values import framing
+from nebula.storage import DamagedLog
+
+PIECE = 64 << 10
+"""Bytes that are read and applied in one turn."""
+ANSWER_S, PATIENCE_S, AGAIN_S = 1.0, 3.0, 0.05
+"""How long one piece may take, how long a leader is looked for, and the pause between two tries."""
+TELL_S = 0.25
+"""How long a change waits for the other nodes to have it."""
+STALE_S = 600.0
+"""A copy that could not follow for so long is read anew: compaction may have removed tombstones that it has not seen."""
+MISSED_S, MOST_MISSED = 30.0, 1000
+
+
+class SchemaTopic:
+    """One node's."""
+
+    log = Logger()
+
+    def __init__(
+        self, cluster: ClusterView, replicas: Replicas, peers: Links, clock: DatedClock, serve: ServeCall
+    ) -> None:
+        self._cluster, self._replicas, self._peers, self._clock = cluster, replicas, peers, clock
+        self.store = SchemaStore()
+        self.offset: Offset = 0
+        """All before it is in the store."""
+        self._topic_id = ""
+        self._current_at = -math.inf
+        """The store has all that was acknowledged before this moment."""
+        self._waiting: list[Deferred[bool]] = []
+        self._sure = self._following = False
+        self._missed: dict[int | str, float] = {}
+        """Schemas that producers have named and the store lacked, and when."""
+        serve("schemas_read", lambda *said: Deferred.fromCoroutine(self._read_here(*said)), (str, range(1 << 62), bool))
+        serve("schemas_changed", lambda: self.catch_up(False), None)
+
+    @property
+    def topic(self) -> Topic | None:
+        return self._cluster.topic(SCHEMAS_TOPIC)
+
+    @property
+    def leader(self) -> NodeName | None:
+        return self._cluster.live_leader(self.topic.partitions[0].group)[0] if self.topic is not None else None
+
+    def led_here(self) -> Replica:
+        """:raises NotLeading: another node leads it, or none."""
+        replica = self._replicas.by_name.get(TopicPartition(SCHEMAS_TOPIC, 0))
+        if replica is None or not replica.serving:
+            raise NotLeading(f"{SCHEMAS_TOPIC} is not led by {self._cluster.me.node}")
+        return replica
+
+    def look(self) -> None:
+        """Called about once a second."""
+        if not self._following and (self._topic_id or self.topic is not None) and self._cluster.finalized(FOURTH):
+            self.catch_up(False)
+
+    def catch_up(self, sure: bool = True) -> Deferred[bool]:
+        """Fires with True once the store has all that was acknowledged before the call, or with False if that cannot be had.
+
+        :param sure: wait for a leader, and have it prove that it still leads. That wakes a partition which sleeps.
+        """
+        done: Deferred[bool] = Deferred()
+        self._waiting.append(done)
+        self._sure |= sure
+        if not self._following:
+            Deferred.fromCoroutine(self._follow())
+        return done
+
+    def tell_all(self) -> Deferred[object]:
+        """Something was written here. Fires once the nodes have it, so that none refuses records of a new schema; or after TELL_S."""
+        others = [name for name in self._cluster.up() if name != self._cluster.me.node]
+        told = [within(self._clock, TELL_S, self._peers.call(name, "schemas_changed", None)) for name in others]
+        return DeferredList([self.catch_up(False), *told], consumeErrors=True).addCallback(lambda _outcomes: None)
+
+    async def _follow(self) -> None:
+        self._following = True
+        while self._waiting:
+            waiting, sure, began, reached = self._waiting, self._sure, self._clock.seconds(), False
+            self._waiting, self._sure = [], False
+            while not reached:
+                try:
+                    await self._read_all(sure)
+                    self._current_at, reached = began, True
+                except (NebulaError, TimeoutError):
+                    if not sure or self._clock.seconds() - began > PATIENCE_S:
+                        break
+                    await pause(self._clock, AGAIN_S)
+            for each in waiting:
+                each.callback(reached)
+        self._following = False
+
+    async def _read_all(self, sure: bool) -> None:
+        if self.topic is None and sure:
+            await self._cluster.wait_for_controller()
+        topic = self.topic
+        if not self._cluster.caught_up:
+            raise NotLeading("this node has not caught up with the cluster yet")
+        topic_id = topic.topic_id if topic is not None else ""
+        same = topic_id == self._topic_id and self._clock.seconds() - self._current_at < STALE_S
+        store, offset = (self.store, self.offset) if same else (SchemaStore(), 0)
+        while topic is not None:
+            leader, asked = self.leader, (topic_id, offset, sure)
+            if leader is None:
+                raise NotLeading(f"{SCHEMAS_TOPIC} has no leader")
+            here = leader == self._cluster.me.node
+            answer = (
+                Deferred.fromCoroutine(self._read_here(*asked))
+                if here
+                else self._peers.call(leader, "schemas_read", [*asked])
+            )
+            data, until, end = await within(self._clock, ANSWER_S, answer)
+            self._apply(store, base64.b64decode(data), offset)
+            offset, sure = max(offset, until), False
+            if same:
+                self.offset = offset
+            if offset >= end:
+                break
+            await pause(self._clock)
+        self.store, self.offset, self._topic_id = store, offset, topic_id
+
+    def _apply(self, store: SchemaStore, data: bytes, first: Offset) -> None:
+        odd = []
+        for at, header in walk(data):
+            try:
+                records = () if header.is_control else read_records(data, at)
+                odd += [
+                    each.offset for each in records if each.offset >= first and not store.apply(each.key, each.value)
+                ]
+            except InvalidBatch:
+                odd.append(header.base_offset)
+        if odd:
+            text = "{topic} has {count} records that are not a registry's, from offset {first} on: they are passed over"
+            self.log.warn(text, topic=SCHEMAS_TOPIC, count=len(odd), first=odd[0])
+
+    async def _read_here(self, topic_id: str, offset: Offset, sure: bool) -> tuple[str, Offset, Offset]:
+        """Batches from `offset` on, where they end, and where the topic ends."""
+        replica = self.led_here()
+        if sure:
+            await replica.confirmed()
+        if self.topic is None or self.topic.topic_id != topic_id or replica is not self.led_here():
+            raise NotLeading(f"{SCHEMAS_TOPIC} was made anew")
+        offset, end = max(offset, replica.log_start), replica.high_watermark
+        try:
+            chunks = replica.log.read_records_at(offset, PIECE, end) if offset < end else []
+        except (DamagedLog, OSError) as error:
+            replica.damaged(error)
+            raise NotLeading(f"{SCHEMAS_TOPIC} cannot be read here: {error}") from error
+        return base64.b64encode(b"".join(chunks)).decode(), min(end, replica.log.read_to) if chunks else end, end
+
+    # ── topics that take only known schemas ─────────────────────────────────────────────────────────────────────────
+
+    def check(self, topic: str, parts: Sequence[str], batch: memoryview) -> None:
+        """Does each key or value, as `parts` says, name a schema of the subject TOPIC-key or TOPIC-value? Null passes.
+
+        :raises RecordsRefused: no. :raises Overloaded: this node must ask first, and the producer is to send the batch again.
+        """
+        problems: list[tuple[int, str]] = []
+        known: dict[tuple[int | str, str], str] = {}
+        for number, record in enumerate(read_records(batch)):
+            for part in parts:
+                data, subject = getattr(record, part), f"{topic}-{part}"
+                framed = framing(data, record.headers, part)
+                if framed is not None and (framed[0], part) not in known:
+                    known[framed[0], part] = self._problem(framed[0], subject, bool(problems))
+                problem = known[framed[0], part] if framed is not None else "" if data is None else "names no schema"
+                if problem:
+                    problems.append((number, f"its {part} {problem}"))
+                    break
+            if len(problems) >= NAMED:
+                break
+        if problems:
+            text = f"{topic} takes only records with its schemas; record {problems[0][0]}: {problems[0][1]}"
+            raise RecordsRefused("invalid_record", text, problems)
+
+    def _problem(self, name: int | str, subject: str, refused_anyway: bool) -> str:
+        found = self.store.named(name, subject)
+        if any(context_of(each.subject)[1] == subject and not each.deleted for each in found):
+            return ""
+        now = self._clock.seconds()
+        if len(self._missed) >= MOST_MISSED:
+            self._missed.clear()
+        if now - self._missed.setdefault(name, now) > MISSED_S:
+            self._missed[name] = now
+        if self._current_at < self._missed[name] and not refused_anyway:
+            if not self._waiting:
+                self.catch_up()
+            raise Overloaded(f"schema {name} is being looked up; send the records again")
+        return f"names schema {name}, which is {f'no version of the subject {subject}' if found else 'unknown'}"

@@ -1,0 +1,118 @@
+"""The process that makes one answer in Arrow, Parquet, CSV or NDJSON. pyarrow is large and slow to import, so no node loads it.
+
+It is shown the batches of a range once, to find types that hold them all. If they were few it has kept them, and else it gets them again.
+"""
+
+from __future__ import annotations
+
+import base64
+import os
+from collections.abc import Iterator, Sequence
+from typing import Any
+
+from nebula.client.core.building import AbortedBatches
+from nebula.errors.client import InvalidArgument, OddRecord, TablesMissing
+from nebula.model import NebulaError, TopicPartition
+from nebula.schemas import RegistryRefusal, SchemaText, UndecodableValue, parsed
+from nebula.schemas.__main__ import serve
+from nebula.schemas.values import decoded, framing
+from nebula.tables import need
+
+KEPT, SAMPLED = 16 << 20, 200
+"""Bytes of records that need not be read twice, and how many of each piece say what kind the values are."""
+STATUS: dict[type, int] = {InvalidArgument: 400, OddRecord: 422, TablesMissing: 501}
+
+
+class TableAnswer:
+    """Its public methods are the tasks."""
+
+    def __init__(self) -> None:
+        self._kept: list[Any] | None = []
+        """None once they were too many."""
+        self._writer: Any = None
+
+    def do(self, task: str, *arguments: Any) -> Any:
+        try:
+            return getattr(self, task)(*arguments)
+        except RegistryRefusal:
+            raise
+        except NebulaError as refused:
+            raise RegistryRefusal(STATUS.get(type(refused), 500), str(refused)) from None
+
+    def begin(self, topic: str, form: str, limit: float, shape: dict[str, Any], schemas: dict[str, Any]) -> None:
+        """:param schemas: by their ids and guids."""
+        need()
+        from nebula.tables.shapes import Shape
+
+        self._topic, self._form, self._schemas = topic, form, schemas
+        self._limit = self._left = limit
+        self._shape = Shape(topic, **shape, registered=self._decoded if schemas else None, threads=False)
+
+    def _decoded(self, data: bytes, part: str, headers: Sequence[tuple[str, bytes | None]]) -> Any:
+        framed = framing(data, headers, part)
+        if framed is None or str(framed[0]) not in self._schemas:
+            raise ValueError(f"the {part} names no known schema")
+        kind, text, imports = self._schemas[str(framed[0])]
+        try:
+            return decoded(parsed(SchemaText(kind, text, tuple(map(tuple, imports)))), framed[1])
+        except UndecodableValue as wrong:
+            raise ValueError(str(wrong)) from None
+
+    def _raws(self, index: int, first: int, end: int, aborted: list[dict[str, int]], data: str) -> Iterator[Any]:
+        from nebula.tables.batches import raw_rows
+
+        hidden = AbortedBatches(aborted).covers if aborted else None
+        for raw, _behind in raw_rows(base64.b64decode(data), TopicPartition(self._topic, index), first, end, hidden):
+            raw = raw.slice(0, int(min(len(raw), self._left)))
+            self._left -= len(raw)
+            if len(raw):
+                yield raw
+
+    def look(self, *piece: Any) -> tuple[str, float]:
+        """Let the types hold a piece. Returns no bytes, and how many records are still wanted."""
+        for raw in self._raws(*piece):
+            if self._kept is None:
+                self._widen(raw)
+            else:
+                self._kept.append(raw)
+                if sum(each.nbytes for each in self._kept) > KEPT:
+                    self._find(self._kept)
+                    self._kept = None
+        return "", self._left
+
+    def _find(self, raws: list[Any]) -> None:
+        self._shape.find([raw.slice(0, SAMPLED) for raw in raws])
+        for raw in raws:
+            self._widen(raw)
+
+    def _widen(self, raw: Any) -> None:
+        if self._shape.widened(raw) is None:
+            self._shape.rows(raw)  # an odd record is named before the answer has begun
+
+    def settle(self) -> tuple[str, bool]:
+        """All was looked at. Returns the first bytes, and whether the pieces are needed again."""
+        from nebula.tables.writing import TableWriter
+
+        if self._kept is not None:
+            self._find(self._kept)
+        self._writer, self._left = TableWriter(self._form, self._shape.schema), self._limit
+        return self._written(self._kept or ()), self._kept is None
+
+    def write(self, *piece: Any) -> tuple[str, float]:
+        """Like `look`, with the next bytes."""
+        return self._written(self._raws(*piece)), self._left
+
+    def _written(self, raws: Any) -> str:
+        return base64.b64encode(b"".join(self._writer.write(self._shape.rows(raw)) for raw in raws)).decode()
+
+    def close(self) -> str:
+        """The last bytes."""
+        return base64.b64encode(self._writer.close()).decode()
+
+
+if __name__ == "__main__":
+    os.environ |= {
+        "ARROW_DEFAULT_MEMORY_POOL": "system",
+        "OPENBLAS_NUM_THREADS": "1",
+    }  # others reserve more than the limit
+    serve(TableAnswer().do, memory=2 << 30, task_s=60.0, idle_s=None)

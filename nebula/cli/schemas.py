@@ -1,0 +1,263 @@
+"""`nebula schema register|check|list|show|delete|compatibility`, which ask the registry by HTTP; and records as their schemas read them."""
+
+from __future__ import annotations
+
+import base64
+import json
+import re
+import ssl
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
+from functools import wraps
+from http.client import HTTPException
+from typing import TYPE_CHECKING, Any, BinaryIO
+from urllib.error import HTTPError
+from urllib.parse import quote
+from urllib.request import HTTPRedirectHandler, HTTPSHandler, ProxyHandler, Request, build_opener
+
+import click
+
+from nebula.addresses import text_of
+from nebula.cli.cluster import USUAL, brokers_option, login, named, trusted
+from nebula.cli.command_groups import LazyGroup
+from nebula.cli.output import output_option, printable, show
+from nebula.ports import Ports
+from nebula.schemas import RegistryRefusal, UndecodableValue
+from nebula.schemas.api import LEVELS, LONGEST_BODY
+from nebula.schemas.store import SCHEMAS_TOPIC
+from nebula.schemas.values import SchemaDecoder, framing, jsonable
+from nebula.text_files import UnclearText, lines_as_utf8
+
+if TYPE_CHECKING:
+    from nebula.client import Message, NebulaClient
+
+AT = "nebula.cli.schemas:"
+COMMANDS = {
+    "list": (AT + "list_", "List the subjects, or the versions of one."),
+    "show": (AT + "show_", "Print a schema."),
+    "register": (AT + "register", "Add a schema to a subject."),
+    "check": (AT + "check", "Say whether a schema could be added, and why not."),
+    "compatibility": (AT + "compatibility", "Show or set which changes of schemas are allowed."),
+    "delete": (AT + "delete", "Delete a subject, or one of its versions."),
+}
+ALIASES = {"ls": "list", "add": "register", "create": "register", "get": "show", "describe": "show", "rm": "delete"}
+PATIENCE_S, PAGE = 30.0, 1000
+AskRegistry = Callable[..., Any]
+"""Takes the method, the path, and the body if there is one."""
+
+
+@click.group(cls=LazyGroup, commands_at=COMMANDS, aliases=ALIASES)
+def schema() -> None:
+    """Work with the schema registry. The values of the topic `orders` have their schemas in the subject `orders-value`."""
+
+
+class NoRedirects(HTTPRedirectHandler):
+    """A password goes only where it was meant to go."""
+
+    def redirect_request(self, *_request: Any, **_more: Any) -> None:
+        return None
+
+
+def asks_registry(command: Callable[..., None]) -> Callable[..., None]:
+    """`-b` and `--registry`, as the parameter `ask`."""
+
+    @click.option(
+        "--registry", metavar="URL", envvar="NEBULA_REGISTRY", show_envvar=True,
+        help="Where the registry is, if not at the usual HTTP port of the nodes that -b names.",
+    )  # fmt: skip
+    @brokers_option
+    @wraps(command)
+    def with_ask(registry: str | None, brokers: list[tuple[str, int]], **more: Any) -> None:
+        if registry and not re.match(r"https?://[!-~]+$", registry):
+            raise click.UsageError(f"--registry {registry}: it is a URL such as http://127.0.0.1:8001")
+        context = trusted()
+        nodes = [
+            text_of((host, Ports.of_clients(port).http))
+            for host, port in (brokers[:1] if brokers == USUAL else brokers)
+        ]
+        urls = registry.split(",") if registry else [f"http{'s' if context else ''}://{node}" for node in nodes]
+        command(lambda *request: _ask(urls, context, *request), **more)
+
+    return with_ask
+
+
+def _ask(urls: list[str], context: ssl.SSLContext | None, method: str, path: str, body: object = None) -> Any:
+    """The first answer that one of the nodes gives. :raises click.ClickException: it is a refusal, or there is none."""
+    headers, who = {"content-type": "application/vnd.schemaregistry.v1+json"}, login()
+    if who:
+        headers["authorization"] = "Basic " + base64.b64encode(f"{who['user']}:{who['password']}".encode()).decode()
+    opener, troubles = build_opener(ProxyHandler({}), NoRedirects, HTTPSHandler(context=context)), []
+    for url in urls:
+        request = Request(
+            f"{url.rstrip('/')}/{path}", None if body is None else json.dumps(body).encode(), headers, method=method
+        )
+        try:
+            with opener.open(request, timeout=PATIENCE_S) as answer:
+                return json.load(answer)
+        except HTTPError as refused:
+            text = refused.read(1 << 16).decode("utf-8", "replace").strip()
+            with suppress(ValueError, KeyError, TypeError):
+                text = json.loads(text)["message"]
+            raise click.ClickException(f"{RegistryRefusal.code} {printable(text)}") from None
+        except (OSError, ValueError, HTTPException) as error:
+            troubles.append(f"{url}: {getattr(error, 'reason', error)}")
+            if method == "DELETE" and not isinstance(getattr(error, "reason", None), ConnectionRefusedError):
+                break
+    hint = "A node serves HTTP only to its own machine unless listen_http says otherwise; --registry names another address."
+    raise click.ClickException(f"no registry answers ({'; '.join(troubles)}). {hint}")
+
+
+def _path(subject: str) -> str:
+    if not subject:
+        raise click.UsageError("the subject's name is empty")
+    return quote(named(subject), safe="")
+
+
+def takes_schema(command: Callable[..., None]) -> Callable[..., None]:
+    """SUBJECT, FILE, `-t` and `-r`, as the parameters `subject` and `body`."""
+
+    @click.argument("subject")
+    @click.argument("file", type=click.File("rb"))
+    @click.option("-t", "--type", "kind", type=click.Choice(["avro", "json", "protobuf"], case_sensitive=False),
+                  help="Without it: protobuf for .proto, json for .json, and else avro.")  # fmt: skip
+    @click.option("-r", "--reference", "references", multiple=True, metavar="NAME=SUBJECT[:VERSION]",
+                  help="A schema that this one imports or names; may be repeated.")  # fmt: skip
+    @wraps(command)
+    def with_body(
+        ask: AskRegistry, subject: str, file: BinaryIO, kind: str | None, references: tuple[str, ...]
+    ) -> None:
+        try:
+            text = b"".join(lines_as_utf8(file)).decode()
+        except (UnclearText, UnicodeDecodeError) as wrong:
+            raise click.ClickException(f"the schema is not UTF-8: {wrong}") from None
+        if len(text) > LONGEST_BODY:
+            raise click.ClickException("the file is too large for a schema")
+        rows = []
+        for each in references:
+            found = re.fullmatch(r"([^=]+)=(.+?)(?::([0-9]+))?", each)
+            if found is None:
+                raise click.UsageError(f"-r {each}: a reference is NAME=SUBJECT, or NAME=SUBJECT:VERSION")
+            rows.append({"name": found[1], "subject": found[2], "version": int(found[3] or -1)})
+        ending = str(getattr(file, "name", "")).rpartition(".")[2].lower()
+        kind = kind or {"proto": "protobuf", "json": "json"}.get(ending, "avro")
+        if kind == "json" and re.search(r'"type"\s*:\s*"record"', text) and '"fields"' in text:
+            click.echo("this looks like Avro: add -t avro if it is", err=True)
+        command(ask, subject, {"schema": text, "schemaType": kind.upper(), "references": rows})
+
+    return with_body
+
+
+@click.command()
+@asks_registry
+@takes_schema
+def register(ask: AskRegistry, subject: str, body: dict[str, Any]) -> None:
+    """Add the schema in FILE to SUBJECT as its next version, unless it is there already. Prints its id."""
+    found = ask("POST", f"subjects/{_path(subject)}/versions", body)
+    click.echo(f"{subject} has it as version {found.get('version', '?')}, with the id", err=True)
+    click.echo(found["id"])
+
+
+@click.command()
+@asks_registry
+@takes_schema
+def check(ask: AskRegistry, subject: str, body: dict[str, Any]) -> None:
+    """Say whether the schema in FILE is compatible with the versions of SUBJECT. Ends with 1 if it is not."""
+    found = ask("POST", f"compatibility/subjects/{_path(subject)}/versions?verbose=true", body)
+    if not found["is_compatible"]:
+        reasons = [re.fullmatch(r"\{errorType:'(\w+)', description:'(.*)'\}", each, re.S) for each in found["messages"]]
+        lines = [f"  {printable(each[2])} [{each[1]}]" for each in reasons if each]
+        raise click.ClickException("\n".join([f"not compatible with {subject}:", *lines]))
+    click.echo(f"compatible with {subject}")
+
+
+@click.command("list")
+@click.argument("subject", required=False)
+@output_option
+@asks_registry
+def list_(ask: AskRegistry, subject: str | None, output: str) -> None:
+    """List the subjects with their latest versions, or all versions of SUBJECT."""
+    if subject is not None:
+        versions = f"subjects/{_path(subject)}/versions"
+        found = [ask("GET", f"{versions}/{number}") for number in ask("GET", versions)]
+    else:
+        found = []
+        while len(found) % PAGE == 0 and (
+            page := ask("GET", f"schemas?subjectPrefix=:*:&latestOnly=true&offset={len(found)}&limit={PAGE}")
+        ):
+            found += page
+    rows = [
+        {
+            "subject": each["subject"],
+            "version": each["version"],
+            "id": each["id"],
+            "type": each.get("schemaType", "AVRO").lower(),
+        }
+        for each in found
+    ]
+    show(rows, output, "no schemas yet; `nebula schema register SUBJECT FILE` adds one")
+
+
+@click.command("show")
+@click.argument("subject")
+@click.argument("version", default="latest")
+@asks_registry
+def show_(ask: AskRegistry, subject: str, version: str) -> None:
+    """Print the latest schema of SUBJECT, or its VERSION."""
+    text = ask("GET", f"subjects/{_path(subject)}/versions/{_path(version)}")["schema"]
+    with suppress(ValueError):
+        text = json.dumps(json.loads(text), indent=2, ensure_ascii=False)
+    click.echo("\n".join(printable(line.expandtabs(4)) for line in text.splitlines()))
+
+
+@click.command()
+@click.argument("level", required=False, type=click.Choice([each.lower() for each in LEVELS], case_sensitive=False))
+@click.option("-s", "--subject", help="For this subject alone.")
+@asks_registry
+def compatibility(ask: AskRegistry, level: str | None, subject: str | None) -> None:
+    """Show which changes of schemas are allowed, or set that to a level."""
+    path = "config" if subject is None else f"config/{_path(subject)}"
+    if level is not None:
+        ask("PUT", path, {"compatibility": level.upper()})
+    click.echo(ask("GET", f"{path}?defaultToGlobal=true")["compatibilityLevel"].lower())
+
+
+@click.command()
+@click.argument("subject")
+@click.argument("version", required=False, type=click.IntRange(1))
+@click.option("--permanent", is_flag=True, help="Forget what was deleted before. Its records cannot be decoded then.")
+@asks_registry
+def delete(ask: AskRegistry, subject: str, version: int | None, permanent: bool) -> None:
+    """Delete SUBJECT, or its VERSION. Records that name a deleted schema can still be decoded."""
+    path = f"subjects/{_path(subject)}{f'/versions/{version}' if version else ''}"
+    gone = ask("DELETE", f"{path}?permanent={str(permanent).lower()}")
+    click.echo(f"deleted of {subject}: version {', '.join(map(str, [gone] if version else gone))}", err=True)
+
+
+def decoded_records(client: NebulaClient, records: Iterable[Message]) -> Iterator[Message]:
+    """Records whose keys and values are JSON where they name a registered schema. What cannot be decoded stays, and is told of once."""
+    from nebula.errors import ClientError
+
+    told: set[str] = set()
+
+    def read(offset: int) -> Iterator[Message]:
+        if SCHEMAS_TOPIC in client.topics(internal=True):
+            with client.consume(SCHEMAS_TOPIC, 0, offset or "earliest", until_end=True) as schemas:
+                yield from schemas
+
+    def decoded(record: Message, part: str) -> bytes | None:
+        data: bytes | None = getattr(record, part)
+        framed = framing(data, record.headers, part)
+        try:
+            if framed is not None and decoder.schema(framed[0], f"{record.topic}-{part}") is not None:
+                value = decoder.decode(data, record.topic, part, record.headers)
+                return json.dumps(jsonable(value), ensure_ascii=False).encode("utf-8", "backslashreplace")
+        except (UndecodableValue, RegistryRefusal, ClientError, RecursionError) as error:
+            if type(error).__name__ not in told:
+                told.add(type(error).__name__)
+                click.echo(f"the {part} at offset {record.offset} is not decoded: {printable(error)}", err=True)
+        return data
+
+    decoder = SchemaDecoder(read)
+    for record in records:
+        plain = not record.headers and (record.key or b" ")[0] and (record.value or b" ")[0]
+        yield record if plain else record._replace(key=decoded(record, "key"), value=decoded(record, "value"))

@@ -1,0 +1,174 @@
+"""The schema registry and records by HTTP: requests go to whoever answers them, and answers back no quicker than the client reads."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
+from importlib.resources import files
+from typing import IO, NamedTuple, cast
+from urllib.parse import urlsplit
+
+from twisted.internet.defer import Deferred
+from twisted.internet.interfaces import IPushProducer, IReactorTime
+from twisted.logger import Logger
+from twisted.web.resource import Resource
+from twisted.web.server import NOT_DONE_YET, Request
+from twisted.web.static import Data
+from zope.interface import implementer
+
+from nebula.http.api import CHALLENGE, queried, who
+from nebula.http.source import Query
+from nebula.model import NebulaError
+
+PATHS = (b"topics", b"subjects", b"schemas", b"config", b"mode", b"compatibility", b"contexts", b"associations")
+STALLED_S = 60.0
+"""Seconds for which a client may read nothing of an answer before it loses its connection."""
+AT_ONCE = 256 << 10
+"""Bytes that are handed to the socket between two looks at whether it is full."""
+
+
+class HttpCall(NamedTuple):
+    """A request."""
+
+    method: str
+    path: list[str]
+    query: Query
+    headers: Mapping[str, str]
+    """By their names in lower case."""
+    body: bytes
+    who: tuple[str, str]
+    """What the client says to log in, and its address."""
+
+    @property
+    def foreign(self) -> bool:
+        """Has a page of another site sent it? Browsers say so with every request that could change something, or be read."""
+        origin = self.headers.get("origin")
+        try:
+            return origin is not None and urlsplit(origin).netloc != self.headers.get("host")
+        except ValueError:
+            return True
+
+
+class HttpReply(NamedTuple):
+    """An answer."""
+
+    status: int
+    kind: str
+    body: bytes | AsyncGenerator[bytes, None]
+    """If its pieces end with an error, the connection is cut: so the client knows that it has not got everything."""
+    headers: Mapping[str, str] = {}
+
+
+AnswerCall = Callable[[HttpCall], Awaitable[HttpReply]]
+
+
+@implementer(IPushProducer)
+class PacedAnswer:
+    """Sends one reply."""
+
+    def __init__(self, request: Request, reactor: IReactorTime) -> None:
+        self._request = request
+        self._reactor = reactor
+        self._room: Deferred[None] | None = None
+        """Fires when the socket has room; None while it has."""
+        self._gone = False
+        request.notifyFinish().addErrback(lambda _gone: self.stopProducing())
+
+    async def send(self, reply: HttpReply) -> None:
+        request, body = self._request, reply.body
+        usual = {"content-type": reply.kind, "cache-control": "no-store", "x-content-type-options": "nosniff"}
+        if not self._gone:
+            request.setResponseCode(reply.status)
+            for name, value in {**usual, **reply.headers}.items():
+                request.setHeader(name, value)
+            if reply.status == 401:
+                request.setHeader(b"www-authenticate", CHALLENGE)
+            request.registerProducer(self, True)
+        if isinstance(body, bytes):
+            request.setHeader(b"content-length", b"%d" % len(body))
+            await self._write(body)
+        else:
+            try:
+                async for piece in body:
+                    await self._write(piece)
+                    if self._gone or request.method == b"HEAD":
+                        break
+            finally:
+                await body.aclose()
+        if not self._gone:
+            request.unregisterProducer()
+            request.finish()
+
+    async def _write(self, data: bytes) -> None:
+        for at in range(0, max(1, len(data)), AT_ONCE):
+            if not self._gone:
+                self._request.write(data[at : at + AT_ONCE])
+            if self._room is not None:
+                timer = self._reactor.callLater(STALLED_S, self.cut)
+                await self._room
+                if timer.active():
+                    timer.cancel()
+
+    def cut(self) -> None:
+        """End the connection at once."""
+        if not self._gone and self._request.channel is not None:
+            self._request.channel.forceAbortClient()
+        self.stopProducing()
+
+    def pauseProducing(self) -> None:
+        """The socket is full."""
+        if self._room is None and not self._gone:
+            self._room = Deferred()
+
+    def resumeProducing(self) -> None:
+        """There is room again, or nobody who needs it."""
+        room, self._room = self._room, None
+        if room is not None:
+            room.callback(None)
+
+    def stopProducing(self) -> None:
+        """The connection is gone."""
+        self._gone = True
+        self.resumeProducing()
+
+
+class RestLeaf(Resource):
+    """Everything below PATHS."""
+
+    isLeaf = True
+    log = Logger()
+
+    def __init__(self, answer: AnswerCall, reactor: IReactorTime) -> None:
+        super().__init__()
+        self._answer = answer
+        self._reactor = reactor
+
+    def mount(self, root: Resource) -> None:
+        for name in PATHS:
+            root.putChild(name, self)
+        root.putChild(
+            b"openapi.json", Data(files(__package__).joinpath("openapi.json").read_bytes(), "application/json")
+        )
+
+    def render(self, request: Request) -> int:
+        path = [part.decode("utf-8", "replace") for part in (*(request.prepath or ()), *(request.postpath or ()))]
+        headers = {
+            name.decode("latin-1").lower(): values[-1].decode("latin-1")
+            for name, values in request.requestHeaders.getAllRawHeaders()
+        }
+        method, body = request.method.decode().replace("HEAD", "GET"), cast(IO[bytes], request.content).read()
+        call = HttpCall(method, path if path[-1] else path[:-1], queried(request), headers, body, who(request))
+        Deferred.fromCoroutine(self._reply(call, PacedAnswer(request, self._reactor)))
+        return NOT_DONE_YET
+
+    async def _reply(self, call: HttpCall, answer: PacedAnswer) -> None:
+        try:
+            try:
+                reply = await self._answer(call)
+            except Exception:
+                self.log.failure("{method} /{path} failed", method=call.method, path=call.path[0])
+                reply = HttpReply(500, "application/json", b'{"error_code": 50001, "message": "Read the node\'s log."}')
+            await answer.send(reply)
+        except Exception as error:
+            if not isinstance(error, NebulaError):
+                self.log.failure("{method} /{path} failed", method=call.method, path=call.path[0])
+            answer.cut()

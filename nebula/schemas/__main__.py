@@ -1,0 +1,71 @@
+"""The process in which a node has schemas parsed and values decoded. What strangers send may take any time and memory there, or crash.
+
+A line of standard input is a task and its arguments as JSON. A line of standard output has its result, or a refusal's number and text.
+"""
+
+from __future__ import annotations
+
+import base64
+import json
+import resource
+import select
+import signal
+import sys
+from collections.abc import Callable
+from contextlib import suppress
+from hashlib import sha256
+from typing import Any
+
+from nebula.schemas import RegistryRefusal, SchemaText, UndecodableValue, parsed
+from nebula.schemas.values import decoded, jsonable
+
+MEMORY, TASK_S = 512 << 20, 5.0
+"""Bytes, and seconds of the processor for one task. Beyond them the process ends."""
+IDLE_S = 60.0
+"""Seconds without a task after which the process ends, and gives its memory back."""
+LONGEST_SHOWN = 8 << 20
+
+
+def do(task: str, *arguments: Any) -> Any:
+    """One task. Its first argument is a `SchemaText`. :raises RegistryRefusal: a schema is not valid."""
+    schema, *rest = (
+        SchemaText(each[0], each[1], tuple(map(tuple, each[2]))) if isinstance(each, list | tuple) else each
+        for each in arguments
+    )
+    found: Any = parsed(schema)
+    if task == "compare":
+        if schema.kind != rest[0].kind:
+            return [("SCHEMA_TYPE_CHANGED", "Incompatible because of different schema type")]
+        writer = parsed(rest[0])
+        try:
+            return found.cannot_read(writer)[:20]
+        except Exception as wrong:  # a pattern that Python does not know, or a `$ref` to what is no schema
+            return [("NOT_COMPARABLE", f"The schemas cannot be compared: {wrong!r}"[:500])]
+    if task == "decode":
+        try:
+            text = json.dumps(jsonable(decoded(found, base64.b64decode(arguments[1]))), ensure_ascii=False)
+        except (UndecodableValue, RecursionError):
+            return None
+        return text if len(text) <= LONGEST_SHOWN else None
+    if task == "serialized":
+        return found.serialized()
+    digest = sha256(found.canonical(rest[0]).encode()).hexdigest()
+    return digest if task == "digest" else (found.stored(rest[0]), digest)
+
+
+def serve(do: Callable[..., Any], memory: int, task_s: float, idle_s: float | None) -> None:
+    """Do tasks until the input ends, or one of the limits is reached."""
+    with suppress(ValueError):  # it has a lower limit already
+        resource.setrlimit(resource.RLIMIT_DATA, (memory, memory))
+    resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+    while select.select([sys.stdin], [], [], idle_s)[0] and (line := sys.stdin.buffer.readline()):
+        signal.setitimer(signal.ITIMER_PROF, task_s)
+        try:
+            answer = {"result": do(*json.loads(line))}
+        except RegistryRefusal as refused:
+            answer = {"number": refused.number, "text": str(refused)}
+        print(json.dumps(answer), flush=True)
+
+
+if __name__ == "__main__":
+    serve(do, MEMORY, TASK_S, IDLE_S)

@@ -1,0 +1,590 @@
+"""RegistryCall: one request of Confluent's API, answered from a `SchemaStore`. A change is not made here: it is left in `records`.
+
+Rights are those on the subject's topic: `orders-key` and `orders-value` belong to `orders`, and any other subject to a topic of its own
+name. Reading needs DESCRIBE, registering WRITE, deleting DELETE, and configs and modes ALTER_CONFIGS. Who may read a schema may read
+those that it refers to.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from typing import Any, NamedTuple, Protocol, TypeVar
+
+from nebula.schemas import KINDS, RegistryRefusal, SchemaText, compact_json, read_json
+from nebula.schemas.store import (
+    DEFAULT,
+    LAST_ID,
+    SchemaRecord,
+    SchemaStore,
+    SchemaVersion,
+    content_of,
+    context_of,
+    guid_of,
+    qualified,
+)
+
+T = TypeVar("T")
+LEVELS = ("NONE", *(f"{way}{reach}" for way in ("BACKWARD", "FORWARD", "FULL") for reach in ("", "_TRANSITIVE")))
+MODES = ("READWRITE", "READONLY", "READONLY_OVERRIDE", "IMPORT")
+CONFIGS = {"compatibility": str, "normalize": bool, "alias": str, "compatibilityGroup": str}
+USUAL: Mapping[str, dict[str, Any]] = {"CONFIG": {"compatibilityLevel": "BACKWARD"}, "MODE": {"mode": "READWRITE"}}
+LONGEST_BODY, LONGEST_RECORD, LONGEST_SUBJECT = 2 << 20, 1_000_000, 500
+MOST_LETTERS, MOST_SUBJECTS = 128 << 20, 200_000
+"""Of all schemas, and subjects with those that have only a config: each node has them in memory."""
+HIGHEST = (1 << 31) - 1
+ROUTES = {
+    "GET schemas": "schemas", "GET schemas/types": "types", "GET schemas/ids/*": "by_id", "GET schemas/guids/*": "by_guid",
+    "GET schemas/ids/*/schema": "text_by_id", "GET schemas/ids/*/subjects": "subjects_of", "GET schemas/ids/*/versions": "versions_of",
+    "GET subjects": "subjects", "POST subjects/*": "look_up", "DELETE subjects/*": "delete_subject", "GET subjects/*/metadata": "having",
+    "GET subjects/*/versions": "versions", "POST subjects/*/versions": "register", "GET subjects/*/versions/*": "version",
+    "DELETE subjects/*/versions/*": "delete_version", "GET subjects/*/versions/*/schema": "text",
+    "GET subjects/*/versions/*/referencedby": "referrers",
+    "POST compatibility/subjects/*/versions": "check", "POST compatibility/subjects/*/versions/*": "check",
+    "GET contexts": "contexts", "DELETE contexts/*": "delete_context",
+    **{f"{method} {kind}{subject}": f"{method.lower()}_{kind}"
+       for method in ("GET", "PUT", "DELETE") for kind in ("config", "mode") for subject in ("", "/*")},
+}  # fmt: skip
+"""The method of `RegistryCall` for each request. It is given what stands for the stars."""
+Parse = Callable[..., Awaitable[Any]]
+"""Has one of the tasks of `nebula.schemas.__main__` done: its name, and its arguments."""
+
+
+class TopicRights(Protocol):
+    """What the one who asks may do to a topic, or without one to the cluster."""
+
+    def may(self, operation: str, topic: str | None) -> bool: ...
+    def denied(self, operation: str, topic: str | None) -> str:
+        """Write down that this right is missing. Returns what to tell people."""
+
+
+class RegistryRequest(NamedTuple):
+    """What somebody asks, in a form that can travel between nodes."""
+
+    method: str
+    path: Sequence[str]
+    query: Mapping[str, list[str]]
+    body: str
+
+    def route(self) -> tuple[str, list[str], str]:
+        """The method of `RegistryCall`, its arguments, and the context that the path names. :raises RegistryRefusal: there is none."""
+        path, context = list(self.path), DEFAULT
+        if path[0] == "contexts" and len(path) > 2:
+            context, path = "." + path[1].strip(":").removeprefix("."), path[2:]
+        others = False
+        for route, name in ROUTES.items():
+            method, form = route.split()[0], route.split()[1].split("/")
+            if len(form) == len(path) and all(want in ("*", part) for want, part in zip(form, path, strict=True)):
+                if method == self.method:
+                    return name, [part for want, part in zip(form, path, strict=True) if want == "*"], context
+                others = True
+        raise RegistryRefusal(*((405, "HTTP 405 Method Not Allowed") if others else (404, "HTTP 404 Not Found")))
+
+    @property
+    def changes(self) -> bool:
+        return self.method in ("PUT", "DELETE") or self.route()[0] == "register"
+
+
+class RegistryCall:
+    """One request. The store may change whenever it waits for `parse`: then its `records` must not be written."""
+
+    def __init__(self, store: SchemaStore, parse: Parse, rights: TopicRights, request: RegistryRequest) -> None:
+        self._store = store
+        self._parse = parse
+        self._rights = rights
+        self._request = request
+        self._name, self._arguments, self._context = request.route()
+        self.records: list[SchemaRecord] = []
+        """What must be in the topic before the answer is given."""
+
+    async def answer(self) -> Any:
+        """JSON; a string is sent as it is. :raises RegistryRefusal: with Confluent's code."""
+        found = await getattr(self, f"_{self._name}")(*self._arguments)
+        if any(len(value or b"") > LONGEST_RECORD for _key, value in self.records):
+            raise RegistryRefusal(42209, f"The schema is too large: its record may have {LONGEST_RECORD:,} bytes")
+        return found
+
+    # ── what a request says ─────────────────────────────────────────────────────────────────────────────────────────
+
+    def _asked(self, name: str, usual: str = "") -> str:
+        return self._request.query.get(name, [usual])[-1]
+
+    def _flag(self, name: str) -> bool:
+        return self._asked(name).lower() == "true"
+
+    def _page(self, rows: Iterable[T], most: int = HIGHEST) -> list[T]:
+        offset, limit = (_number(self._asked(name)) or 0 for name in ("offset", "limit"))
+        return list(rows)[offset : offset + min(limit or most, most)]
+
+    def _body(self) -> dict[str, Any]:
+        try:
+            said = read_json(self._request.body)
+            compact_json(said).encode()
+        except ValueError as wrong:
+            raise RegistryRefusal(400, f"The request is not valid JSON: {wrong}") from None
+        if not isinstance(said, dict):
+            raise RegistryRefusal(422, "The request is no JSON object")
+        return said
+
+    def _content(self, subject: str, said: dict[str, Any]) -> dict[str, Any]:
+        """The schema in a request. References to the latest version get its number."""
+        try:
+            content = content_of(said)
+        except ValueError as wrong:
+            raise RegistryRefusal(42201, f"Invalid schema: {wrong}") from None
+        for each, (_name, there, version) in zip(
+            content.get("references", ()), self._store.referred(subject, content), strict=True
+        ):
+            if version == -1 and self._store.versions(there):
+                each["version"] = version = self._store.versions(there)[-1].version
+            self._readable(there, self._store.subjects.get(there, {}).get(version))
+        return content
+
+    def _qualified(self, said: str) -> str:
+        context, name = context_of(said)
+        return qualified(context if said.startswith((":.", ":*:")) else self._context, name)
+
+    def _subject(self, said: str, operation: str = "") -> str:
+        """The subject that is meant, once the right is checked."""
+        subject = self._qualified(said)
+        if self._name.rpartition("_")[2] not in ("config", "mode"):
+            alias = self._store.settings.get(("CONFIG", subject), {}).get("alias")
+            if alias and isinstance(alias, str):
+                subject = (
+                    qualified(*context_of(alias))
+                    if alias.startswith(":.")
+                    else qualified(context_of(subject)[0], alias)
+                )
+        if operation:
+            self._need(operation, subject)
+        return subject
+
+    # ── rights ──────────────────────────────────────────────────────────────────────────────────────────────────────
+
+    def _need(self, operation: str, subject: str) -> None:
+        if not self._rights.may(operation, topic_of(subject)):
+            raise RegistryRefusal(40301, self._rights.denied(operation, topic_of(subject)))
+
+    def _sees(self, subject: str) -> bool:
+        return self._rights.may("DESCRIBE", topic_of(subject))
+
+    def _readable(self, subject: str, *versions: SchemaVersion | None) -> None:
+        """:raises RegistryRefusal: the caller may read neither the subject nor a schema that needs one of these versions."""
+        level, seen = [each for each in versions if each is not None], set()
+        while level and not self._sees(subject):
+            if any(self._sees(each.subject) for each in level):
+                return
+            seen |= {each[:2] for each in level}
+            level = [each for each in self._store.referring(level) if each[:2] not in seen]
+        self._need("DESCRIBE", subject)
+
+    # ── reading ─────────────────────────────────────────────────────────────────────────────────────────────────────
+
+    async def _told(self, found: SchemaVersion, *left_out: str) -> dict[str, Any]:
+        told = {name: each for name, each in found.value().items() if name not in left_out}
+        if found.kind == "PROTOBUF" and self._asked("format") == "serialized":
+            told["schema"] = await self._parse("serialized", self._store.text(found.subject, found.content))
+        return told
+
+    def _all(self, subject: str, deleted: bool) -> list[SchemaVersion]:
+        found = self._store.versions(subject, deleted)
+        if not found:
+            raise RegistryRefusal(40401, f"Subject '{subject}' not found.")
+        return found
+
+    def _one(self, subject: str, said: str, deleted: bool) -> SchemaVersion:
+        number, latest = _number(said), said.lower() in ("latest", "-1")
+        if not number and not latest:
+            text = f"The specified version '{said}' is not a valid version id. It is a number from 1 on, or latest."
+            raise RegistryRefusal(42202, text)
+        found = [each for each in self._all(subject, deleted) if latest or each.version == number]
+        if not found:
+            raise RegistryRefusal(40402, f"Version {number} not found.")
+        return found[-1]
+
+    def _read_one(self, said: str, version: str) -> SchemaVersion:
+        subject = self._subject(said)
+        self._readable(subject, self._store.subjects.get(subject, {}).get(_number(version) or 0))
+        return self._one(subject, version, self._flag("deleted"))
+
+    def _named(self, name: int | str | None, said: str) -> list[SchemaVersion]:
+        found = self._store.named(name, self._subject(self._asked("subject"))) if name is not None else []
+        if not found:
+            raise RegistryRefusal(40403, f"Schema {said} not found")
+        self._readable(found[0].subject, *found)
+        return found
+
+    def _shown(self, versions: Iterable[SchemaVersion]) -> list[SchemaVersion]:
+        """Those that the caller may see and has asked for."""
+        deleted, only = self._flag("deleted"), self._flag("deletedOnly")
+        return [
+            each
+            for each in versions
+            if (each.deleted if only else deleted or not each.deleted) and self._sees(each.subject)
+        ]
+
+    def _prefixed(self, usual: str) -> list[str]:
+        context, start = context_of(
+            self._qualified(self._asked("subjectPrefix", usual if self._context == DEFAULT else ""))
+        )
+        named = ((subject, *context_of(subject)) for subject in sorted(self._store.subjects))
+        return [subject for subject, within, name in named if context in ("*", within) and name.startswith(start)]
+
+    async def _types(self) -> Any:
+        return list(KINDS)
+
+    async def _schemas(self) -> Any:
+        first = -1 if self._flag("latestOnly") else 0
+        found = (
+            each for subject in self._prefixed("") for each in self._shown(self._store.versions(subject, True))[first:]
+        )
+        return [each.value() for each in self._page(found, 1000)]
+
+    async def _by_id(self, said: str) -> Any:
+        found = self._named(_number(said), said)[0]
+        highest = {"maxId": self._store.last_ids[context_of(found.subject)[0]]} if self._flag("fetchMaxId") else {}
+        return await self._told(found, "subject", "version", "id", "deleted") | highest
+
+    async def _by_guid(self, said: str) -> Any:
+        return await self._told(self._named(said.lower(), said)[0], "subject", "version", "id", "deleted")
+
+    async def _text_by_id(self, said: str) -> Any:
+        return (await self._by_id(said))["schema"]
+
+    async def _subjects_of(self, said: str) -> Any:
+        return self._page(sorted({each.subject for each in self._shown(self._named(_number(said), said))}))
+
+    async def _versions_of(self, said: str) -> Any:
+        found = sorted(each[:2] for each in self._shown(self._named(_number(said), said)))
+        return self._page({"subject": subject, "version": version} for subject, version in found)
+
+    async def _subjects(self) -> Any:
+        found = [each for each in self._prefixed(":*:") if self._shown(self._store.subjects[each].values())]
+        return self._page(each for each in found if not (self._flag("deletedOnly") and self._store.versions(each)))
+
+    async def _versions(self, said: str) -> Any:
+        found = self._all(self._subject(said, "DESCRIBE"), self._flag("deleted") or self._flag("deletedOnly"))
+        return self._page(each.version for each in self._shown(found))
+
+    async def _version(self, said: str, version: str) -> Any:
+        return await self._told(self._read_one(said, version))
+
+    async def _text(self, said: str, version: str) -> Any:
+        return (await self._version(said, version))["schema"]
+
+    async def _referrers(self, said: str, version: str) -> Any:
+        found = self._one(self._subject(said, "DESCRIBE"), version, True)
+        return self._page(sorted({each.id for each in self._store.referring([found]) if not each.deleted}))
+
+    async def _having(self, said: str) -> Any:
+        wanted = dict(zip(self._request.query.get("key", ()), self._request.query.get("value", ()), strict=False))
+        for each in reversed(self._all(self._subject(said, "DESCRIBE"), self._flag("deleted"))):
+            if all(_property(each.content, name) == value for name, value in wanted.items()):
+                return await self._told(each)
+        raise RegistryRefusal(40403, "Schema not found")
+
+    async def _contexts(self) -> Any:
+        noted = {name for kind, name in self._store.settings if kind == "CONTEXT"}
+        return self._page(sorted({DEFAULT, *noted, *(context_of(each)[0] for each in self._store.subjects)}))
+
+    # ── schemas that are sent ───────────────────────────────────────────────────────────────────────────────────────
+
+    async def _spelt(self, subject: str, content: dict[str, Any]) -> tuple[dict[str, Any], SchemaVersion | None]:
+        """A schema as it is to be kept, and the newest version of the subject that is the same schema."""
+        normalize = self._flag("normalize") or self._setting("CONFIG", subject).get("normalize") is True
+        if normalize and "references" in content:
+            content["references"].sort(key=lambda each: each["name"])
+        stored, digest = await self._parse("spell", self._store.text(subject, content), normalize)
+        content = content | {"schema": stored}
+        candidates = [
+            each
+            for each in reversed(self._store.versions(subject, self._name == "look_up" and self._flag("deleted")))
+            if each.kind == content.get("schemaType", "AVRO")
+            and sorted(self._store.referred(subject, each.content)) == sorted(self._store.referred(subject, content))
+            and all(each.content.get(name) == content[name] for name in ("metadata", "ruleSet") if name in content)
+        ]
+        for each in candidates:
+            if each.content["schema"] == stored:
+                return content, each
+        for each in candidates:  # another registry, or another client, may have spelt it otherwise
+            try:
+                if await self._parse("digest", self._store.text(subject, each.content), normalize) == digest:
+                    return content, each
+            except RegistryRefusal as refused:
+                if refused.number != 42201:
+                    raise
+        return content, None
+
+    async def _troubles(self, subject: str, content: dict[str, Any], earlier: list[SchemaVersion]) -> list[str]:
+        """Why a schema may not follow these versions."""
+        config = self._setting("CONFIG", subject)
+        level, group = str(config["compatibilityLevel"]), config.get("compatibilityGroup")
+        earlier = [each for each in earlier if not group or _property(each.content, group) == _property(content, group)]
+        new = self._store.text(subject, content)
+        for each in reversed([] if level == "NONE" else earlier if level.endswith("TRANSITIVE") else earlier[-1:]):
+            old, found = self._store.text(subject, each.content), list[str]()
+            ways: list[tuple[SchemaText, SchemaText, str]] = [
+                *[(new, old, f"The new schema cannot read version {each.version}")] * (not level.startswith("FORWARD")),
+                *[(old, new, f"Version {each.version} cannot read the new schema")]
+                * (not level.startswith("BACKWARD")),
+            ]
+            for reader, writer, who in ways:
+                for kind, text in await self._parse("compare", reader, writer):
+                    found.append(f"{{errorType:'{kind}', description:'{who}. {text}'}}")
+            if found:
+                return [*found, f"{{oldSchemaVersion: {each.version}}}", f"{{compatibility: '{level}'}}"]
+        return []
+
+    async def _look_up(self, said: str) -> Any:
+        subject = self._subject(said, "DESCRIBE")
+        self._all(subject, self._flag("deleted"))
+        _content, same = await self._spelt(subject, self._content(subject, self._body()))
+        if same is None:
+            raise RegistryRefusal(40403, "Schema not found")
+        return await self._told(same)
+
+    async def _check(self, said: str, version: str = "") -> Any:
+        subject = self._subject(said, "DESCRIBE")
+        earlier = self._store.versions(subject)
+        if version and (earlier or version.lower() not in ("latest", "-1")):
+            earlier = [self._one(subject, version, False)]
+        content, _same = await self._spelt(subject, self._content(subject, self._body()))
+        found = await self._troubles(subject, self._inheriting(subject, content), earlier)
+        return {"is_compatible": not found} | ({"messages": found} if self._flag("verbose") else {})
+
+    def _inheriting(self, subject: str, content: dict[str, Any]) -> dict[str, Any]:
+        """A schema without metadata or rules keeps those of the version before it."""
+        before = next((each.content for each in self._store.versions(subject)[-1:]), {})
+        return {name: before[name] for name in ("metadata", "ruleSet") if name in before} | content
+
+    async def _register(self, said: str) -> Any:
+        subject, body, store = self._subject(said, "WRITE"), self._body(), self._store
+        number, version = (_given(body, name) for name in ("id", "version"))
+        self._room(subject)
+        content, same = await self._spelt(subject, self._content(subject, body))
+        if same is not None and number in (0, same.id) and version in (0, same.version):
+            return await self._told(same, "subject", "deleted")
+        importing, context = self._writable(subject) == "IMPORT", context_of(subject)[0]
+        if importing != bool(number):
+            raise RegistryRefusal(42205, f"Subject {subject} is not in {'import' if number else 'read-write'} mode")
+        following = max(store.subjects.get(subject, ()), default=0) + 1
+        if importing:
+            if not any(each.content == content for each in store.having(number, context)):
+                content["schema"] = body["schema"]  # as the other registry has it, so that its guid stays
+        else:
+            if version not in (0, following):
+                raise RegistryRefusal(42201, "Invalid schema: its version is not one more than the previous version")
+            content = self._inheriting(subject, content)
+            found = await self._troubles(subject, content, store.versions(subject))
+            if found:
+                text = (
+                    f'Schema being registered is incompatible with an earlier schema for subject "{subject}", details: '
+                )
+                raise RegistryRefusal(409, f"{text}[{', '.join(found)}]")
+        guid = guid_of(content)
+        twins = (each.id for each in store.having(guid, context) if each.content == content)
+        number = number or next(twins, store.last_ids.get(context, 0) + 1)
+        new = SchemaVersion(subject, version or following, number, guid, False, content)
+        self._add(new)
+        return await self._told(new, "subject", "deleted")
+
+    def _add(self, new: SchemaVersion) -> None:
+        store, context = self._store, context_of(new.subject)[0]
+        if any(each.content != new.content for each in store.having(new.id, context)) or max(new[1:3]) > HIGHEST:
+            raise RegistryRefusal(42205, f"Overwrite new schema with id {new.id} is not permitted.")
+        if store.subjects.get(new.subject, {}).get(new.version, new).id != new.id:
+            raise RegistryRefusal(42205, f"Version {new.version} of subject {new.subject} is another schema.")
+        if store.size > MOST_LETTERS:
+            raise RegistryRefusal(42205, "The registry is full. Delete subjects with permanent=true.")
+        if context != DEFAULT and ("CONTEXT", context) not in store.settings:
+            self.records.append(store.record("CONTEXT", context, {"tenant": "default", "context": context}))
+        self.records.append(store.record("SCHEMA", new.subject, new.value(), new.version))
+        for each in store.versions(new.subject, True):  # it comes back, and its id finds it under the new version
+            if each.deleted and each.id == new.id and each.version < new.version and not store.referring([each]):
+                self.records.append(store.record("SCHEMA", each.subject, None, each.version))
+
+    def _room(self, subject: str) -> None:
+        """:raises RegistryRefusal: nothing can be kept under this name."""
+        context, name = context_of(subject)
+        odd = not subject.isprintable() or len(subject) > LONGEST_SUBJECT or name in ("__GLOBAL", "__EMPTY")
+        if odd or not re.fullmatch(r"\.[\w.-]*", context) or (not name and self._name == "register"):
+            raise RegistryRefusal(42208, f"The specified subject '{subject[:LONGEST_SUBJECT]}' is not a valid subject.")
+        if (
+            len(self._store.subjects) + len(self._store.settings) >= MOST_SUBJECTS
+            and subject not in self._store.subjects
+        ):
+            raise RegistryRefusal(42205, "The registry is full. Delete subjects with permanent=true.")
+
+    # ── deleting ────────────────────────────────────────────────────────────────────────────────────────────────────
+
+    def _deletable(self, subject: str, versions: list[SchemaVersion]) -> None:
+        """What a version refers to must stay as long as its id finds it."""
+        self._writable(subject)
+        going, permanent = {each[:2] for each in versions}, self._flag("permanent")
+        found = [
+            each.id
+            for each in self._store.referring(versions)
+            if each[:2] not in going and (permanent or not each.deleted)
+        ]
+        if found:
+            raise RegistryRefusal(
+                42206, f"One or more references exist to the schema {subject}: from the ids {found[:20]}."
+            )
+
+    def _forget(self, subject: str, versions: list[SchemaVersion]) -> None:
+        context = context_of(subject)[0]
+        last = self._store.record("NOOP", qualified(context, LAST_ID), {"id": self._store.last_ids[context]})
+        self.records += [last, *(self._store.record("SCHEMA", subject, None, each.version) for each in versions)]
+
+    def _unset(self, subject: str) -> None:
+        """A subject that has no version any more loses its config and its mode."""
+        self.records += [
+            self._store.record(kind, subject, None) for kind in USUAL if (kind, subject) in self._store.settings
+        ]
+
+    async def _delete_subject(self, said: str) -> Any:
+        subject, permanent = self._subject(said, "DELETE"), self._flag("permanent")
+        versions, living = self._all(subject, True), self._store.versions(subject)
+        if permanent and living:
+            raise RegistryRefusal(40405, f"Subject '{subject}' was not deleted first before being permanently deleted")
+        if not permanent and not living:
+            raise RegistryRefusal(
+                40404, f"Subject '{subject}' was soft deleted.Set permanent=true to delete permanently"
+            )
+        self._deletable(subject, living or versions)
+        if permanent:
+            self._forget(subject, versions)
+        else:
+            self.records.append(
+                self._store.record("DELETE_SUBJECT", subject, {"subject": subject, "version": versions[-1].version})
+            )
+        self._unset(subject)
+        return [each.version for each in living or versions]
+
+    async def _delete_version(self, said: str, version: str) -> Any:
+        subject, permanent = self._subject(said, "DELETE"), self._flag("permanent")
+        found = self._one(subject, version, permanent or bool(_number(version)))
+        name = f"Subject '{subject}' Version {found.version}"
+        if permanent and not found.deleted:
+            raise RegistryRefusal(40407, f"{name} was not deleted first before being permanently deleted")
+        if found.deleted and not permanent:
+            raise RegistryRefusal(40406, f"{name} was soft deleted.Set permanent=true to delete permanently")
+        self._deletable(subject, [found])
+        if permanent:
+            self._forget(subject, [found])
+        else:
+            self.records.append(
+                self._store.record("SCHEMA", subject, found._replace(deleted=True).value(), found.version)
+            )
+            if self._store.versions(subject) == [found]:
+                self._unset(subject)
+        return found.version
+
+    async def _delete_context(self, said: str) -> Any:
+        context = "." + said.strip(":").removeprefix(".")
+        self._need("ALTER_CONFIGS", "")
+        if any(context_of(each)[0] == context for each in self._store.subjects):
+            raise RegistryRefusal(42211, f"The specified context '{context}' is not empty.")
+        if ("CONTEXT", context) in self._store.settings:
+            self.records.append(self._store.record("CONTEXT", context, None))
+
+    # ── configs and modes ───────────────────────────────────────────────────────────────────────────────────────────
+
+    def _setting(self, kind: str, subject: str) -> dict[str, Any]:
+        """What holds for a subject: its own over its context's, and that over the registry's."""
+        found = dict(USUAL[kind])
+        for scope in ("", qualified(context_of(subject)[0], ""), subject):
+            if found.get("mode") != "READONLY_OVERRIDE":
+                found |= _plain(self._store.settings.get((kind, scope), {}))
+        return found
+
+    def _writable(self, subject: str) -> str:
+        mode = str(self._setting("MODE", subject)["mode"])
+        if mode.startswith("READONLY"):
+            raise RegistryRefusal(42205, f"Subject {subject or 'null'} is in read-only mode")
+        return mode
+
+    def _get(self, kind: str, said: str, operation: str = "") -> tuple[str, dict[str, Any]]:
+        subject = self._subject(said, operation or ("DESCRIBE" if context_of(said)[1] else ""))
+        if subject and (kind, subject) not in self._store.settings and (operation or not self._flag("defaultToGlobal")):
+            number, what = (40408, "compatibility") if kind == "CONFIG" else (40409, "mode")
+            raise RegistryRefusal(
+                40401 if operation else number, f"Subject '{subject}' does not have subject-level {what} configured"
+            )
+        return subject, self._setting(kind, subject)
+
+    async def _get_config(self, said: str = "") -> Any:
+        return self._get("CONFIG", said)[1]
+
+    async def _get_mode(self, said: str = "") -> Any:
+        return self._get("MODE", said)[1]
+
+    async def _delete_config(self, said: str = "") -> Any:
+        subject, before = self._get("CONFIG", said, "ALTER_CONFIGS")
+        self._writable(subject)
+        self.records.append(self._store.record("CONFIG", subject, None))
+        return before
+
+    async def _delete_mode(self, said: str = "") -> Any:
+        subject, before = self._get("MODE", said, "ALTER_CONFIGS")
+        self.records.append(self._store.record("MODE", subject, None))
+        return before
+
+    async def _put_config(self, said: str = "") -> Any:
+        subject, body = self._subject(said, "ALTER_CONFIGS"), _plain(self._body())
+        if "compatibilityLevel" in body:
+            body["compatibility"] = body.pop("compatibilityLevel")
+        for name, value in body.items():
+            if value and not isinstance(value, CONFIGS.get(name, ())):
+                raise RegistryRefusal(42203, f"Invalid config {name[:100]}: this registry knows {', '.join(CONFIGS)}")
+        new = {name: value for name, value in body.items() if isinstance(value, CONFIGS.get(name, ()))}
+        level = {"compatibilityLevel": str(new.pop("compatibility")).upper()} if "compatibility" in new else {}
+        if level.get("compatibilityLevel", "NONE") not in LEVELS or len(compact_json(new)) > 2 * LONGEST_SUBJECT:
+            raise RegistryRefusal(42203, f"Invalid compatibility level. Valid values are {', '.join(LEVELS).lower()}")
+        self._room(subject)
+        self._writable(subject)
+        before = self._store.settings.get(("CONFIG", subject), {"subject": subject} if subject else {})
+        self.records.append(self._store.record("CONFIG", subject, before | new | level))
+        return new | ({"compatibility": level["compatibilityLevel"]} if level else {})
+
+    async def _put_mode(self, said: str = "") -> Any:
+        subject, mode = self._subject(said, "ALTER_CONFIGS"), str(self._body().get("mode")).upper()
+        if mode not in MODES:
+            raise RegistryRefusal(42204, f"Invalid mode. Valid values are {', '.join(MODES)}")
+        self._room(subject)
+        if mode == "IMPORT":
+            self._need("ALTER_CONFIGS", "")  # who chooses ids can use up all of them
+        if mode == "IMPORT" and self._setting("MODE", subject)["mode"] != mode and not self._flag("force"):
+            there = (each.subject for each in self._store.everything() if not each.deleted)
+            if any(subject in (each, qualified(context_of(each)[0], "")) for each in there):
+                raise RegistryRefusal(42205, "Cannot import since found existing subjects")
+        self.records.append(
+            self._store.record("MODE", subject, ({"subject": subject} if subject else {}) | {"mode": mode})
+        )
+        return {"mode": mode}
+
+
+def topic_of(subject: str) -> str | None:
+    """The topic whose rights hold for a subject; None for a whole context."""
+    return re.sub(r"(?<=.)-(key|value)$", "", context_of(subject)[1]) or None
+
+
+def _number(said: str) -> int | None:
+    return int(said) if re.fullmatch(r"[0-9]{1,10}", said) and int(said) <= HIGHEST else None
+
+
+def _given(body: dict[str, Any], name: str) -> int:
+    """An id or a version that a request names; 0 if it leaves that to the registry."""
+    said = body.get(name) or 0
+    if type(said) is not int or said > HIGHEST:
+        raise RegistryRefusal(42201, f"Invalid schema: its {name} is no number up to {HIGHEST}")
+    return max(0, said)
+
+
+def _plain(said: dict[str, Any]) -> dict[str, Any]:
+    """A config or a mode without what only its record needs."""
+    return {name: each for name, each in said.items() if each is not None and name not in ("subject", "ts", "offset")}
+
+
+def _property(content: dict[str, Any], name: object) -> Any:
+    return (content.get("metadata", {}).get("properties") or {}).get(str(name))

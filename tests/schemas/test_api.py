@@ -1,0 +1,269 @@
+"""The registry's API over a store in hand: what each request is answered, and what its records say to whoever reads them later."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+from urllib.parse import parse_qs
+
+from twisted.internet.defer import Deferred
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.schemas import RegistryRefusal
+from nebula.schemas.__main__ import do
+from nebula.schemas.api import RegistryCall, RegistryRequest
+from nebula.schemas.store import SchemaRecord, SchemaStore
+from tests.schemas.test_kinds import ID, proto, record, schema
+
+NOTE = {"name": "note", "type": "string"}
+FIRST, OPTIONAL, REQUIRED = record(ID), record(ID, NOTE | {"default": ""}), record(ID, NOTE)
+FOREIGN = [
+    (b'{"keytype":"NOOP","magic":0}', None),
+    (b'{"keytype":"CONFIG","magic":0}', b'{"compatibilityLevel":"FULL"}'),
+    (b'{"subject":"a","version":1,"magic":1,"keytype":"SCHEMA"}',
+     b'{"subject":"a","version":1,"id":41,"schema":"\\"int\\"","deleted":false}'),
+    (b'{"keytype":"SCHEMA","subject":"p","version":3,"magic":1}',
+     b'{"subject":"p","version":3,"id":7,"schemaType":"PROTOBUF","schema":"syntax = \\"proto3\\";\\npackage shop;\\n\\nmessage A {}\\n"}'),
+    (b'{"keytype":"DELETE_SUBJECT","subject":"a","magic":0}', b'{"subject":"a","version":1}'),
+]  # fmt: skip
+"""Records as other registries write them."""
+
+
+class RegistryInHand:
+    """A store, the topic that it has read, and somebody who has these `rights`, or all."""
+
+    def __init__(self, log: Any = ()) -> None:
+        self.store, self.log = SchemaStore(), list[SchemaRecord]()
+        self.rights: set[tuple[str, str | None]] | None = None
+        self._write(log)
+
+    def _write(self, records: Any) -> None:
+        self.log += records
+        assert all(self.store.apply(*each) for each in records)
+
+    def may(self, operation: str, topic: str | None) -> bool:
+        return self.rights is None or (operation, topic) in self.rights
+
+    def denied(self, operation: str, topic: str | None) -> str:
+        return f"no {operation} on {topic}"
+
+    def __call__(self, line: str, body: Any = None) -> Any:
+        """The answer to "GET path?query", or the code of its refusal."""
+
+        async def parse(*task: Any) -> Any:
+            return do(*task)
+
+        async def answer() -> Any:
+            method, _, place = line.partition(" ")
+            path, _, query = place.partition("?")
+            try:
+                call = RegistryCall(
+                    self.store, parse, self, RegistryRequest(method, path.split("/"), parse_qs(query), json.dumps(body))
+                )
+                found = await call.answer()
+            except RegistryRefusal as refused:
+                self.said = str(refused)
+                return refused.number
+            self._write(call.records)
+            return found
+
+        return SynchronousTestCase().successResultOf(Deferred.fromCoroutine(answer()))
+
+    def register(self, subject: str, said: Any, query: str = "", **more: Any) -> Any:
+        """The id and the version, or the code of the refusal."""
+        found = self(f"POST subjects/{subject}/versions?{query}", {"schema": json.dumps(said), **more})
+        return found if isinstance(found, int) else (found["id"], found["version"])
+
+    def compacted(self) -> RegistryInHand:
+        """One that reads the topic after compaction has removed old records and tombstones."""
+        last = {key: at for at, (key, _value) in enumerate(self.log)}
+        return RegistryInHand([each for at, each in enumerate(self.log) if last[each[0]] == at and each[1] is not None])
+
+
+class ApiTests(SynchronousTestCase):
+    def setUp(self) -> None:
+        self.ask = RegistryInHand()
+
+    def tearDown(self) -> None:
+        """Whatever a test has done, a node that starts later knows the same."""
+        later, store = self.ask.compacted().store, self.ask.store
+        self.assertEqual(
+            (later.subjects, later.settings, later.last_ids), (store.subjects, store.settings, store.last_ids)
+        )
+
+    def test_ids_and_versions(self) -> None:
+        """If this failed, one schema would have two ids, or a serializer would not find what it has registered."""
+        ask = self.ask
+        found = [
+            ask.register(*each)
+            for each in (("a", FIRST), ("a", OPTIONAL), ("a", dict(reversed(FIRST.items()))), ("b", OPTIONAL))
+        ]
+        self.assertEqual(found, [(1, 1), (2, 2), (1, 1), (2, 1)])
+        self.assertEqual(ask("POST subjects/a", {"schema": json.dumps(FIRST, indent=2)})["version"], 1)
+        self.assertEqual(json.loads(ask("GET subjects/a/versions/latest/schema")), OPTIONAL)
+        self.assertEqual(
+            ask("GET schemas/ids/2/versions"), [{"subject": "a", "version": 2}, {"subject": "b", "version": 1}]
+        )
+        self.assertEqual(ask(f"GET schemas/guids/{ask('GET schemas/ids/2')['guid']}"), ask("GET schemas/ids/2"))
+        self.assertEqual([ask("GET subjects?offset=1&limit=-1"), ask("GET subjects/a/versions")], [["b"], [1, 2]])
+        self.assertEqual([each["id"] for each in ask("GET schemas?latestOnly=true&subjectPrefix=a")], [2])
+        key, value = ask.log[0]
+        self.assertEqual(key, b'{"keytype":"SCHEMA","subject":"a","version":1,"magic":1}')
+        self.assertEqual(list(json.loads(value or b"")), ["subject", "version", "id", "guid", "schema", "deleted"])
+
+    def test_codes(self) -> None:
+        """If this failed, a client of Confluent's would take one refusal for another."""
+        self.ask.register("a", FIRST)
+        for line, body, code in [
+            ("GET subjects/b/versions", None, 40401), ("GET subjects/a/versions/2", None, 40402), ("GET schemas/ids/2", None, 40403),
+            ("POST subjects/a", {"schema": '"int"'}, 40403), ("GET config/a", None, 40408), ("GET mode/a", None, 40409),
+            ("POST subjects/a/versions", {"schema": "{"}, 42201), ("POST subjects/a/versions", {"schema": 1}, 42201),
+            ("POST subjects/a/versions", [], 422), ("GET subjects/a/versions/0", None, 42202),
+            ("PUT config", {"compatibility": "x"}, 42203),
+            ("PUT config", {"defaultRuleSet": {"a": 1}}, 42203), ("PUT mode", {"mode": "x"}, 42204), ("PUT subjects", None, 405),
+            ("POST subjects/\n/versions", {"schema": '"int"'}, 42208), ("GET associations/resources/-/a", None, 404),
+            ("POST subjects/b/versions", {"schema": json.dumps(record(doc="x" * 1_000_000))}, 42209),
+        ]:  # fmt: skip
+            self.assertEqual(self.ask(line, body), code, line)
+        self.assertEqual(len(self.ask.log), 1)
+
+    def test_seven_levels(self) -> None:
+        """If this failed, a level would look in the wrong direction, or not far enough back."""
+        changes = {
+            "gains a field": ([FIRST], REQUIRED), "loses a field": ([REQUIRED], FIRST),
+            "gains it in two steps": ([FIRST, OPTIONAL], REQUIRED), "loses it in two steps": ([REQUIRED, OPTIONAL], FIRST),
+        }  # fmt: skip
+        for level, allowed in {
+            "NONE": "1111", "BACKWARD": "0111", "BACKWARD_TRANSITIVE": "0101", "FORWARD": "1011", "FORWARD_TRANSITIVE": "1010",
+            "FULL": "0011", "FULL_TRANSITIVE": "0000",
+        }.items():  # fmt: skip
+            self.assertEqual(self.ask("PUT config", {"compatibility": level.lower()}), {"compatibility": level})
+            for (name, (earlier, new)), may in zip(changes.items(), allowed, strict=True):
+                for each in earlier:
+                    self.ask.register(level + name, each)
+                told = self.ask(
+                    f"POST compatibility/subjects/{level}{name}/versions?verbose=true", {"schema": json.dumps(new)}
+                )
+                self.assertEqual((told["is_compatible"], not told["messages"]), (may == "1",) * 2, (level, name))
+                self.assertEqual(self.ask.register(level + name, new) != 409, may == "1", (level, name))
+        self.assertIn("Version 1 cannot read the new schema. The reader has a field without a default", self.ask.said)
+
+    def test_deletes(self) -> None:
+        """If this failed, old records could not be read after a soft delete, or an id would be given again after a hard one."""
+        ask = self.ask
+        self.assertEqual([ask.register("a", FIRST), ask.register("a", OPTIONAL)], [(1, 1), (2, 2)])
+        one, hard = "DELETE subjects/a/versions/2", "?permanent=true"
+        self.assertEqual(
+            [ask(each) for each in (one + hard, one, one, "GET subjects/a/versions")], [40407, 2, 40406, [1]]
+        )
+        self.assertEqual(json.loads(ask("GET schemas/ids/2")["schema"]), OPTIONAL)
+        self.assertEqual([ask.register("a", OPTIONAL), ask("GET subjects/a/versions?deleted=true")], [(2, 3), [1, 3]])
+        ask("PUT config/a", {"compatibility": "NONE"})
+        whole = "DELETE subjects/a"
+        self.assertEqual(
+            [ask(each) for each in (whole + hard, whole, whole, "GET config/a")], [40405, [1, 3], 40404, 40408]
+        )
+        self.assertEqual(
+            [ask("GET subjects"), ask("GET subjects?deleted=true"), ask(whole + hard)], [[], ["a"], [1, 3]]
+        )
+        self.assertEqual([ask("GET schemas/ids/2"), ask.compacted().register("a", REQUIRED)], [40403, (3, 1)])
+
+    def test_references(self) -> None:
+        """If this failed, a schema could lose one that it needs."""
+        ask, outer = self.ask, record({"name": "order", "type": "Order"}, name="Sale")
+        refers = [{"name": "Order", "subject": "a", "version": -1}]
+        self.assertEqual([ask.register("b", outer, references=refers), ask.register("a", FIRST)], [42201, (1, 1)])
+        self.assertEqual(ask.register("b", outer, references=refers), (2, 1))
+        self.assertEqual(ask("GET schemas/ids/2")["references"], [refers[0] | {"version": 1}])
+        self.assertEqual([ask("GET subjects/a/versions/1/referencedby"), ask("DELETE subjects/a")], [[2], 42206])
+        self.assertEqual([ask(f"DELETE subjects/{each}") for each in ("b", "a", "a?permanent=true")], [[1], [1], 42206])
+
+    def test_normalize(self) -> None:
+        """If this failed, the order of properties would make a new version where it should not, or none where it should."""
+        one, other = {"type": "string", "title": "t"}, {"title": "t", "type": "string"}
+        self.ask("PUT config/b", {"normalize": True})
+        for subject, query, versions in (("a", "normalize=True", [1, 1]), ("b", "", [1, 1]), ("c", "", [1, 2])):
+            self.assertEqual(
+                [self.ask.register(subject, each, query, schemaType="JSON")[1] for each in (one, other)], versions
+            )
+
+    def test_modes(self) -> None:
+        """If this failed, schemas could not be moved in with their ids, or an id could come to mean another schema."""
+        ask = self.ask
+        self.assertEqual([ask.register("a", FIRST, id=9), ask.register("a", FIRST)], [42205, (1, 1)])
+        self.assertEqual(
+            [ask("PUT mode", {"mode": "IMPORT"}), ask("PUT mode/b", {"mode": "import"})], [42205, {"mode": "IMPORT"}]
+        )
+        found = [ask.register("b", each, **more) for each, more in [
+            ("int", {}), ("int", {"id": 1}), ("int", {"id": 70, "version": 5}), ("long", {"id": 71, "version": 5}), (FIRST, {"id": 1}),
+        ]]  # fmt: skip
+        self.assertEqual(found, [42205, 42205, (70, 5), 42205, (1, 6)])
+        self.assertEqual([ask("DELETE mode/b"), ask.register("b", OPTIONAL)], [{"mode": "IMPORT"}, (71, 7)])
+        ask("PUT mode", {"mode": "READONLY"})
+        self.assertEqual(
+            [ask.register("a", FIRST), ask.register("a", OPTIONAL), ask("DELETE subjects/a")], [(1, 1), 42205, 42205]
+        )
+
+    def test_contexts(self) -> None:
+        """If this failed, ids or configs of one context would be taken for another's."""
+        ask = self.ask
+        ask("PUT config/:.test:", {"compatibility": "NONE"})
+        found = [ask.register(*each) for each in (("a", FIRST), (":.test:b", "int"), (":.test:b", "string"))]
+        self.assertEqual(found, [(1, 1), (1, 1), (2, 2)])
+        for line in ("schemas/ids/1?subject=:.test:", "contexts/.test/schemas/ids/1", "schemas/ids/1?subject=b"):
+            self.assertEqual(ask(f"GET {line}")["schema"], '"int"')
+        self.assertEqual(json.loads(ask("GET schemas/ids/1")["schema"]), FIRST)
+        self.assertEqual([ask("GET contexts"), ask("GET subjects")], [[".", ".test"], [":.test:b", "a"]])
+        self.assertEqual([ask("GET contexts/test/subjects"), ask("DELETE contexts/.test")], [[":.test:b"], 42211])
+        self.assertEqual(
+            [ask("GET config"), ask("GET config/a?defaultToGlobal=true")], [{"compatibilityLevel": "BACKWARD"}] * 2
+        )
+
+    def test_metadata(self) -> None:
+        """If this failed, an application could not begin a new line of versions, or find its own."""
+        ask = self.ask
+        ask("PUT config/a", {"compatibilityGroup": "major"})
+        found = [
+            ask.register("a", each, metadata={"properties": {"major": n}})
+            for each, n in (("int", "1"), ("string", "2"))
+        ]
+        self.assertEqual([*found, ask.register("a", "boolean")], [(1, 1), (2, 2), 409])
+        ask("PUT config/other", {"alias": "a"})
+        self.assertEqual(ask("GET subjects/other/metadata?key=major&value=1")["id"], 1)
+
+    def test_rights(self) -> None:
+        """If this failed, somebody could see or change the schemas of a topic that is not theirs."""
+        ask, refers = self.ask, [{"name": "Order", "subject": "shared", "version": 1}]
+        found = [
+            ask.register("shared", FIRST),
+            ask.register("secret-value", "int"),
+            ask.register("a-value", ["Order"], references=refers),
+        ]
+        self.assertEqual(found, [(1, 1), (2, 1), (3, 1)])
+        ask.rights = {("DESCRIBE", "a"), ("WRITE", "a"), ("ALTER_CONFIGS", "a")}
+        self.assertEqual(
+            [ask("GET subjects"), len(ask("GET schemas")), ask.register("a-key", "int")], [["a-value"], 1, (2, 1)]
+        )
+        self.assertEqual(
+            [ask("GET subjects/shared/versions/1")["id"], ask("GET schemas/ids/2/subjects")], [1, ["a-key"]]
+        )
+        ask("PUT config/a-key", {"alias": "secret-value"})
+        for line in (
+            "GET subjects/secret-value/versions/1", "GET subjects/missing/versions", "POST subjects/b-value/versions", "PUT config",
+            "DELETE subjects/a-value", "PUT mode/a-value", "POST compatibility/subjects/secret-value/versions",
+            "GET subjects/a-key/versions",
+        ):  # fmt: skip
+            self.assertEqual(ask(line, {"mode": "IMPORT"}), 40301, line)
+        self.assertEqual(ask.register("a-value", "long", references=[refers[0] | {"subject": "secret-value"}]), 40301)
+
+    def test_another_registry_moves_in(self) -> None:
+        """If this failed, a copy of another registry's topic would mean something else here."""
+        ask = self.ask = RegistryInHand(FOREIGN)
+        self.assertEqual([ask("GET subjects"), ask("GET schemas/ids/41/schema")], [["p"], '"int"'])
+        sent = {"schemaType": "PROTOBUF", "schema": schema("PROTOBUF", proto("message A {}")).serialized()}
+        self.assertEqual([ask("POST subjects/p/versions", sent)["id"], ask.register("b", FIRST)], [7, (42, 1)])
+        self.assertEqual(
+            [ask("DELETE config"), ask("DELETE subjects/a?permanent=true")], [{"compatibilityLevel": "FULL"}, [1]]
+        )
+        for key, value in [(None, b"{}"), (b"[]", b"{}"), (FOREIGN[2][0], b'{"id":"x"}'), (FOREIGN[1][0], b"7")]:
+            self.assertFalse(ask.store.apply(key, value))

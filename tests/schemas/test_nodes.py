@@ -1,0 +1,298 @@
+"""The registry and records by HTTP at real nodes: at each of them, with logins, and while one dies."""
+
+from __future__ import annotations
+
+import base64
+import contextlib
+import json
+import ssl
+from concurrent.futures import ThreadPoolExecutor
+from http.client import IncompleteRead
+from itertools import islice
+from pathlib import Path
+from typing import Any
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula import NebulaClient
+from nebula.client.core.acls import Acl
+from nebula.errors import ClientError
+from nebula.testing.processes import ProcessCluster, eventually
+from tests.cli.running import nebula
+from tests.interop.shared import fresh, shared
+from tests.interop.test_tls_logins import files, token
+from tests.schemas.asking import LINES, NodePort, events
+from tests.schemas.test_api import FIRST, OPTIONAL, REQUIRED
+from tests.schemas.test_kinds import record
+
+
+def framed(number: int, payload: bytes) -> bytes:
+    return b"\0" + number.to_bytes(4) + payload
+
+
+class ThreeNodes(SynchronousTestCase):
+    def setUp(self) -> None:
+        self.cluster = shared(__name__)
+        self.ports = self.n1, self.n2, self.n3 = [NodePort(self.cluster, name) for name in self.cluster.names]
+        self.client = NebulaClient(self.cluster.bootstrap)
+        self.addCleanup(self.client.close)
+        self.topic = fresh("orders")
+        self.records = f"/topics/{self.topic}/records"
+
+
+class RegistryTests(ThreeNodes):
+    def test_each_node_knows_at_once(self) -> None:
+        """If this failed, a consumer would not find the schema of a record that it has just got."""
+        for at, port in enumerate(self.ports):
+            number = port.register(f"{self.topic}%2F{at}", record(name=f"At{at}")).json["id"]
+            for other in self.ports:
+                self.assertEqual(other("GET", f"/schemas/ids/{number}/subjects").json, [f"{self.topic}/{at}"])
+        refused = self.n2("GET", "/subjects/none/versions")
+        self.assertEqual((refused.status, refused.json["error_code"]), (404, 40401))
+        self.assertEqual(refused.headers["content-type"], "application/vnd.schemaregistry.v1+json")
+        self.assertEqual(self.client.topic_configs("_schemas")["cleanup.policy"].value, "compact")
+
+    def test_topic_takes_only_its_schemas(self) -> None:
+        """If this failed, a record that no consumer can decode would get into a topic that was to refuse it."""
+        self.client.create_topic(self.topic, 3, configs={"confluent.value.schema.validation": "true"})
+        mine, other = (
+            self.n1.register(name, each).json["id"] for name, each in ((f"{self.topic}-value", FIRST), ("other", "int"))
+        )
+        for partition in range(3):
+            for value in (framed(mine, b"\2"), None):
+                self.client.publish(self.topic, "k", value, partition=partition)
+        for value, why in [
+            (b"text", "names no schema"),
+            (framed(other, b""), "no version of"),
+            (framed(9999, b""), "unknown"),
+        ]:
+            self.assertIn(why, str(self.assertRaises(ClientError, self.client.publish, self.topic, "k", value)))
+            self.assertEqual(self.n2("POST", self.records, value).status, 422)
+        self.assertEqual(len(self.n3("GET", self.records).rows), 6)
+
+    def test_records_are_shown_decoded(self) -> None:
+        """If this failed, people would see bytes where a schema says what they mean, or a copy would not have the bytes."""
+        number = self.n1.register(f"{self.topic}-value", FIRST).json["id"]
+        for value in (framed(number, b"\x0e"), framed(number, b"\x10"), b"plain"):
+            self.client.publish(self.topic, "k", value)
+        consume = ("topic", "consume", self.topic, "-e", "-b", self.cluster.bootstrap)
+        self.assertEqual(nebula(*consume).out, '{"id": 7}\n{"id": 8}\nplain\n')
+        self.assertEqual(json.loads(nebula(*consume, "-J", "-n", "1").out)["value"].encode(), framed(number, b"\x0e"))
+        self.assertEqual(
+            [row["value"] for row in self.n2("GET", f"{self.records}?decode=true").rows],
+            [{"id": 7}, {"id": 8}, "plain"],
+        )
+        found = [
+            row["record"]["value"]
+            for row in self.n3("GET", f"/api/records?topic={self.topic}&value=id%3D8").rows
+            if "record" in row
+        ]
+        self.assertEqual([(each["kind"], each["text"]) for each in found], [("avro", '{"id": 8}')])
+
+    def test_commands(self) -> None:
+        """If this failed, a build could not register its schemas, or would not hear why one does not fit."""
+        subject = f"{self.topic}-value"
+
+        def run(command: str, *words: Any) -> Any:
+            path = Path(self.mktemp())
+            path.write_text(json.dumps(words[-1] if words else ""), "utf-16")
+            said = [each if isinstance(each, str) else str(path) for each in words]
+            return nebula("schema", command, *said, "-b", f"127.0.0.1:9,{self.cluster.bootstrap}")
+
+        ids = [int(run("register", subject, each).out) for each in (FIRST, OPTIONAL)]
+        self.assertEqual([row["id"] for row in json.loads(run("list", subject, "-o", "json").out)], ids)
+        self.assertEqual([json.loads(run("show", subject, "1").out), run("check", subject, REQUIRED).code], [FIRST, 0])
+        self.assertEqual(run("compatibility", "full_transitive", "-s", subject).out, "full_transitive\n")
+        for command in ("check", "register"):
+            refused = run(command, subject, REQUIRED)
+            self.assertEqual(refused.code, 1)
+            self.assertIn("cannot read version 1", refused.err)
+        self.assertIn(subject, run("list").out)
+        self.assertEqual(run("delete", subject).code, 0)
+        self.assertNotIn(subject, run("list").out)
+
+
+class RecordTests(ThreeNodes):
+    def test_what_is_published_is_read(self) -> None:
+        """If this failed, a record would change on its way through HTTP, or depend on which node is asked."""
+        one = self.n1("POST", f"{self.records}?key=k&header=a%3Db&partition=0", b"\xff\0")
+        self.assertEqual(one.json, {"partition": 0, "offset": 0})
+        sent = [{"key": f"k{n}", "value": {"n": n}, "headers": {"h": None}, "timestamp": 1000 + n} for n in range(30)]
+        places = self.n2.publish(self.topic, *sent).json["records"]
+        stored = {(each.partition, each.offset): each for each in self.client.consume(self.topic, until_end=True)}
+        self.assertEqual(stored[0, 0][4:], (b"k", b"\xff\0", (("a", b"b"),)))
+        self.assertEqual([stored[each["partition"], each["offset"]].json()["n"] for each in places], list(range(30)))
+        self.assertEqual(self.client.publish(self.topic, "k7", "base64:")["partition"], places[7]["partition"])
+        read, copy = self.n3("GET", self.records), fresh("copy")
+        printed = nebula("topic", "consume", self.topic, "-eJ", "-b", self.cluster.bootstrap).out
+        self.assertEqual(sorted(read.body.decode().splitlines()), sorted(printed.splitlines()))
+        self.assertEqual(self.n1("POST", f"/topics/{copy}/records", read.body, LINES).status, 200)
+        self.assertEqual(self.n2("GET", f"/topics/{copy}/records").rows, [row | {"topic": copy} for row in read.rows])
+
+    def test_ranges(self) -> None:
+        """If this failed, a reader would get other records than it has asked for, or those of an aborted transaction."""
+        self.client.create_topic(self.topic, 2)
+        self.n1.publish(
+            self.topic,
+            *({"value": str(n), "partition": n // 5, "timestamp": 1_700_000_000_000 + 1000 * n} for n in range(10)),
+        )
+        with (
+            NebulaClient(self.cluster.bootstrap, transactional_id=self.topic) as writer,
+            contextlib.suppress(KeyError),
+            writer.transaction(),
+        ):
+            writer.publish(self.topic, "k", "aborted", partition=0)
+            raise KeyError
+        for query, values in {
+            "": "0123456789", "from=3": "3489", "from=-2&partition=1": "89", "from=0:4,1:1&limit=3": "467", "until=1": "05",
+            "from=@1700000003&until=@1700000007": "3456", "from=latest": "", "limit=0": "",
+        }.items():  # fmt: skip
+            self.assertEqual(
+                "".join(row["value"] for row in self.n2("GET", f"{self.records}?{query}").rows), values, query
+            )
+
+    def test_refusals(self) -> None:
+        """If this failed, a mistake would be answered with no reason, or a page of another site could publish."""
+        self.client.create_topic(self.topic, 1)
+        foreign = {"origin": "http://other.example"}
+        for status, *request in [
+            (404, "GET", "/topics/none/records"), (400, "POST", "/topics/a%20b/records", b""), (405, "PUT", self.records),
+            (400, "POST", "/topics/__consumer_offsets/records", b""), (413, "POST", self.records, bytes(2 << 20)),
+            (400, "POST", self.records, b'{"value": 1}\n{"valeu": 1}', LINES), (400, "POST", f"{self.records}?partition=1", b""),
+            (400, "GET", f"{self.records}?from=then"), (400, "GET", f"{self.records}?form=1"), (416, "GET", f"{self.records}?from=0:5"),
+            (403, "POST", self.records, b"", foreign), (400, "POST", self.records, b"[" * 100_000, LINES),
+        ]:  # fmt: skip
+            refused = self.n1(*request)
+            self.assertEqual((refused.status, refused.json["error"]["code"]), (status, "NEB-2503"), request[:2])
+        self.assertEqual(self.n1("PUT", "/config", {"compatibility": "NONE"}, foreign).status, 403)
+        self.assertEqual(self.n1("GET", self.records).rows, [])
+
+    def test_slow_reader(self) -> None:
+        """If this failed, a node would read a whole topic into its memory for a client that takes nothing."""
+        self.client.create_topic(self.topic, 1)
+        for _ in range(10):
+            self.assertEqual(self.n1.publish(self.topic, *[{"value": "x" * 100_000}] * 30).status, 200)
+        leader = self.cluster.leader_of(self.topic, 0)
+
+        def fetched() -> int:
+            lines = NodePort(self.cluster, leader)("GET", "/metrics").body.decode().splitlines()
+            return sum(
+                int(float(each.split()[-1]))
+                for each in lines
+                if each.startswith("nebula_fetch_bytes") and self.topic in each
+            )
+
+        with self.n2.begin("GET", self.records) as slow:
+            self.assertEqual(len(self.n2("GET", self.records).rows), 300)  # meanwhile the other could have got as far
+            self.assertTrue(30e6 < fetched() < 45e6, fetched())
+            self.assertEqual(len(slow.read().splitlines()), 300)
+
+
+class FailOverTests(SynchronousTestCase):
+    def test_leader_is_killed(self) -> None:
+        """If this failed, a node's death would give an id twice, lose a schema, store a record twice, or leave a gap in a stream."""
+        with ProcessCluster(3) as cluster:
+            NodePort(cluster, "n1").register("first", FIRST)
+            victim = cluster.leader_of("_schemas", 0)
+            living = [NodePort(cluster, name) for name in cluster.names if name != victim]
+            self.assertEqual(living[0].publish("t", {"value": "before"}).status, 200)
+            stream = NodePort(cluster, victim).begin("GET", "/topics/t/records", None, {"accept": "text/event-stream"})
+            place, _ = next(events(stream))
+            lasting = living[1].begin("GET", "/topics/t/records?format=events")
+            self.addCleanup(lasting.close)
+
+            def work(n: int) -> int:
+                if n == 20:
+                    cluster.kill(victim)
+                self.assertEqual(
+                    living[n % 2].publish("t", *({"key": str(k), "value": f"{n}.{k}"} for k in range(5))).status, 200
+                )
+                return int(living[n % 2].register(f"s{n}", record(name=f"R{n}")).json["id"])
+
+            with ThreadPoolExecutor(6) as pool:
+                pending = pool.map(work, range(60))
+                heard = list(islice(events(stream), 10))
+                ids = list(pending)
+            stream.close()
+            self.assertEqual(sorted(ids), list(range(2, 62)))
+            sent = sorted(f"{n}.{k}" for n in range(60) for k in range(5))
+            self.assertEqual(
+                sorted(row["value"] for row in living[0]("GET", f"/topics/t/records?from={place}").rows), sent
+            )
+            self.assertEqual(sorted(row["value"] for _place, row in islice(events(lasting), 1, 301)), sent)
+            with living[0].begin(
+                "GET", "/topics/t/records?format=events", None, {"last-event-id": heard[-1][0]}
+            ) as resumed:
+                heard += islice(events(resumed), 1, 291)
+            self.assertEqual(sorted(row["value"] for _place, row in heard), sent)
+            cluster.restart(victim)
+            again = NodePort(cluster, victim)("GET", "/schemas").json
+            self.assertEqual(
+                {row["subject"]: row["id"] for row in again},
+                {"first": 1} | {f"s{n}": each for n, each in enumerate(ids)},
+            )
+
+
+class LoginTests(SynchronousTestCase):
+    def test_logins_rights_and_quotas(self) -> None:
+        """If this failed, HTTP would be a way round the cluster's logins, rights or quotas."""
+        with ProcessCluster(1, settings=files()[1], secured=True) as cluster:
+
+            def port(user: str, password: str) -> NodePort:
+                return NodePort(
+                    cluster, "n1", authorization="Basic " + base64.b64encode(f"{user}:{password}".encode()).decode()
+                )
+
+            assert cluster.login is not None
+            admin, bob = port(*cluster.login), port("bob", "a password of bob's")
+            with cluster.client("n1") as wire:
+                made = eventually("a token", lambda: wire.call(38, 2, {"renewers": [], "max_lifetime_ms": -1}))
+            delegated = port(made["token_id"], base64.b64encode(made["hmac"]).decode())
+            bearers = [NodePort(cluster, "n1", authorization=f"Bearer {token(seconds=each)}") for each in (600, -5)]
+            for who, status in (
+                (admin, 200),
+                (delegated, 200),
+                (bearers[0], 200),
+                (bearers[1], 401),
+                (bob, 401),
+                (NodePort(cluster, "n1"), 401),
+            ):
+                self.assertEqual(
+                    [who("GET", "/subjects").status, who("GET", "/topics/t/records").status],
+                    [200, 404] if status == 200 else [401, 401],
+                )
+            with NebulaClient(
+                cluster.bootstrap,
+                user="admin",
+                password=cluster.login[1],
+                ssl_context=ssl.create_default_context(cafile=cluster.trusted),
+            ) as client:
+                client.set_password("bob", "a password of bob's")
+                for name in ("mine", "other"):
+                    client.create_topic(name, 1)
+                client.add_acls([Acl("User:bob", each, "topic", "mine") for each in ("read", "write")])
+                for topic, status in (("mine", 200), ("other", 403), ("missing", 403)):
+                    asked = [
+                        bob.register(f"{topic}-value", FIRST),
+                        bob.publish(topic, {"value": 1}),
+                        bob("GET", f"/topics/{topic}/records"),
+                    ]
+                    self.assertEqual([each.status for each in asked], [status] * 3)
+                client.alter_quota({"user": "bob"}, {"producer_byte_rate": 1000})
+                eventually(
+                    "bob's quota is used up", lambda: bob("POST", "/topics/mine/records", bytes(20_000)).status == 429
+                )
+                self.assertGreater(int(bob("POST", "/topics/mine/records", b"").headers["retry-after"]), 1)
+                with bob.begin("GET", "/topics/mine/records?format=events") as stream:
+                    next(events(stream))
+                    client.remove_user("bob")
+                    admin.publish("mine", {"value": "not for bob"})
+                    with contextlib.suppress(OSError, IncompleteRead):
+                        self.assertEqual(list(events(stream)), [])
+
+    def test_open_node_shows_no_more_than_before(self) -> None:
+        """If this failed, a node whose console hides values would hand them out at the same port."""
+        with ProcessCluster(1, settings={"CONSOLE_VALUES": "false"}) as cluster:
+            refused = NodePort(cluster, "n1")("GET", "/topics/t/records")
+            self.assertEqual(refused.status, 403)
+            self.assertIn("--http-data on", refused.json["error"]["text"])
