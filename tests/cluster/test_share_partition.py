@@ -171,6 +171,32 @@ class TestDelays(SynchronousTestCase):
             after = SharePartition(0, stored, now=500, wall_ms=wall_ms)
             self.assertEqual(after.spans[0].until, left and 500 + left)
 
+    def test_at_random(self) -> None:
+        """If this failed, among delays and fail-overs a job would come early, come after it was accepted, or never be done."""
+        for seed in range(30):
+            rng, partition, now = random.Random(seed), SharePartition(0), 1.0
+            due, delays = dict.fromkeys(range(100), 0.0), dict.fromkeys(range(100), 0)
+            for _ in range(2000):
+                portion = partition.portion(SETTINGS)
+                end = min(100, portion.end, portion.first + 7) if portion else 0
+                for row in partition.acquire("a", portion.first, end, 7, now, SETTINGS) if portion else ():
+                    for at in range(row.first, row.end):
+                        self.assertLessEqual(due.pop(at), now)
+                        self.assertEqual(row.deliveries, delays[at] + 1)
+                        wait = rng.choice((0, 0, 3, 20)) if delays[at] < 2 else 0
+                        kind = Answer.RELEASE if wait else Answer.ACCEPT
+                        partition.answer("a", [MemberAnswers(at, at, [kind], wait * 1000)], now, SETTINGS)
+                        if wait:
+                            due[at], delays[at] = now + wait, delays[at] + 1
+                if not due:
+                    break
+                now += 1
+                partition.expire(now, SETTINGS)
+                if rng.random() < 0.1:
+                    moment = now, int(now * 1000)
+                    partition = SharePartition(partition.start, partition.stored(*moment), None, *moment)
+            self.assertEqual((due, partition.start), ({}, 100), seed)
+
     def test_bounds(self) -> None:
         """If this failed, a wrong number would hide a job for weeks."""
         self.partition.acquire("a", 1, 2, 9, 0, SETTINGS)

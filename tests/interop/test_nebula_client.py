@@ -153,12 +153,6 @@ class ConsumeTests(SynchronousTestCase):
         with client() as nebula, client() as other:
             nebula.create_topic(topic, 3)
             workers = [each.consume(topic, group=group, protocol="share") for each in (nebula, other)]
-            begun: list[Any] = []
-            for _ in range(200):  # a queue begins at the end of its topic
-                nebula.publish_many(topic, [(None, "begin")] * 3)
-                begun += workers[0].poll(0.2) + workers[1].poll(0.2)
-                if {record.partition for record in begun} == {0, 1, 2}:
-                    break
             values = {f"job {number}".encode() for number in range(60)}
             nebula.publish_many(topic, [(None, value) for value in sorted(values)])
             done: list[bytes] = []

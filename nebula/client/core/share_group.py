@@ -68,7 +68,8 @@ class ShareGroupConsumer(CoordinatedGroupConsumer):
 
     async def _hand_over(self, reads: Sequence[ReadPosition]) -> None:
         """Let the program finish what it has got, and what is on its way. Others read on meanwhile, and do not get these records."""
-        leaving = [each for each in self._shares.positions.values() if each in reads]
+        places = {each.place for each in reads}
+        leaving = [each for place, each in self._shares.positions.items() if place in places]
         for each in leaving:
             each.leaving = True
         while self.closed is None and any(
@@ -78,10 +79,10 @@ class ShareGroupConsumer(CoordinatedGroupConsumer):
         await self._shares.answer()
 
     def _take_over(self, places: Sequence[TopicPartition], starts: Mapping[TopicPartition, Start]) -> None:
-        before = self._shares.positions
+        before, wanted = self._shares.positions, set(places)
         identities = {place: identity for identity, place in self._reads.items()}
         for place, each in before.items():
-            if place not in places:
+            if place not in wanted:
                 self._shares.lost = self._shares.lost or each.in_hand
                 each.token += 1
         self._shares.positions = {
