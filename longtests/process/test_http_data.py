@@ -1,0 +1,143 @@
+"""Records and schemas by HTTP where that takes time or more packages: tables, a registry that moves, and what strangers may send."""
+
+from __future__ import annotations
+
+import base64
+import io
+import json
+import random
+from concurrent.futures import ThreadPoolExecutor
+from http.client import IncompleteRead
+
+import pyarrow as pa
+from openapi_spec_validator import validate
+from pyarrow import csv, parquet
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula import NebulaClient
+from nebula.schemas import RegistryRefusal
+from nebula.testing.processes import ProcessCluster
+from tests.cli.running import nebula
+from tests.fuzzing.inputs import mutated
+from tests.fuzzing.schemas import PROTOBUF
+from tests.interop.shared import fresh, shared
+from tests.schemas.asking import NodePort
+from tests.schemas.test_api import FIRST, OPTIONAL
+from tests.schemas.test_kinds import closed
+from tests.schemas.test_nodes import framed
+
+READERS = {
+    "arrow": lambda file: pa.ipc.open_stream(file).read_all(),
+    "parquet": parquet.read_table,
+    "csv": csv.read_csv,
+}
+
+
+class HttpDataTests(SynchronousTestCase):
+    def setUp(self) -> None:
+        self.cluster = shared(__name__, 1)
+        self.port, self.topic = NodePort(self.cluster, "n1"), fresh("t")
+        self.records = f"/topics/{self.topic}/records"
+
+    def test_tables(self) -> None:
+        """If this failed, a table by HTTP would not be the one that the client makes, or a library could not read it."""
+        number = self.port.register(f"{self.topic}-value", FIRST).json["id"]
+        with NebulaClient(self.cluster.bootstrap) as client:
+            client.publish_many(self.topic, [(f"k{n}", framed(number, bytes([2 * n]))) for n in range(20)])
+            wanted = client.table(self.topic)
+        for form, read in READERS.items():
+            table = read(io.BytesIO(self.port("GET", f"{self.records}?format={form}").body))
+            self.assertEqual(
+                table.select(["_offset", "_key", "id"]).to_pylist(),
+                wanted.select(["_offset", "_key", "id"]).to_pylist(),
+            )
+        self.port.publish(self.topic, {"value": "text", "partition": 2})
+        refused = self.port("GET", f"{self.records}?format=ndjson")
+        self.assertEqual((refused.status, "offset" in refused.json["error"]["text"]), (422, True))
+        self.assertEqual(
+            len(self.port("GET", f"{self.records}?format=ndjson&odd=skip&limit=15&type=id%3Dtext").rows), 15
+        )
+        self.assertEqual(self.port("GET", f"{self.records}?format=csv&odd=some").status, 400)
+
+    def test_large_table(self) -> None:
+        """If this failed, a field that only the last of many records has would be lost, or would end the answer."""
+        for _ in range(6):
+            self.port.publish(self.topic, *[{"value": {"text": "x" * 10_000}, "partition": 0}] * 350)
+        self.port.publish(self.topic, {"value": {"late": 1}, "partition": 0})
+        table = READERS["arrow"](self.port("GET", f"{self.records}?format=arrow").body)
+        self.assertEqual(table["late"].to_pylist(), [None] * 2100 + [1])
+
+    def test_answer_that_fails_is_cut(self) -> None:
+        """If this failed, a client would take a part of a range for the whole."""
+        for _ in range(8):
+            self.port.publish(self.topic, *[{"value": "x" * 100_000, "partition": 0}] * 30)
+        with self.port.begin("GET", self.records) as answer, NebulaClient(self.cluster.bootstrap) as client:
+            client.delete_topic(self.topic)
+            self.assertRaises((IncompleteRead, ConnectionError), answer.read)
+
+    def test_openapi(self) -> None:
+        """If this failed, no client could be generated from the document, or it would name parameters that are refused."""
+        document = self.port("GET", "/openapi.json").json
+        validate(document)
+        self.port.publish(self.topic, {"value": 1})
+        for method in ("get", "post"):
+            named = [
+                each["name"]
+                for each in document["paths"]["/topics/{topic}/records"][method]["parameters"]
+                if each["in"] == "query"
+            ]
+            said = self.port(method.upper(), f"{self.records}?strange=1").json["error"]["text"]
+            self.assertEqual(sorted(said.rstrip(".").split(": ")[1].split(", ")), sorted(named))
+
+    def test_endless_work(self) -> None:
+        """If this failed, a pattern or a value of a few bytes would hold the node, or the registry for good."""
+        nulls = self.port.register(f"{self.topic}-value", {"type": "array", "items": "null"}).json["id"]
+        self.port("POST", self.records, framed(nulls, b"\xfe" + b"\xff" * 7 + b"\x7f"))
+        self.port.register("slow", closed() | {"patternProperties": {"(a+)+$": {}}}, schemaType="JSON")
+        with ThreadPoolExecutor(2) as pool:
+            endless = pool.submit(
+                self.port.register, "slow", closed(**{"a" * 60 + "!": {"type": "string"}}), schemaType="JSON"
+            )
+            shown = pool.submit(self.port, "GET", f"{self.records}?decode=true")
+            self.assertEqual(self.port("POST", self.records, b"meanwhile").status, 200)
+            self.assertFalse(endless.done())
+            self.assertEqual(endless.result().json["error_code"], 42209)
+            self.assertIsInstance(shown.result().rows[0]["value"], str)
+        self.assertEqual(self.port.register("after", FIRST).status, 200)
+
+    def test_hostile_protobuf(self) -> None:
+        """If this failed, a text or a descriptor would raise what nobody expects, or crash protoc."""
+        rng = random.Random(1)
+        for _ in range(500):
+            PROTOBUF.attempt(mutated(rng, PROTOBUF.seeds))
+        binary = [base64.b64decode(PROTOBUF.seeds[-1])]
+        for _ in range(500):
+            PROTOBUF.attempt(base64.b64encode(mutated(rng, binary)))
+        self.assertRaises(RegistryRefusal, PROTOBUF.parse, base64.b64encode(binary[0][:-1]))
+
+    def test_registry_moves(self) -> None:
+        """If this failed, a copy of the topic or a backup would not bring the schemas with their ids."""
+        for each in (FIRST, OPTIONAL):
+            self.port.register(self.topic, each)
+        self.port("PUT", f"/config/{self.topic}", {"compatibility": "FULL"})
+        self.port("DELETE", f"/subjects/{self.topic}/versions/2")
+        self.port("DELETE", f"/subjects/{self.topic}/versions/2?permanent=true")
+        here, folder = ("-b", self.cluster.bootstrap), self.mktemp()
+        lines = nebula("topic", "consume", "_schemas", "-eJ", *here).out
+        self.assertEqual(nebula("backup", "create", folder, "-t", "_schemas", *here).code, 0)
+        with ProcessCluster(1) as other:
+            there, port = ("-b", other.bootstrap), NodePort(other, "n1")
+            for commands in (
+                [
+                    ("topic", "create", "_schemas", "-p", "1", "-c", "cleanup.policy=compact"),
+                    ("topic", "produce", "_schemas", "-J"),
+                ],
+                [("topic", "delete", "_schemas", "--yes"), ("backup", "restore", folder)],
+            ):
+                for command in commands:
+                    ran = nebula(*command, *there, text=lines)
+                    self.assertEqual(ran.code, 0, ran.err)
+                for path in ("/schemas?deleted=true", f"/config/{self.topic}"):
+                    self.assertEqual(port("GET", path).json, self.port("GET", path).json)
+                highest = max(json.loads(json.loads(each)["value"] or "{}").get("id", 0) for each in lines.splitlines())
+                self.assertEqual(port.register("new", "boolean").json["id"], highest + 1)

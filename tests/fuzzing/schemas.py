@@ -1,0 +1,78 @@
+"""What strangers send to the schema registry, as records by HTTP, and as values that name a schema."""
+
+from __future__ import annotations
+
+import json
+from contextlib import suppress
+
+from nebula.broker.rest.records import posted_records
+from nebula.http.rest import HttpCall
+from nebula.schemas import SchemaText, parsed
+from nebula.schemas.__main__ import do
+from nebula.schemas.store import SchemaStore
+from nebula.schemas.values import decoded, framing, jsonable
+from tests.fuzzing.inputs import Parser
+from tests.schemas.test_api import FIRST, FOREIGN, RegistryInHand
+from tests.schemas.test_kinds import CHANGES, EVERY_PROTO, TREE
+
+REQUESTS = [
+    b'POST subjects/:.c:a/versions?normalize=true\n{"schema": "\\"long\\"", "id": 0, "metadata": {"properties": {"a": "b"}}}',
+    b'POST compatibility/subjects/p/versions/latest\n{"schema": "\\"int\\"", "references": [{"name": "a", "subject": "a", "version": 1}]}',
+    b'PUT config/a\n{"compatibility": "FULL", "alias": "p", "normalize": true}', b'PUT contexts/.c/mode?force=true\n{"mode": "IMPORT"}',
+    b"GET schemas/ids/41/versions?subject=a&deleted=true&offset=1\nnull", b"DELETE subjects/a/versions/1?permanent=true\nnull",
+]  # fmt: skip
+
+
+def request(data: bytes) -> None:
+    """A request line and a body. Whatever it writes must be readable as a record."""
+    line, _, body = data.decode("utf-8", "replace").partition("\n")
+    said = None
+    with suppress(ValueError, RecursionError):
+        said = json.loads(body)
+        json.dumps(said)
+    RegistryInHand(FOREIGN)(line, said)
+
+
+def stored(data: bytes) -> None:
+    store, (key, _, value) = SchemaStore(), data.partition(b"\n")
+    store.apply(key, value or None)
+    for each in store.everything():
+        store.text(each.subject, each.content)
+
+
+def schemas(kind: str, texts: list[str]) -> Parser:
+    """Each is parsed, written in its one spelling, and compared with a valid one in both directions."""
+
+    def parse(data: bytes) -> None:
+        new, old = SchemaText(kind, data.decode("utf-8", "replace")), SchemaText(kind, texts[0])
+        do("spell", new, True)
+        for pair in ((new, old), (old, new)):
+            do("compare", *pair)
+
+    return Parser(parse, [each.encode() for each in texts])
+
+
+def value(data: bytes) -> None:
+    framed = framing(data[20:], [("__value_schema_id", data[:20].strip())])
+    for schema in (SchemaText("AVRO", json.dumps(FIRST)), SchemaText("PROTOBUF", EVERY_PROTO[2])) if framed else ():
+        json.dumps(jsonable(decoded(parsed(schema), framed[1])))
+
+
+def lines(data: bytes) -> None:
+    posted_records(HttpCall("POST", [], {"key": ["k"]}, {}, data, ("", "")), True, 0)
+
+
+SCHEMAS = {
+    "registry": Parser(request, REQUESTS),
+    "_schemas": Parser(stored, [key + b"\n" + (said or b"") for key, said in FOREIGN]),
+    "avro": schemas("AVRO", [json.dumps(row[1]) for row in CHANGES["AVRO"]]),
+    "json-schema": schemas("JSON", [json.dumps(each) for each in (TREE, *(row[1] for row in CHANGES["JSON"]))]),
+    "values": Parser(value, [b" " * 20 + b"\0\0\0\0\1\0\x08\x01\x12\x02\x08\x02", b"\1" * 17 + b"   \0"]),
+    "records-by-http": Parser(
+        lines, [b'{"key": "base64:/w==", "value": {"a": 1}, "headers": [["h", null]], "partition": 1, "timestamp": 5}']
+    ),
+}
+PROTOBUF = schemas(
+    "PROTOBUF", [*EVERY_PROTO[1:], *(parsed(SchemaText("PROTOBUF", each)).serialized() for each in EVERY_PROTO[:1])]
+)
+"""Apart from the others, because protoc takes some milliseconds for each input."""
