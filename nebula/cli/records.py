@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import difflib
+import heapq
 import io
 import json
 import os
@@ -10,7 +11,7 @@ import re
 import shlex
 import sys
 import time
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack
 from datetime import datetime
 from functools import partial
@@ -34,11 +35,11 @@ from nebula.cli.record_lines import (
     size_of,
     typed,
 )
-from nebula.cli.tailing import limited, matching, newest, newest_of
 from nebula.text_files import UnclearText
 
 if TYPE_CHECKING:
     from nebula.client import Message
+    from nebula.model import TopicPartition
 
 ESCAPES = {"n": "\n", "t": "\t", "r": "\r", "\\": "\\", "0": "\0"}
 
@@ -303,3 +304,50 @@ def _json(record: Message) -> bytes:
         "key": as_text(record.key), "value": as_text(record.value), "headers": [[k, as_text(v)] for k, v in record.headers],
     }  # fmt: skip
     return json.dumps(row).encode() + b"\n"
+
+
+# What people want to see of a topic: the newest records, those since ten minutes ago, and those that contain something.
+
+NEWEST = 100_000
+"""Most records that `-s -NUMBER` shows: they are held in memory, to be put in order."""
+
+
+def newest_of(text: str) -> int | None:
+    """The number in `-10`, which means the last ten records; None if it is something else."""
+    return -int(text) if re.fullmatch(r"-\d+", text) else None
+
+
+def newest(
+    client: Any, topics: Sequence[str], partitions: list[int] | None, count: int
+) -> tuple[list[Message], dict[TopicPartition, int]]:
+    """The last `count` records of all partitions together, in the order of their times; and where each partition goes on."""
+    count = min(count, NEWEST)
+    with client.consume(topics, partitions, -count or "latest", until_end=True) as records:
+        found = heapq.nlargest(count, records, key=_age)
+        return sorted(found, key=_age), {place: records.position(*place) for place in records.assignment()}
+
+
+def _age(record: Message) -> tuple[int, int]:
+    return record.timestamp, record.offset
+
+
+def matching(key: str | None, value: str | None) -> Callable[[Message], bool]:
+    """Whether a record's key and value contain these patterns. :raises click.UsageError: one is no regular expression."""
+    try:
+        wanted = [
+            (name, re.compile(typed(text))) for name, text in (("key", key), ("value", value)) if text is not None
+        ]
+    except re.error as wrong:
+        raise click.UsageError(f"{wrong.pattern!r} is no regular expression: {wrong}") from wrong
+    return lambda record: all(pattern.search(getattr(record, name) or b"") for name, pattern in wanted)
+
+
+def limited(records: Iterable[Message], wanted: Callable[[Message], bool], count: int | None) -> Iterator[Message]:
+    """The records that are wanted, up to `count` of them."""
+    shown = 0
+    for record in records:
+        if wanted(record):
+            yield record
+            shown += 1
+            if shown == count:
+                return
