@@ -523,14 +523,17 @@ class Giving:
                 continue
             if first > done:
                 self._machine.skip(done, first)
-            done, left = seen, most - self.records if self._wanted.strict else MANY
-            rows = self._machine.acquire(self._member, first, min(seen, portion.end), left, self._now, self._settings)
+            end, share = portion.within(seen, header.count) if first == portion.first else (portion.end, MANY)
+            done, left = seen, min(share, most - self.records if self._wanted.strict else MANY)
+            rows = self._machine.acquire(self._member, first, min(seen, end), left, self._now, self._settings)
             if rows and header.base_offset != self._last:
                 self._last = header.base_offset
                 self.batches.append(chunk[place : place + header.size])
                 self.nbytes += header.size
             self.rows += rows
             self.records += sum(row.end - row.first for row in rows)
+            if end != portion.end:
+                break
         if seen > done:
             self._machine.skip(done, seen)
 

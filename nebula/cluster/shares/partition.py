@@ -173,9 +173,20 @@ class Portion(NamedTuple):
     first: Offset
     end: Offset = ENDLESS
     suspect: bool = False
-    """They have failed often, so no others of the partition go with them."""
+    """They have failed often, so few others go with them."""
     last_try: bool = False
     """It is one record, which is given up if it fails again. No other may go with it."""
+    halvings: int = 0
+    """Of suspects that are not on their last try: how often the size of their batch is halved."""
+    last_try_at: Offset = ENDLESS
+
+    def within(self, batch_end: Offset, count: int) -> tuple[Offset, int]:
+        """Where it ends, and how many records it has at most, if it begins in a batch of `count` records that ends there.
+
+        A few suspects in a large batch go with others of that batch, as in Kafka.
+        """
+        share = count >> self.halvings if self.halvings else 0
+        return (min(batch_end, self.last_try_at), share) if share > self.end - self.first else (self.end, ENDLESS)
 
 
 class SharePartition:
@@ -280,7 +291,8 @@ class SharePartition:
         end, half = self._halves.get(span.deliveries, (0, 0))
         if span.end != end:
             end, half = self._halves[span.deliveries] = span.end, max(1, span.size // 2)
-        return Portion(span.first, min(end, span.first + half), suspect=True)
+        last_try_at = next((each.first for each in free if each.deliveries >= last), ENDLESS)
+        return Portion(span.first, min(end, span.first + half), True, False, span.deliveries - often + 1, last_try_at)
 
     def available(self, below: Offset, settings: ShareSettings) -> list[OffsetRange]:
         """Where the records before an offset lie that a member may get, in order."""

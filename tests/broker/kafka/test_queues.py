@@ -58,11 +58,26 @@ class DeadlyRecordTests(QueueTestCase):
 
     def test_as_kafka(self) -> None:
         """If this failed, records that have failed often would not go out in halves, and then alone, as Kafka 4.3.1 gives them."""
-        self.fetch("bystander", 0, topics=[])  # the leader keeps the partition in mind
         self.publish(*"01234567")
         rows = [(got[0][0], got[-1][0], got[0][1]) for got in self.work("5")]
         first = [("0", "7", 1), ("0", "7", 2), ("0", "7", 3), ("0", "3", 4), ("4", "7", 4)]
         self.assertEqual(rows, [*first, *((value, value, 5) for value in "4567")])
+
+    def test_many_small_batches(self) -> None:
+        """If this failed, records that came one by one and failed together would not go out in two halves."""
+        self.fetch("bystander", 0, topics=[])  # the leader keeps the partition in mind
+        for value in "01234567":
+            self.publish(value)
+        self.assertEqual([len(got) for got in self.work("5")], [8, 8, 8, 4, 4, 1, 1, 1, 1])
+
+    def test_one_suspect_in_a_batch(self) -> None:
+        """If this failed, one record that is released again and again would slow its partition down more than in Kafka."""
+        self.beat("m", 0, ["t"])
+        self.publish(*"01234567")
+        for _ in range(3):
+            self.fetch("m", 0, share_acquire_mode=1, max_records=1)
+            self.acknowledge("m", 1, (0, 0, [RELEASE]))
+        self.assertEqual(self.got(self.fetch("m", 0)), [("0", 4), ("1", 1), ("2", 1), ("3", 1)])
 
     def test_only_the_deadly_one_is_given_up(self) -> None:
         """If this failed, a record would be given up because of another one: in its batch, or in another batch or partition."""
