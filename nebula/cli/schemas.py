@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from functools import wraps
 from http.client import HTTPException
-from typing import TYPE_CHECKING, Any, BinaryIO
+from typing import TYPE_CHECKING, Any
 from urllib.error import HTTPError
 from urllib.parse import quote
 from urllib.request import HTTPRedirectHandler, HTTPSHandler, ProxyHandler, Request, build_opener
@@ -117,17 +117,18 @@ def takes_schema(command: Callable[..., None]) -> Callable[..., None]:
     """SUBJECT, FILE, `-t` and `-r`, as the parameters `subject` and `body`."""
 
     @click.argument("subject")
-    @click.argument("file", type=click.File("rb"))
+    @click.argument("file", type=click.Path(dir_okay=False, allow_dash=True))
     @click.option("-t", "--type", "kind", type=click.Choice(["avro", "json", "protobuf"], case_sensitive=False),
                   help="Without it: protobuf for .proto, json for .json, and else avro.")  # fmt: skip
     @click.option("-r", "--reference", "references", multiple=True, metavar="NAME=SUBJECT[:VERSION]",
                   help="A schema that this one imports or names; may be repeated.")  # fmt: skip
     @wraps(command)
-    def with_body(
-        ask: AskRegistry, subject: str, file: BinaryIO, kind: str | None, references: tuple[str, ...]
-    ) -> None:
+    def with_body(ask: AskRegistry, subject: str, file: str, kind: str | None, references: tuple[str, ...]) -> None:
         try:
-            text = b"".join(lines_as_utf8(file)).decode()
+            with click.open_file(file, "rb") as opened:
+                text = b"".join(lines_as_utf8(opened)).decode()
+        except OSError as error:
+            raise click.UsageError(f"{printable(file)}: {error.strerror}") from None
         except (UnclearText, UnicodeDecodeError) as wrong:
             raise click.ClickException(f"the schema is not UTF-8: {wrong}") from None
         if len(text) > LONGEST_BODY:
@@ -138,7 +139,7 @@ def takes_schema(command: Callable[..., None]) -> Callable[..., None]:
             if found is None:
                 raise click.UsageError(f"-r {each}: a reference is NAME=SUBJECT, or NAME=SUBJECT:VERSION")
             rows.append({"name": found[1], "subject": found[2], "version": int(found[3] or -1)})
-        ending = str(getattr(file, "name", "")).rpartition(".")[2].lower()
+        ending = file.rpartition(".")[2].lower()
         kind = kind or {"proto": "protobuf", "json": "json"}.get(ending, "avro")
         if kind == "json" and re.search(r'"type"\s*:\s*"record"', text) and '"fields"' in text:
             click.echo("this looks like Avro: add -t avro if it is", err=True)
