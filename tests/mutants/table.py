@@ -431,7 +431,7 @@ TRANSACTIONS = (
            MarkerSender._answered, "if not code or code in FENCED:", "if True:",
            (Test(f"{MARKERS}.SenderTests.test_a_partition_without_a_leader"),)),
     Mutant("offsets of an open transaction are read",
-           GroupShard.commit, "if not code and producer is not None:", "if False:",
+           GroupShard.commit, "if producer is None:", "if True:",
            (Test(f"{TRANSACTED}.OffsetTests.test_with_the_transaction"),)),
     Mutant("a transaction's offsets replace those that were committed after them",
            GroupOffsets.keep, "if self.waiting:", "if False:",
