@@ -92,7 +92,9 @@ def main() -> None:
         ProcessCluster(3, settings=SETTINGS) as cluster, NebulaClient(cluster.bootstrap) as client,
         NebulaClient(cluster.bootstrap, transactional_id="always") as always,
     ):  # fmt: skip
-        client.create_topic("plain", 6, 3, SHORT)
+        client.create_topic(
+            "plain", 6, 3, SHORT | {"nebula.retention.groups": "false"}
+        )  # its groups read only a little
         client.create_topic("paid", 3, 3, SHORT)
         client.create_topic("keys", 2, 3, SHORT | {"cleanup.policy": "compact", "delete.retention.ms": 30_000})
         began, pids = time.monotonic(), [each.pid for each in cluster.processes.values()]
