@@ -20,12 +20,11 @@ from nebula.broker.console.chaos import Chaos
 from nebula.broker.console.console import Console
 from nebula.broker.console.console_users import ConsoleUsers, caller
 from nebula.broker.console.event_archive import EventArchive, led_by
-from nebula.broker.console.gauges import PRODUCE, Gauges, about
 from nebula.broker.console.group_reports import GroupReports
-from nebula.broker.console.node_report import NodeReporter
+from nebula.broker.console.groups import open_here
+from nebula.broker.console.node_report import PRODUCE, Gauges, NodeReporter, about
 from nebula.broker.console.partition_search import PartitionSearcher
 from nebula.broker.console.traffic_history import STEP_S, TrafficHistory
-from nebula.broker.console.transactions import open_here
 from nebula.broker.control.cluster_formation import hello
 from nebula.broker.control.identity import Identity
 from nebula.broker.control.membership import ClusterMembership, members
@@ -36,8 +35,7 @@ from nebula.broker.disk.data_directory import DataDirectory, refusing
 from nebula.broker.disk.descriptors import Descriptors
 from nebula.broker.disk.files import RealDisk
 from nebula.broker.disk.system import SYSTEM, StoppableJobRunner, System
-from nebula.broker.guard.node_security import NodeSecurity
-from nebula.broker.guard.secured_start import secure_start
+from nebula.broker.guard.node_security import NodeSecurity, secure_start
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.connection_limits import finish
 from nebula.broker.kafka.host import ServiceHost

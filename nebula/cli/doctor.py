@@ -15,11 +15,9 @@ from typing import Any, NamedTuple, get_args
 import click
 
 from nebula.addresses import text_of
-from nebula.cli.cluster import brokers_option, connect, contact_error, ignored_http, together
-from nebula.cli.kafka_doctor import examine
+from nebula.cli.cluster import ELECTION_S, brokers_option, connect, contact_error, ignored_http, together, why_silent
 from nebula.cli.output import counted, output_option, show
 from nebula.cli.running import UNHEALTHY
-from nebula.cli.security_doctor import judge
 from nebula.cli.upgrade import behind, upgrade_levels
 from nebula.errors.client import CertificateRefused, ClientError
 from nebula.errors.words import span
@@ -82,9 +80,9 @@ def doctor(verbose: bool, brokers: Any, output: str) -> int:
         first, levels = client.report("cluster"), upgrade_levels(client)
         upgrading = list(_upgrade(levels))
         if levels is not None and FIRST in levels["nodes"].values():
-            first, findings = levels, upgrading + [Finding(*row) for row in examine(client, foreign=False)]
+            first, findings = levels, [*upgrading, *examine(client, foreign=False)]
         elif first is None:
-            findings = [Finding(*row) for row in examine(client)]
+            findings = [*examine(client)]
         else:
             findings = _look(client, first) + upgrading
     if output == "json":
@@ -259,7 +257,7 @@ def _security(client: Any, nodes: list[dict[str, Any]]) -> Iterator[Finding]:
         node["node"]: said for node, said in zip(nodes, together(one, nodes), strict=True) if said and "stage" in said
     }
     if told:
-        yield Finding(*judge(told))
+        yield how_secured(told)
 
 
 def _node(
@@ -316,3 +314,143 @@ def _ready(client: Any, node: dict[str, Any]) -> Finding:
     except ClientError as error:
         return Finding("unknown", "ready", node["node"], error.text or error.what)
     return Finding("bad" if missing else "ok", "ready", node["node"], "; ".join(missing) or "ready")
+
+
+# What `nebula doctor` says of the cluster's security: who may do everything, and how an open cluster becomes secured, step by step.
+
+PAGE = "docs/security.md"
+CLOSED = 3
+"""The stage of a node that speaks only to those with the secret."""
+
+
+def how_secured(told: Mapping[str, Any]) -> Finding:
+    """One sentence, and the next step.
+
+    :param told: what each node that answers says of itself: the report "security".
+    """
+    having = {name: each for name, each in told.items() if each["stage"]}
+    if not having:
+        return _open(told)
+    bare = sorted(told.keys() - having.keys())
+    if bare:
+        text = f"{_names(bare)} {'has' if len(bare) == 1 else 'have'} no secret yet, so the cluster is open still"
+        return _warn(text, f"Restart {bare[0]} with --secret-file, and wait until it is ready.")
+    odd = sorted({other for each in having.values() if each["stage"] < CLOSED for other in each["without"]})
+    if odd:
+        known = {each["secret"] for each in having.values()}
+        if len(known) > 1:
+            return _warn(
+                "the nodes have different secrets, so the cluster is open still",
+                f"Give {_names(odd)} the same file, and restart.",
+            )
+        text = f"the cluster is open still, for {_names(odd)} may have no secret"
+        return _warn(text, f"Start {odd[0]} with --secret-file, or take it off: nebula members remove {odd[0]}.")
+    if any(each["stage"] < CLOSED for each in having.values()):
+        return _warn("all nodes have the secret, and will insist on it in some seconds", "Wait.")
+    if any(each["accepts"] for each in having.values()):
+        return _replaced(having)
+    return _clients(having)
+
+
+def _replaced(told: Mapping[str, Any]) -> Finding:
+    """Several secrets count."""
+    waits = {name: why for each in told.values() for name, why in each["waits"].items()}
+    if not waits:
+        text = "the secret is being replaced by hand, and the old one counts still"
+        return _warn(text, "Finish it, or type: nebula secret rotate --yes")
+    text = f"the secret is being replaced, and the old one counts still: the nodes wait for {_names(sorted(waits))}"
+    away = sorted(name for name, why in waits.items() if why and name not in told)
+    return _warn(text, f"Start {away[0]}, or take it off: nebula members remove {away[0]}." if away else "Wait.")
+
+
+def _open(told: Mapping[str, Any]) -> Finding:
+    reached = sorted({each["reached_at"] for each in told.values()} - {""})
+    if reached:
+        text = f"whoever reaches {reached[0]} can read, change and erase everything (--insecure)"
+        return _warn(text, f"To secure the cluster without a stop: {PAGE}")
+    if any(each["guarded"] for each in told.values()):
+        text = "clients log in, and yet everybody on this machine can do everything by the port between nodes"
+        return _warn(text, "Restart each node with --secret-file.")
+    return Finding("ok", "security", None, "open, on this machine only")
+
+
+def _clients(told: Mapping[str, Any]) -> Finding:
+    """The nodes are secured. Are the clients?"""
+    lax = sorted(name for name, each in told.items() if not each["guarded"])
+    if not lax:
+        return Finding("ok", "security", None, "nodes and clients are secured")
+    bare = sum(told[name]["open_clients"] for name in lax)
+    if bare:
+        at = _names(sorted({address for name in lax for address in told[name]["from"]})[:3])
+        text = f"the nodes are secured. {counted(bare, 'connection')} of clients from {at} {'is' if bare == 1 else 'are'} not"
+        return _warn(
+            text, f"Give these clients a certificate and a login ({PAGE}), then restart each node with --login on."
+        )
+    return _warn("the nodes are secured, and clients need no login", f"Restart {lax[0]} with --login on.")
+
+
+def _warn(text: str, todo: str) -> Finding:
+    return Finding("warn", "security", None, text, todo)
+
+
+def _names(names: list[str]) -> str:
+    return " and ".join(filter(None, (", ".join(names[:-1]), names[-1])))
+
+
+# What `nebula doctor` can check of a cluster that is not Nebula's: what every Kafka broker answers.
+
+SLOW_S = 0.5
+"""An answer about the cluster that takes longer counts as a fault."""
+
+
+def examine(client: Any, foreign: bool = True) -> Iterator[Finding]:
+    """Nodes, the controller, addresses, leaders and replicas. `foreign`: no node is known to be Nebula's."""
+    began = time.monotonic()
+    nodes = client.nodes()
+    seconds = time.monotonic() - began
+    answers = f"{counted(len(nodes), 'node')}, after {seconds * 1000:.0f} ms"
+    yield Finding("ok" if seconds < SLOW_S else "bad", "the cluster answers", None, answers)
+    try:
+        yield Finding("ok", "a controller leads", None, f"node {client.leader(timeout=ELECTION_S).id}")
+    except ClientError:
+        yield Finding("bad", "a controller leads", None, "none does: most nodes must run, see below")
+    yield from together(_advertised, nodes)
+    if foreign:
+        text = (
+            "these nodes are not Nebula's, or run its first release: only what every Kafka broker answers was checked"
+        )
+        yield Finding("unknown", "readiness", None, text)
+    yield from _topics(client)
+
+
+def _advertised(node: Any) -> Finding:
+    """Can the address that clients connect to be reached from here?"""
+    why, at = why_silent((node.host, node.port)), text_of((node.host, node.port))
+    if why is not None:
+        return Finding(
+            "bad",
+            "address",
+            str(node.id),
+            f"{why}. Clients use this address: is the broker up, and does it advertise the right one?",
+        )
+    return Finding("ok", "address", str(node.id), f"{at} is reachable as advertised")
+
+
+def _topics(client: Any) -> Iterator[Finding]:
+    leaderless, behind, count = [], [], 0
+    for name in client.topics(internal=True):
+        for each in client.describe_topic(name, offsets=False).partitions:
+            count += 1
+            if each.leader < 0:
+                leaderless.append(f"{name}-{each.partition}")
+            elif len(each.in_step) < len(each.replicas):
+                behind.append(f"{name}-{each.partition}")
+    yield Finding("bad" if leaderless else "ok", "every partition has a leader", None, _some(leaderless, count))
+    yield Finding("bad" if behind else "ok", "every replica is in step", None, _some(behind, count))
+
+
+def _some(names: list[str], count: int) -> str:
+    if not names:
+        return counted(count, "partition")
+    more = f" and {len(names) - 5} more" if len(names) > 5 else ""
+    return f"{len(names)} of {count} not: {', '.join(names[:5])}{more}; look with `nebula explain {names[0]}`"

@@ -11,7 +11,7 @@ from urllib.parse import quote, urlencode
 
 import click
 
-from nebula.broker.console.bundles import Bundle, Bundles
+from nebula.broker.console.merged_events import Bundle, Bundles
 from nebula.cli import names
 from nebula.cli.cluster import brokers_option, connect, ignored_http, place_of
 from nebula.cli.output import cell, output_option, show

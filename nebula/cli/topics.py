@@ -9,12 +9,12 @@ import click
 
 from nebula.cli import names, replica_moves
 from nebula.cli.cluster import brokers_option, connect, place_of, told_rows
-from nebula.cli.explain import span
 from nebula.cli.output import counted, output_option, show, show_one
 from nebula.cli.running import UNHEALTHY
 from nebula.cluster.config_units import in_words, plain_number
 from nebula.cluster.configs import BadConfig
 from nebula.errors.client import OffsetOutOfRange
+from nebula.errors.words import span
 
 CONFIG = click.option(
     "-c",

@@ -1,4 +1,4 @@
-"""Which nodes are alive, and where: SWIM membership over UDP. Read this first, then `member.py`, `table.py`, `cluster.py`.
+"""Which nodes are alive, and where: SWIM membership over UDP. Read this first, then `member.py` and `cluster.py`.
 
 Gossip advises, Raft decides. Everything here is a hint: which members seem alive, where they listen, what they say of
 themselves. A hint shortens a wait or a search. It never changes voters, terms, topics or permissions.

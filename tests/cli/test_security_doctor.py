@@ -6,7 +6,7 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.cli.security_doctor import judge
+from nebula.cli.doctor import how_secured
 
 
 def node(stage: int, **more: Any) -> dict[str, Any]:
@@ -49,6 +49,6 @@ class SecurityDoctorTests(SynchronousTestCase):
             ({"n1": node(3, accepts=["old"], waits={"n1": ""})}, "warn", "Wait"),
             ({"n1": node(3, accepts=["new"])}, "warn", "Finish it"),
         ):
-            said = judge(told)
+            said = how_secured(told)
             self.assertEqual(said[0], status, said)
             self.assertIn(todo or "", said[4] or "", said)

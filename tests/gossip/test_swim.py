@@ -9,8 +9,8 @@ from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.gossip import MAX_DATAGRAM, GossipCluster, Member
+from nebula.gossip.cluster import Table
 from nebula.gossip.member import Claim, Status
-from nebula.gossip.table import Table
 
 Address = tuple[str, int]
 
@@ -109,7 +109,7 @@ class TableTests(SynchronousTestCase):
     """What one member believes of the others."""
 
     def test_the_dead_of_others_are_not_learned(self) -> None:
-        """If this failed, members that are long gone would go round for ever (rule 2 of `gossip/table.py`)."""
+        """If this failed, members that are long gone would go round for ever (rule 2 of `gossip/cluster.py`)."""
         news: list[Claim] = []
         table = Table(10, 1.0, 2.0, news.append)
         for status in (Status.DEAD, Status.LEFT):

@@ -15,7 +15,7 @@ from twisted.internet.testing import MemoryReactorClock, StringTransportWithDisc
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.process.counters import Histogram
-from nebula.broker.watch.events import EVENTS, EventLog
+from nebula.broker.watch.observer import EVENTS, EventLog
 from nebula.http.events import KEEP_ALIVE_S, MAX_STREAMS, MAX_WAITING
 from nebula.http.metrics import METRICS, by_topic, exposed
 from nebula.http.metrics_reference import page

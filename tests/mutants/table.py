@@ -37,8 +37,8 @@ from nebula.cluster.partition_transactions import PartitionTransactions
 from nebula.cluster.producers import ProducerState
 from nebula.cluster.state import ClusterState
 from nebula.cluster.transactions import transitions
+from nebula.gossip.cluster import Table
 from nebula.gossip.seal import HeardSender
-from nebula.gossip.table import Table
 from nebula.raft import runs
 from nebula.raft.election import LeaderElector
 from nebula.raft.follower import Follower

@@ -6,21 +6,21 @@ import shlex
 from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
 
-from nebula.broker.console.action_outcome import ActionOutcome
 from nebula.broker.console.chaos import Chaos
 from nebula.broker.console.cluster_snapshot import ClusterSnapshot
-from nebula.broker.console.granting import Granter
-from nebula.broker.console.internal_calls import InternalCalls
-from nebula.broker.console.node_removal import NodeRemoval
-from nebula.broker.console.patience import LeaderMoving
-from nebula.broker.console.tables import ActionBody, BadQuestion, near, text, whole
+from nebula.broker.console.internal_calls import InternalCalls, LeaderMoving
+from nebula.broker.console.partition_health import partitions_in_words
+from nebula.broker.console.permissions import operation_of, principal_of, resource_of, words
+from nebula.broker.console.tables import ActionBody, ActionOutcome, BadQuestion, near, text, whole
 from nebula.broker.console.topics import no_topic
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.publish import InProcessPublisher
-from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
+from nebula.cluster.access.acls import ANYWHERE, CLUSTER_NAME, Filter, Operation, Pattern, Resource, Rule, told
 from nebula.cluster.config_units import plain_number
 from nebula.cluster.configs import BadConfig
 from nebula.cluster.groups.records import TOPIC, partition_of
+from nebula.cluster.placement import drained
+from nebula.errors.rights import user
 from nebula.errors.words import counted
 from nebula.http.answers.changes import ActionAnswer, ChangedValue
 from nebula.model import NodeName, Offset
@@ -257,3 +257,180 @@ def _reset_command(group: str, topic: str, to: object) -> str:
             shlex.join([*start, "-p", index, "--to", str(offset), "--yes"]) for index, offset in to.items()
         )
     return shlex.join([*start, "--to", f"@{int(to * 1000)}" if isinstance(to, int | float) else str(to), "--yes"])
+
+
+# Granting: rights are given and taken away.
+
+DENY, ALLOW = 2, 3
+"""Kafka's numbers."""
+
+
+def rule_of(body: ActionBody) -> Rule:
+    """The rule that is meant, by the fields that /api/rights has. :raises BadQuestion: there can be none like it."""
+    resource, name = resource_of(text(body, "kind"), str(body.get("name") or ""))
+    return Rule(
+        principal_of(text(body, "user")), str(body.get("host") or ANYWHERE), operation_of(text(body, "do")), resource,
+        Pattern.PREFIXED if body.get("prefix") else Pattern.LITERAL, name, body.get("allow") is not False,
+    )  # fmt: skip
+
+
+class Granter:
+    """Changes the rules."""
+
+    def __init__(
+        self,
+        snapshot: ClusterSnapshot,
+        internal_calls: InternalCalls,
+        check: Callable[[Caller, Operation, Resource, str], None],
+    ) -> None:
+        self._snapshot = snapshot
+        self._internal_calls = internal_calls
+        self._check = check
+
+    async def add(self, body: ActionBody, reader: Caller, doing: bool) -> ActionOutcome:
+        """Add a rule."""
+        self._check(reader, Operation.ALTER, Resource.CLUSTER, CLUSTER_NAME)
+        rule = rule_of(body)
+        if rule in self._snapshot.state.access.acls.rules:
+            raise BadQuestion(f"There is this rule already: {told(rule)}.", "", 409)
+        if doing:
+            row = {
+                "principal": rule.principal, "host": rule.host, "operation": rule.operation, "resource_type": rule.resource,
+                "resource_name": rule.name, "resource_pattern_type": rule.pattern,
+                "permission_type": ALLOW if rule.allow else DENY,
+            }  # fmt: skip
+            await self._internal_calls.run("CreateAcls", {"creations": [row]}, reader, "results")
+        return ActionOutcome(
+            f"{'Added' if doing else 'This would be added'}: {told(rule)}.", _rule_command("add", rule, True)
+        )
+
+    async def remove(self, body: ActionBody, reader: Caller, doing: bool) -> ActionOutcome:
+        """Remove a rule, and no other that is like it."""
+        self._check(reader, Operation.ALTER, Resource.CLUSTER, CLUSTER_NAME)
+        rule, acls = rule_of(body), self._snapshot.state.access.acls
+        if rule not in acls.rules:
+            raise BadQuestion(f"There is no such rule: {told(rule)}.", "", 404)
+        alike = acls.listed(Filter(rule.principal, None, rule.operation, rule.resource, Pattern.ANY, rule.name))
+        if doing:
+            row = {
+                "principal_filter": rule.principal, "host_filter": rule.host, "operation": rule.operation,
+                "resource_type_filter": rule.resource, "resource_name_filter": rule.name, "pattern_type_filter": rule.pattern,
+                "permission_type": ALLOW if rule.allow else DENY,
+            }  # fmt: skip
+            await self._internal_calls.run("DeleteAcls", {"filters": [row]}, reader, "filter_results")
+        said = "Removed" if doing else "This would be removed"
+        return ActionOutcome(f"{said}: {told(rule)}.", _rule_command("remove", rule, len(alike) > 1))
+
+
+def _rule_command(do: str, rule: Rule, exact: bool) -> str:
+    """The command that does it. `exact`: it must name all that the rule says."""
+    line = ["nebula", "acl", do, user(rule.principal), words(rule.operation.name), words(rule.resource.name)]
+    line += [rule.name] if rule.resource is not Resource.CLUSTER else []
+    if exact:
+        line += ["--prefix"] * (rule.pattern is Pattern.PREFIXED) + ["--deny"] * (not rule.allow)
+        line += ["--host", rule.host] if rule.host != ANYWHERE else []
+    if do == "remove":
+        line += ["--exact"] * exact + ["--yes"]
+    return shlex.join(line)
+
+
+AT_ONCE = 200
+"""Partitions in one request."""
+
+
+class NodeRemoval:
+    """Leaderships and replicas leave a node, and then the node leaves the cluster.
+
+    Actions about nodes.
+    """
+
+    def __init__(
+        self, snapshot: ClusterSnapshot, internal_calls: InternalCalls, hand_over: Callable[[NodeName], Awaitable[object]],
+        check: Callable[[Caller, Operation, Resource, str], None],
+    ) -> None:  # fmt: skip
+        """:param hand_over: has a node give away what it leads."""
+        self._snapshot = snapshot
+        self._internal_calls = internal_calls
+        self._hand_over = hand_over
+        self._check = check
+
+    def _node(self, body: ActionBody, reader: Caller) -> NodeName:
+        self._check(reader, Operation.ALTER, Resource.CLUSTER, CLUSTER_NAME)
+        name = text(body, "node")
+        if name not in self._snapshot.news:
+            raise BadQuestion(f"There is no node {name!r}.", near(name, self._snapshot.news), 404)
+        return name
+
+    async def give_up(self, body: ActionBody, reader: Caller, doing: bool) -> ActionOutcome:
+        """Have a node give its leaderships to others. Partitions that prefer it come back to it after some seconds."""
+        name = self._node(body, reader)
+        if name not in self._snapshot.heard:
+            raise BadQuestion(f"{name} is not heard.", "Others lead in its place if they can.", 409)
+        led = [health.place.name for health in self._snapshot.health.values() if health.leader == name]
+        if doing:
+            await self._hand_over(name)
+        gives = "gives" if doing else "would give"
+        return ActionOutcome(f"{name} {gives} the lead of {partitions_in_words(led)} to other nodes.")
+
+    async def drain(self, body: ActionBody, reader: Caller, doing: bool) -> ActionOutcome:
+        """Have all replicas of a node move to the others."""
+        name, state = self._node(body, reader), self._snapshot.state
+        places = {
+            (topic.name, index): info.goal
+            for topic in state.topics.topics.values()
+            for index, info in enumerate(topic.partitions)
+        }
+        others = [other for other in self._snapshot.news if other != name and other in self._snapshot.heard]
+        moves, stuck = drained(places, name, others, bool(body.get("fewer")), state.racks)
+        if stuck:
+            names = ", ".join(f"{topic}-{index}" for topic, index in stuck[:3])
+            said = f"There is no node for the replicas of {names}{' and others' if len(stuck) > 3 else ''}."
+            raise BadQuestion(
+                said, "Start one more node first, or let these partitions have fewer replicas: fewer.", 409
+            )
+        rows = list(moves.items())
+        for first in range(0, len(rows) if doing else 0, AT_ONCE):
+            await self._move(rows[first : first + AT_ONCE], reader)
+        changes = tuple[ChangedValue, ...](
+            {"what": f"{topic}-{index}", "from": ", ".join(places[topic, index]), "to": ", ".join(replicas)}
+            for (topic, index), replicas in moves.items()
+        )
+        count = counted(len(moves), "replica")
+        return ActionOutcome(
+            f"{count} {'move' if doing else 'would move'} from {name} to other nodes.",
+            f"nebula members drain {name}",
+            changes,
+        )
+
+    async def _move(self, moves: list[tuple[tuple[str, int], list[NodeName]]], reader: Caller) -> None:
+        topics: dict[str, list[dict[str, object]]] = {}
+        for (topic, index), replicas in moves:
+            row = {"partition_index": index, "replicas": [self._snapshot.id_of(each) for each in replicas]}
+            topics.setdefault(topic, []).append(row)
+        ask = {
+            "topics": [{"name": topic, "partitions": parts} for topic, parts in topics.items()],
+            "timeout_ms": TIMEOUT_MS,
+        }
+        await self._internal_calls.run("AlterPartitionReassignments", ask, reader, "responses.partitions")
+
+    def _check_gone(self, name: NodeName) -> None:
+        """:raises BadQuestion: the node cannot be removed yet."""
+        partitions = (info for topic in self._snapshot.state.topics.topics.values() for info in topic.partitions)
+        copies = sum(name in info.listed for info in partitions)
+        if copies:
+            raise BadQuestion(
+                f"{name} has copies of {counted(copies, 'partition')}.", "Drain it first, then stop it.", 409
+            )
+        if name in self._snapshot.heard:
+            raise BadQuestion(f"{name} runs.", "Stop it first.", 409)
+
+    async def remove(self, body: ActionBody, reader: Caller, doing: bool) -> ActionOutcome:
+        """Have the cluster forget a node that was drained and stopped."""
+        name = self._node(body, reader)
+        if not doing:
+            self._check_gone(name)
+        else:
+            await self._internal_calls.run("UnregisterBroker", {"broker_id": self._snapshot.id_of(name)}, reader)
+        return ActionOutcome(
+            f"The cluster {'forgets' if doing else 'would forget'} {name}.", f"nebula members remove {name} --yes"
+        )

@@ -16,9 +16,8 @@ from typing import Any
 from twisted.internet.defer import Deferred
 from twisted.internet.threads import deferToThread
 
-from nebula.broker.console.action_outcome import ActionOutcome
 from nebula.broker.console.injected_faults import SLOW_S, InjectedFault, current, note
-from nebula.broker.console.tables import ActionBody, BadQuestion, near, text, whole
+from nebula.broker.console.tables import ActionBody, ActionOutcome, BadQuestion, near, text, whole
 from nebula.http.answers.changes import ChaosAnswer, FaultRow
 from nebula.model import NodeName
 from nebula.ports import short_path

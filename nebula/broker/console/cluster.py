@@ -9,12 +9,10 @@ from datetime import UTC, datetime
 from itertools import chain
 from typing import NamedTuple, cast
 
-from nebula.broker.console.cluster_snapshot import ClusterSnapshot
-from nebula.broker.console.node_snapshot import per_s
-from nebula.broker.console.partition_health import PartitionHealth
-from nebula.broker.console.partition_words import partitions_in_words
-from nebula.broker.console.percentiles import percentile_ms
-from nebula.broker.console.report_types import NodeGauges
+from nebula.broker.console.cluster_snapshot import ClusterSnapshot, per_s
+from nebula.broker.console.node_report import NodeGauges
+from nebula.broker.console.partition_health import PartitionHealth, partitions_in_words
+from nebula.broker.console.traffic_history import percentile_ms
 from nebula.broker.control.links import Links
 from nebula.broker.watch.troubles import filling
 from nebula.cluster.topics import INTERNAL

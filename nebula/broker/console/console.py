@@ -19,25 +19,20 @@ from twisted.internet.defer import Deferred, gatherResults
 from twisted.logger import Logger
 
 from nebula import __version__
-from nebula.broker.console.actions import Actions
-from nebula.broker.console.bundles import Bundle, bundled, lately
+from nebula.broker.console.actions import Actions, Granter, NodeRemoval
 from nebula.broker.console.chaos import Chaos
 from nebula.broker.console.cluster import ClusterAnswers
 from nebula.broker.console.cluster_snapshot import ClusterSnapshot
 from nebula.broker.console.console_users import ConsoleUsers
 from nebula.broker.console.event_archive import ArchivedPeriod
-from nebula.broker.console.granting import Granter
 from nebula.broker.console.group_reports import GroupReports
-from nebula.broker.console.groups import GroupAnswers
+from nebula.broker.console.groups import GroupAnswers, transactions
 from nebula.broker.console.internal_calls import FORM as ERRAND
-from nebula.broker.console.internal_calls import InternalCalls
-from nebula.broker.console.merged_events import MergedEvents
-from nebula.broker.console.node_removal import NodeRemoval
+from nebula.broker.console.internal_calls import InternalCalls, patiently
+from nebula.broker.console.merged_events import Bundle, MergedEvents, bundled, lately
 from nebula.broker.console.node_report import FORM, NodeReporter
-from nebula.broker.console.partition_health import DIGITS, LETTERS, NOBODY, SEVERAL, UNHEARD
+from nebula.broker.console.partition_health import DIGITS, LETTERS, NOBODY, SEVERAL, UNHEARD, partitions_in_words
 from nebula.broker.console.partition_search import LOOK, SPAN, PartitionSearcher
-from nebula.broker.console.partition_words import partitions_in_words
-from nebula.broker.console.patience import patiently
 from nebula.broker.console.permissions import PermissionAnswers, needed
 from nebula.broker.console.raft import RaftAnswers
 from nebula.broker.console.report_rounds import ReportRounds
@@ -45,7 +40,6 @@ from nebula.broker.console.search import Search, asked
 from nebula.broker.console.tables import BadQuestion, moment, near, number, one, patch
 from nebula.broker.console.topics import TopicAnswers, no_topic
 from nebula.broker.console.traffic_history import joined
-from nebula.broker.console.transactions import transactions
 from nebula.broker.control.links import Links
 from nebula.broker.kafka.calls import Calls
 from nebula.broker.kafka.connection import ANONYMOUS, Caller

@@ -17,7 +17,7 @@ from twisted.internet.defer import Deferred
 
 from nebula.broker.process.jobs import JobRunner
 from nebula.broker.replicas.replicas import Replicas
-from nebula.broker.watch.events import EVENTS, EventLog
+from nebula.broker.watch.observer import EVENTS, EventLog
 from nebula.http.source import Event
 from nebula.model import NebulaError
 from nebula.storage.background import Background

@@ -8,7 +8,7 @@ from collections import Counter, deque
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
-from nebula.broker.console.report_types import GroupNumbers, GroupPortrait, GroupReport
+from nebula.broker.console.node_report import GroupNumbers, GroupPortrait, GroupReport
 from nebula.broker.coordinators.consumer_groups import AnyGroup, Coordinators
 from nebula.broker.coordinators.lag import ROUND_S, LagWatch, PartitionLag
 from nebula.broker.process.turns import Pace

@@ -4,21 +4,22 @@ rights and into the same audit log."""
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable, Mapping
-from typing import Any
+from typing import Any, TypeVar
 
-from twisted.internet.defer import Deferred, maybeDeferred
+from twisted.internet.defer import Deferred, TimeoutError, maybeDeferred
 
 from nebula import wire
 from nebula.broker.console.console_users import caller
-from nebula.broker.console.patience import LeaderMoving, patiently
-from nebula.broker.console.report_types import GroupPortrait
+from nebula.broker.console.node_report import GroupPortrait
+from nebula.broker.console.partition_search import NotHere
 from nebula.broker.console.tables import BadQuestion
 from nebula.broker.control.view import ClusterView
 from nebula.broker.kafka.calls import Calls
 from nebula.broker.kafka.connection import Caller
-from nebula.broker.process.clock import Clock, within
+from nebula.broker.network.peer_link import PeerGone
+from nebula.broker.process.clock import Clock, pause, within
 from nebula.errors.registry import BY_KAFKA
-from nebula.model import NodeName
+from nebula.model import NodeName, NotLeading
 from nebula.wire import errors
 
 VERSIONS = {
@@ -112,3 +113,32 @@ DONE_ALREADY = {
     "DeleteGroups": errors.GROUP_ID_NOT_FOUND, "UnregisterBroker": errors.BROKER_ID_NOT_REGISTERED,
 }  # fmt: skip
 """What a call is answered that was carried out before. The others may be carried out twice."""
+
+
+# Patience: an action of the console waits for a new controller, coordinator or leader, as a client does.
+
+T = TypeVar("T")
+PATIENCE_S, PAUSE_S = 30.0, 0.1
+"""Seconds after which no other try is begun, as for our client, and between two tries."""
+
+
+class LeaderMoving(BadQuestion):
+    """The controller, coordinator or leader that has to be asked is being elected."""
+
+    def __init__(self, text: str) -> None:
+        super().__init__(text, "Try again in some seconds.", 503)
+
+
+async def patiently(clock: Clock, attempt: Callable[[], Awaitable[T]]) -> T:
+    """What `attempt` gives, which is tried again while leaders move.
+
+    :raises LeaderMoving: they still do when the time is over.
+    """
+    until = clock.seconds() + PATIENCE_S
+    while True:
+        try:
+            return await attempt()
+        except (LeaderMoving, NotHere, NotLeading, PeerGone, TimeoutError) as passing:
+            if clock.seconds() >= until:
+                raise LeaderMoving(str(passing) or "No answer came in time.") from passing
+        await pause(clock, PAUSE_S)

@@ -6,20 +6,35 @@ node that it is about. Thousands of replicas are gone through in slices, and one
 
 from __future__ import annotations
 
+import os
+import platform
+import time
 import uuid
-from collections.abc import Awaitable, Callable, Hashable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Hashable, Iterable, Mapping, Sequence
 from itertools import takewhile
-from typing import Generic, NamedTuple, TypeVar
+from typing import Generic, NamedTuple, NotRequired, TypedDict, TypeVar
 
 from twisted.internet.defer import Deferred
 
-from nebula.broker.console.report_types import GroupReport, NodeAbout, NodeAccount, NodeGauges
+from nebula import __version__, kernel, wire
+from nebula.addresses import text_of
 from nebula.broker.console.traffic_history import TrafficHistory
+from nebula.broker.control.view import ClusterView
+from nebula.broker.disk.data_directory import DataDirectory
+from nebula.broker.kafka.server import NodeServer
+from nebula.broker.network.gossip import GossipProtocol
+from nebula.broker.network.peers import Peers
 from nebula.broker.process.clock import Clock
+from nebula.broker.process.counters import Stalls
 from nebula.broker.process.turns import Pace, Turns
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas
-from nebula.broker.watch.events import EventLog
+from nebula.broker.settings import SETTABLE, NodeSettings
+from nebula.broker.watch.observer import EventLog
+from nebula.broker.watch.troubles import Troubles
+from nebula.http.answers.cluster import Trouble
+from nebula.http.answers.groups import GroupPartition, LagForecast, LagSeries, MemberRow, RebalanceRow
+from nebula.http.source import Event
 from nebula.model import GroupID, NodeName, Offset, Term
 
 FRESH_S = 0.5
@@ -207,3 +222,185 @@ class VersionedRows(Generic[K, V]):
         rows = new[: -most - 1 : -1]
         last = rows[-1][0] if len(rows) < len(new) else self.serial
         return last, [row for _, row in rows], [key for key, dropped in self._gone.items() if 0 < serial < dropped]
+
+
+# Report types: what nodes tell each other for the console, as it travels between them.
+
+
+class NodeAbout(TypedDict):
+    """What does not change while a node's process lives."""
+
+    version: str
+    kernel: str
+    kernel_reason: str
+    python: str
+    started: float
+    address: str
+    client_addresses: list[str]
+    settings: dict[str, str]
+    """Those that were given."""
+    all: dict[str, str]
+    """Those that should be the same on all nodes, given or not."""
+
+
+class NodeGauges(TypedDict):
+    """A node's numbers of now."""
+
+    at: float
+    ready: bool
+    clients: int
+    stall_ms: float
+    disk_free: int
+    disk_size: int
+    disk_full: bool
+    memory: int | None
+    histograms: dict[str, list[int]]
+    """How many durations there were in each bucket, since the process began."""
+    links: dict[NodeName, tuple[bool, str]]
+    """For each other node: is there a connection for Raft, and what does gossip believe of it?"""
+    troubles: NotRequired[list[Trouble]]
+    long_turns: NotRequired[tuple[int, str | None]]
+    """How many there were lately, and the longest in words. Nodes of earlier releases tell neither these nor their troubles."""
+
+
+class GroupNumbers(LagForecast):
+    """What a coordinator tells of a consumer group whenever it is asked."""
+
+    group: str
+    state: str
+    topics: dict[str, tuple[int, float] | None]
+    """For each topic that it reads: records that it is behind, and the age of the oldest in seconds."""
+    lag: int | None
+    seconds: float | None
+    protocol: str
+    generation: int
+    trouble: str | None
+
+
+class GroupReport(GroupNumbers):
+    """A consumer group in a node's account."""
+
+    members: int
+    partitions: NotRequired[int]
+    """Nodes of earlier releases do not tell it."""
+
+
+class GroupPortrait(GroupNumbers):
+    """All that a coordinator knows of a group."""
+
+    members: list[MemberRow]
+    partitions: list[GroupPartition]
+    rebalances: list[RebalanceRow]
+    waits_for: list[str]
+    waits_s: float | None
+    history: LagSeries
+
+
+class NodeAccount(TypedDict):
+    """What a node tells of itself: only what is new to whoever asks."""
+
+    life: str
+    """Names the process: all numbers are its own."""
+    about: NodeAbout | None
+    """None if it is known already."""
+    now: NodeGauges
+    look: int
+    """The look at all replicas that this is of."""
+    age: float
+    """Seconds since that look."""
+    replicas: tuple[int, list[Sequence[object]], list[GroupID]]
+    """The serial number to ask with next time, new rows, and what is gone."""
+    more: bool
+    """Does another part follow?"""
+    groups: tuple[int, list[GroupReport], list[str]]
+    beats: Sequence[tuple[int, float, float, float | None]]
+    events: list[Event]
+
+
+PRODUCE = wire.NUMBERS["Produce"]
+
+
+def about(settings: NodeSettings, addresses: list[str]) -> NodeAbout:
+    """What does not change while the process lives. `addresses`: where clients connect."""
+    given = {each.name: _text(getattr(settings, each.name)) for each in SETTABLE if each.name in settings.given}
+    return {
+        "version": __version__, "kernel": kernel.LANGUAGE, "kernel_reason": kernel.REASON,
+        "python": platform.python_version(), "started": round(time.time(), 3),
+        "address": text_of((settings.host, settings.port)), "client_addresses": addresses,
+        "settings": {name: text for name, text in sorted(given.items()) if name != "node"},
+        "all": {each.name: _text(getattr(settings, each.name)) for each in SETTABLE if each.name not in PERSONAL},
+    }  # fmt: skip
+
+
+PERSONAL = {
+    "node",
+    "port",
+    "host",
+    "peers",
+    "listen_clients",
+    "listen_raft",
+    "listen_gossip",
+    "listen_http",
+    "advertise",
+    "data_dir",
+}
+"""Settings that are meant to differ between nodes."""
+
+
+def _text(value: object) -> str:
+    if isinstance(value, tuple):
+        return " ".join(map(str, value))
+    if isinstance(value, Mapping):
+        return ",".join(f"{name}:{text_of(address)}" for name, address in value.items())
+    return str(value).lower() if isinstance(value, bool) else str(value)
+
+
+class Gauges:
+    """The numbers of now that a node's account has beside its replicas: disk, clients, stalls, links to the others.
+
+    Reads them off a node's parts.
+    """
+
+    def __init__(
+        self, cluster: ClusterView, data: DataDirectory, server: NodeServer, stalls: Stalls, peers: Peers, gossip: GossipProtocol,
+        troubles: Troubles,
+    ) -> None:  # fmt: skip
+        self._cluster = cluster
+        self._data = data
+        self._server = server
+        self._stalls = stalls
+        self._peers = peers
+        self._gossip = gossip
+        self._troubles = troubles
+
+    def read(self) -> NodeGauges:
+        """All of them."""
+        disk, turns = os.statvfs(self._data.path), self._troubles.turns.lately()
+        longest = max(turns, key=lambda turn: turn.seconds, default=None)
+        return {
+            "at": round(time.time(), 3), "ready": self._cluster.caught_up, "clients": len(self._server.connections),
+            "stall_ms": round(self._stalls.max_s * 1000, 1), "disk_free": disk.f_bavail * disk.f_frsize,
+            "disk_size": disk.f_blocks * disk.f_frsize, "disk_full": self._data.space.full, "memory": resident_bytes(),
+            "histograms": {
+                "sync": list(self._data.log_syncs.timing.counts), "ack": list(self._server.timings[PRODUCE].counts),
+            },
+            "links": self._links(), "troubles": self._troubles.all(),
+            "long_turns": (len(turns), f"{longest.seconds * 1000:.0f} ms in {longest.doing}" if longest else None),
+        }  # fmt: skip
+
+    def _links(self) -> dict[NodeName, tuple[bool, str]]:
+        """For each other node: is there a connection for Raft, and what does gossip believe of it?"""
+        members = self._gossip.cluster.members()
+        others = [name for name in self._cluster.state.nodes if name != self._cluster.me.node]
+        return {
+            name: (self._peers.up(name), str(members[name].status) if name in members else "unknown") for name in others
+        }
+
+
+def resident_bytes() -> int | None:
+    """The memory of this process; None where the system does not say."""
+    try:
+        with open("/proc/self/statm", "rb") as stream:
+            return int(stream.read().split()[1]) * os.sysconf("SC_PAGE_SIZE")
+    except (OSError, ValueError):
+        return None

@@ -10,8 +10,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from nebula.broker.console.cluster_snapshot import ClusterSnapshot
-from nebula.broker.console.node_report import FRESH_S
-from nebula.broker.console.report_types import NodeAccount
+from nebula.broker.console.node_report import FRESH_S, NodeAccount
 from nebula.broker.process.clock import Clock, Timer
 from nebula.broker.process.turns import Pace, Turns
 from nebula.model import NebulaError, NodeName

@@ -13,8 +13,7 @@ from functools import partial
 from heapq import heappop, heappush
 from typing import Any, NamedTuple
 
-from nebula.broker.console.partition_search import PART_BYTES, SearchedPiece
-from nebula.broker.console.record_filter import RecordFilter
+from nebula.broker.console.partition_search import PART_BYTES, RecordFilter, SearchedPiece
 from nebula.broker.console.tables import BadQuestion, moment, number, one
 from nebula.broker.process.clock import Clock, pause
 from nebula.http.answers.records import RecordRow, SearchLine

@@ -1,4 +1,4 @@
-"""Tables: how long lists are answered: searched, sorted and paged; and what changed between two answers."""
+"""Tables and parameters: how long lists are searched, sorted and paged, what changed between two answers, and what an action takes."""
 
 from __future__ import annotations
 
@@ -6,8 +6,9 @@ import difflib
 import math
 from bisect import bisect_left
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Any, TypeVar, cast
+from typing import Any, NamedTuple, TypeVar, cast
 
+from nebula.http.answers.changes import ChangedValue
 from nebula.http.answers.lists import PageNumbers
 from nebula.http.source import Query
 from nebula.model import NebulaError
@@ -146,3 +147,15 @@ def whole(body: ActionBody, name: str, default: int, most: int = 1 << 63) -> int
     if found > most:
         raise BadQuestion(f"{name} is {found:,}.", "That is too large.")
     return found
+
+
+class ActionOutcome(NamedTuple):
+    """What came of an action, or would come of it.
+
+    The answer of one action.
+    """
+
+    text: str
+    command: str | None = None
+    """The command that does the same; None if there is none."""
+    changes: tuple[ChangedValue, ...] = ()

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 
-from nebula.broker.console.cluster_snapshot import ClusterSnapshot
-from nebula.broker.console.node_snapshot import per_s
+from nebula.broker.console.cluster_snapshot import ClusterSnapshot, per_s
 from nebula.broker.console.partition_health import LETTERS, PartitionHealth
 from nebula.broker.console.tables import BadQuestion, near, one, page_of, table
 from nebula.broker.process.turns import Pace

@@ -5,10 +5,9 @@ from __future__ import annotations
 
 import time
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple
 
-from nebula.broker.console.percentiles import percentile_ms
 from nebula.broker.process.counters import Histogram
 from nebula.broker.replicas.replica import Replica
 from nebula.cluster.topics import INTERNAL
@@ -81,3 +80,24 @@ def joined(nodes: Iterable[Iterable[TrafficSample]]) -> TrafficSeries:
         "read_per_s": [None if row is None else round(sum(beat.read_per_s for beat in row), 1) for row in rows],
         "ack_ms": [max(row) if row else None for row in acks],
     }
+
+
+# Percentiles of durations that were counted in buckets.
+
+PART = 0.99
+
+
+def percentile_ms(counts: Sequence[int]) -> float | None:
+    """Below which 99 of 100 durations were, in milliseconds; None if there were none.
+
+    Bucket n of `counts` has those from half of 2**n microseconds up to that, as in `nebula.broker.process.counters`.
+    """
+    left = sum(counts) * PART
+    if left <= 0:
+        return None
+    for bucket, count in enumerate(counts):
+        if count >= left:
+            low = 2 ** (bucket - 1) if bucket else 0
+            return round((low + (2**bucket - low) * left / count) / 1000, 2)
+        left -= count
+    return None

@@ -3,6 +3,7 @@ of the administrator."""
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from hmac import compare_digest
 from time import monotonic
@@ -13,7 +14,7 @@ from twisted.python.failure import Failure
 
 from nebula.broker.control.change_refusals import ConfigRefused
 from nebula.broker.control.identity import Identity
-from nebula.broker.control.securing import beyond_loopback, secret_path
+from nebula.broker.control.securing import beyond_loopback, find_secrets, open_to, secret_path
 from nebula.broker.control.view import ClusterView
 from nebula.broker.guard.rotation import Rotation, RotationOrder
 from nebula.broker.kafka.connection import ANONYMOUS, Caller, KafkaConnection
@@ -34,6 +35,64 @@ from nebula.broker.trust.secret import Secret, admin_password
 from nebula.broker.trust.stage import SecurityStage
 from nebula.broker.trust.token import LASTS_S, authority_of, digest_of
 from nebula.model import NebulaError, NodeName
+
+FORMER = "former.pem"
+"""In the data directory: the certificates by which clients that trust a former authority go on to work."""
+log = Logger()
+
+
+class SecuredStart(NamedTuple):
+    """What a node makes of its cluster's secret before it listens. `NodeSecurity` looks after the secret from then on.
+
+    Empty for a node of an open cluster.
+    """
+
+    trust: NodeTrust | None = None
+    """What this node proves to others."""
+    first_password: str = ""
+    """Of the user `admin`, if the cluster has no users yet."""
+
+
+def secure_start(settings: NodeSettings, identity: Identity, listeners: Listeners) -> SecuredStart:
+    """Find the secret, and let the listeners for clients show certificates that follow from it.
+
+    :raises StartRefused: the node would be open to others by surprise, or cannot reach its cluster.
+    """
+    secrets = find_secrets(settings, identity)
+    made = _secured(settings, identity, listeners, secrets) if secrets else SecuredStart()
+    _warn(settings, identity, made.trust)
+    return made
+
+
+def _secured(s: NodeSettings, identity: Identity, listeners: Listeners, secrets: tuple[Secret, ...]) -> SecuredStart:
+    if not identity.born_open:
+        identity.secure()
+    if s.login == "on" or not identity.cluster:
+        identity.guard()
+    stage = SecurityStage.READY if identity.born_open else SecurityStage.CLOSED
+    trust = NodeTrust(s.node, secrets, stage=stage)
+    if s.client_tls == "auto":
+        kept = os.path.join(s.data_dir, FORMER)
+        listeners.secure(secrets, s.host, s.client_ca, plain_too=not identity.guarded, kept=kept)
+    return SecuredStart(trust, admin_password(secrets[0]))
+
+
+def _warn(s: NodeSettings, identity: Identity, trust: NodeTrust | None) -> None:
+    """Say at every start who may do everything."""
+    at = open_to(s, identity)
+    if at and trust is not None:
+        text = "{node} has a secret. Until all nodes of its cluster have it, whoever reaches {at} can do everything: see nebula doctor"
+        log.warn(text, node=s.node, at=at)
+    elif at:
+        text = "{node} is open (--insecure): whoever reaches {at} can read, change and erase everything"
+        log.warn(text, node=s.node, at=at)
+    elif s.login == "on" and trust is None:
+        text = (
+            "clients of {node} log in, and yet everybody on this machine can read, change and erase everything: the port between"
+            " nodes is open. Add --secret-file to close it"
+        )
+        log.warn(text, node=s.node)
+
 
 DIGEST = 64
 """Letters of a token's digest."""

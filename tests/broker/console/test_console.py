@@ -21,10 +21,9 @@ from nebula.broker.console.chaos import Chaos
 from nebula.broker.console.console import Console
 from nebula.broker.console.console_users import ConsoleUsers, LoginNeeded
 from nebula.broker.console.event_archive import EventArchive, led_by
-from nebula.broker.console.gauges import PRODUCE, about
 from nebula.broker.console.group_reports import GroupReports, series, trend
 from nebula.broker.console.groups import GroupAnswers
-from nebula.broker.console.node_report import NodeReporter
+from nebula.broker.console.node_report import PRODUCE, NodeReporter, about
 from nebula.broker.console.partition_search import PartitionSearcher
 from nebula.broker.console.tables import BadQuestion
 from nebula.broker.console.traffic_history import TrafficHistory, TrafficSample, joined
@@ -33,7 +32,7 @@ from nebula.broker.coordinators.lag import LagWatch
 from nebula.broker.kafka.login.logins import EACH, PERIOD_S
 from nebula.broker.kafka.login.passwords import credential
 from nebula.broker.process.turns import Pace
-from nebula.broker.watch.events import EventLog
+from nebula.broker.watch.observer import EventLog
 from nebula.cluster.access.acls import CLUSTER_NAME, AddRules, Filter, Operation, Pattern, RemoveRules, Resource, Rule
 from nebula.http.answers.changes import ACTIONS, ActionAnswer
 from nebula.http.answers.records import SearchLine

@@ -9,7 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.console import event_archive
 from nebula.broker.console.event_archive import ArchivedPeriod, EventArchive, past
-from nebula.broker.watch.events import EventLog
+from nebula.broker.watch.observer import EventLog
 from nebula.storage.background import ImmediateBackground
 from tests.simulator.threads import JobsAtOnce
 

@@ -7,11 +7,10 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.console.bundles import lately
+from nebula.broker.console.cluster_snapshot import NodeSnapshot, Rate
 from nebula.broker.console.group_reports import _newer, _partition
-from nebula.broker.console.merged_events import MergedEvents
+from nebula.broker.console.merged_events import MergedEvents, lately
 from nebula.broker.console.node_report import VersionedRows
-from nebula.broker.console.node_snapshot import NodeSnapshot, Rate
 from nebula.broker.console.tables import BadQuestion, patch, table
 from nebula.broker.coordinators.lag import PartitionLag
 

@@ -12,8 +12,14 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.console.cluster import ClusterAnswers, NodeSeen, may_stop, remedy, verdict
 from nebula.broker.console.node_report import ReplicaRow
-from nebula.broker.console.partition_health import ExpectedPartition, PartitionHealth, Totals, judge, letters
-from nebula.broker.console.partition_words import partitions_in_words
+from nebula.broker.console.partition_health import (
+    ExpectedPartition,
+    PartitionHealth,
+    Totals,
+    judge,
+    letters,
+    partitions_in_words,
+)
 from nebula.broker.watch.troubles import filling
 
 NODES = ("n1", "n2", "n3")

@@ -6,8 +6,8 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.console.bundles import lately
 from nebula.broker.console.console import timeline
+from nebula.broker.console.merged_events import lately
 from nebula.broker.console.tables import BadQuestion
 
 
