@@ -19,10 +19,8 @@ from nebula.kernel import reference
 from tests.fuzzing.inputs import mutated
 from tests.kernel.publishes import stream
 from tests.kernel.test_kernel import loaded, some_run
-from tests.kernel.test_take import taken, taken_of_all
-
-MANY = 20
-"""One input in so many is for several connections."""
+from tests.kernel.test_lanes import compare_appends, compare_publishes
+from tests.kernel.test_take import taken
 
 
 def damaged(rng: random.Random, data: bytearray) -> bytearray:
@@ -57,9 +55,8 @@ def compare(kernel: Any, rng: random.Random, seed: int) -> None:
     kernel.columns(array("B", mutated(rng, [bytes(some), b"\0"])), 0, 1 << 62, False)
     with suppress(ValueError):
         kernel.json_lines(array("i", (rng.randint(-1, len(some) + 1) for _ in range(rng.randrange(4)))), some)
-    if seed % MANY == 0:
-        streams = [stream(rng) for _ in range(rng.choice((1, 3, 20)))]
-        pairs["take_all"] = [taken_of_all(each, streams, seed) for each in (kernel, reference)]
+    compare_publishes(kernel, rng)
+    compare_appends(kernel, rng)
     for name, (found, expected) in pairs.items():
         assert found == expected, f"{name}, input {seed}: {bytes(run).hex()} {bytes(sent).hex()}"
 

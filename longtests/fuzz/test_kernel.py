@@ -51,6 +51,6 @@ class SanitizedTests(SynchronousTestCase):
         """If this failed, the other test would hold whatever the kernel reads."""
         path = self.source / "_kernel.c"
         text = path.read_text()
-        self.assertEqual(text.count("size > run.len - at || (int64_t)big_endian(h, 8) != offset"), 1)
-        path.write_text(text.replace("size > run.len - at || (int64_t)", "(int64_t)"))
+        self.assertEqual(text.count("size <= left && "), 1)
+        path.write_text(text.replace("size <= left && ", ""))
         self.assertIn("heap-buffer-overflow", self.feed(INPUTS).stderr)

@@ -25,7 +25,9 @@ Each wing's `__init__.py` says what its modules do, and where to begin.
 The way of a publish
 ====================
 
-1. `kafka/client_sockets.py` reads all clients that have sent something in this turn, in one call. `kafka/server.py` has their connections.
+Nearly all publishes go these steps in the kernel, while Python waits (`replicas/lanes.py`). In Python they are:
+
+1. `kafka/server.py` has the clients' connections.
 2. `kafka/produce_runs.py` takes everyday publishes, all that were read together. All other requests go through the table in
    `kafka/calls.py`, and publishes among them to `kafka/apis/produce.py`.
 3. `replicas/open_runs.py` collects what came for a partition in this turn, with offsets. `replicas/appends.py` gives it to Raft. The

@@ -54,6 +54,7 @@ from nebula.broker.process.repeated import Repeated
 from nebula.broker.process.signals import stop
 from nebula.broker.replicas.environment import CONTROLLER, ReplicaEnvironment
 from nebula.broker.replicas.host import ReplicaHost
+from nebula.broker.replicas.lanes import Lanes
 from nebula.broker.replicas.repair import Repairs
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.samples import ReplicaSamples
@@ -181,6 +182,10 @@ class NebulaNode(MultiService):
         )  # fmt: skip
         self.host = ReplicaHost(self.identity.me, environment, times, self._dead, self._gave_up, self.repairs)
         self.drain, self.replicas = self.host.drain, self.host.replicas
+        if s.lanes and getattr(self.reactor, "takes_lanes", False):
+            lanes = Lanes(self.replicas, self.drain, self.peers, data.log_syncs, self.wall_ms)
+            self.peers.lend_to(lanes)
+            self.reactor.wait_in(lanes)
 
     def _join(self) -> None:
         """The cluster, and what this node does as its member."""
@@ -197,6 +202,7 @@ class NebulaNode(MultiService):
             self.identity, self.view, self.replicas, self.peers, self.listeners, self.settings,
             clock=self.clock, reactor=self.reactor, rng=self.rng, serve=self.calls.serve, jobs=self._thread, trust=self.trust,
             rebalanced=self.observer.rebalanced, report=self._report, order=self._order, awaited=self._awaited, wall_ms=self.wall_ms,
+            lanes=self.peers.lanes,
         )  # fmt: skip
         self.coordinators, self.server, self.publisher = broker.groups, broker.server, broker.publisher
 

@@ -115,6 +115,8 @@ class NodeSettings:
     """Whether the cluster may be open beyond this machine: then whoever reaches the ports can read, change and erase everything."""
     client_tls: str = "auto"
     """Whether listeners without a certificate of their own show one of the cluster: auto (yes in a secured cluster) or off."""
+    lanes: bool = True
+    """Whether the kernel in C carries out everyday publishes while Python waits for events. Without that they cost more."""
     auto_create: bool = True
     """Whether publishing to a topic that does not exist creates it (Kafka's auto.create.topics.enable). Where clients must log in, it
     does so only if this is set to true."""
@@ -337,7 +339,7 @@ def _settings(merged: dict[str, Any]) -> NodeSettings:
         principals(_text(merged["super_users"], "super_users"))
     if merged.setdefault("client_tls", "auto") not in ("auto", "off"):
         raise StartRefused(f"NEB-1206 client_tls: {merged['client_tls']!r} is not auto or off")
-    for name, usual in (("auto_create", True), ("console_values", True), ("insecure", False)):
+    for name, usual in (("auto_create", True), ("console_values", True), ("insecure", False), ("lanes", True)):
         word = str(merged.get(name, usual)).lower()
         if word not in WORDS:
             raise StartRefused(f"NEB-1206 {name}: {merged[name]!r} is neither true nor false")

@@ -4,7 +4,7 @@ It exists twice, and both do exactly the same: in C, and in Python for machines 
 NEBULA_KERNEL=c or NEBULA_KERNEL=py decides which of them runs; without it the one in C does, if it is there.
 
 - `reference`: all functions in Python. Their docstrings hold for both.
-- `_kernel`: all functions in C (`_kernel.c`).
+- `_kernel`: all functions in C (`_kernel.c`), and the lanes (`lanes.c`, `wait.c`). Their reference is the node without them.
 - `builder`: compiles the C when Nebula is installed. After a change of it, `python nebula/kernel/builder.py` does.
 
 A new function is written in both, and named at the end of this module. `tests/kernel` compares the two.
@@ -48,7 +48,8 @@ _functions, REASON = _choose(os.environ.get("NEBULA_KERNEL", ""))
 LANGUAGE = "Python" if _functions is reference else "C"
 """The language of the kernel that runs. `REASON` says why it is that one."""
 
-follow, remember, take, take_all = _functions.follow, _functions.remember, _functions.take, _functions.take_all
-receive, answer = _functions.receive, _functions.answer
 columns, json_lines = getattr(_functions, "columns", None), getattr(_functions, "json_lines", None)
 """These two fill the buffers of Arrow (`columns.h`). Without the kernel in C they are None, and `nebula/tables/batches.py` stands in."""
+follow, remember, take = _functions.follow, _functions.remember, _functions.take
+IN_C: Any = None if _functions is reference else _functions
+"""For the lanes, which exist only in C."""

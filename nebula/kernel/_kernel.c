@@ -1,10 +1,10 @@
 /* The kernel in C: the same functions as in `reference.py`, whose docstrings say what they do.
 
    Bytes go in, and numbers and bytes come out. No pointer outlives a call. Each length is compared with the bytes that are there before
-   anything is read. Only the functions for sockets do I/O, and they do nothing else. */
+   anything is read. Nothing here does I/O. `lanes.c` and `wait.c` are compiled as parts of this file. */
 #include "stable_abi.h"
 
-enum { HEADER_SIZE = 61, LENGTH_FROM = 12, CRC_FROM = 21, LOG_APPEND_TIME = 0x08, TRANSACTIONAL = 0x10, CONTROL = 0x20, HORIZON = 0x40 };
+enum { HEADER_SIZE = 61, LENGTH_FROM = 12, CRC_FROM = 21, CODEC = 0x07, LOG_APPEND_TIME = 0x08, TRANSACTIONAL = 0x10, CONTROL = 0x20, HORIZON = 0x40 };
 
 /* Loads of a known size are one instruction each. A loop over bytes stays a loop in -O2, and the checksum would take eighteen times as long. */
 #if __BYTE_ORDER__ == __ORDER_LITTLE_ENDIAN__
@@ -137,6 +137,18 @@ static uint32_t crc32c(const uint8_t *p, size_t n) { return ~crc(~0u, p, n); }
 
 /* ── batches in a log ── */
 
+/* Is it a whole batch with records and the right checksum, that continues a log there? So many bytes are `left`. */
+static int is_next(const uint8_t *h, int64_t left, int64_t offset, int64_t term) {
+    int64_t size = left < HEADER_SIZE ? 0 : (int64_t)(int32_t)big_endian(h + 8, 4) + LENGTH_FROM;
+    return size >= HEADER_SIZE && size <= left && (int64_t)big_endian(h, 8) == offset && (int32_t)big_endian(h + 12, 4) == term
+        && h[16] == 2 && !(h[22] & CONTROL) && (int32_t)big_endian(h + 23, 4) >= 0 && crc32c(h + CRC_FROM, size - CRC_FROM) == big_endian(h + 17, 4);
+}
+
+static int64_t newest_of(const uint8_t *h) {
+    int64_t first_ms = big_endian(h + 27, 8), last_ms = big_endian(h + 35, 8);
+    return last_ms < first_ms && !(h[22] & (LOG_APPEND_TIME | HORIZON)) ? first_ms : last_ms;
+}
+
 static PyObject *follow(PyObject *self, PyObject *const *args, Py_ssize_t given) {
     (void)self;
     if (given != 4) return PyErr_Format(PyExc_TypeError, "follow() takes 4 arguments, not %zd", given);
@@ -150,16 +162,12 @@ static PyObject *follow(PyObject *self, PyObject *const *args, Py_ssize_t given)
     while (marks && run.len - at >= HEADER_SIZE) {
         const uint8_t *h = bytes + at;
         int64_t size = (int64_t)(int32_t)big_endian(h + 8, 4) + LENGTH_FROM, delta = (int32_t)big_endian(h + 23, 4);
-        int attributes = (int)big_endian(h + 21, 2);
-        if (size < HEADER_SIZE || size > run.len - at || (int64_t)big_endian(h, 8) != offset || (int32_t)big_endian(h + 12, 4) != term
-            || h[16] != 2 || attributes & (CONTROL | TRANSACTIONAL) || delta < 0 || crc32c(h + CRC_FROM, size - CRC_FROM) != big_endian(h + 17, 4)) break;
+        if (h[22] & TRANSACTIONAL || !is_next(h, run.len - at, offset, term)) break;
         if (at >= due) {
             if (append(marks, Py_BuildValue("(nLL)", at, (long long)offset, (long long)newest))) { Py_DecRef(marks); marks = NULL; break; }
             due = at + every;
         }
-        int64_t first_ms = big_endian(h + 27, 8), last_ms = big_endian(h + 35, 8);
-        if (last_ms < first_ms && !(attributes & (LOG_APPEND_TIME | HORIZON))) last_ms = first_ms;
-        if (last_ms > newest) newest = last_ms;
+        if (newest_of(h) > newest) newest = newest_of(h);
         numbered += (int64_t)big_endian(h + 43, 8) >= 0;
         offset += delta + 1, last = at, at += size, count++;
     }
@@ -181,8 +189,8 @@ static PyObject *known_row(PyObject *producers, PyObject *number, char **bytes, 
     return row;
 }
 
-/* Note a stamped batch. Returns by how many bytes the rows have grown; with an exception it may be anything. */
-static int64_t note(PyObject *producers, const uint8_t *h) {
+/* Note a stamped batch, perhaps one of an open transaction. Returns by how many bytes the rows have grown; with an exception it may be anything. */
+static int64_t note(PyObject *producers, const uint8_t *h, int in_transaction) {
     int64_t last_ms = big_endian(h + 35, 8), end = big_endian(h, 8) + (int32_t)big_endian(h + 23, 4) + 1;
     int epoch = (int16_t)big_endian(h + 51, 2);
     uint32_t first = (uint32_t)big_endian(h + 53, 4), delta = (uint32_t)big_endian(h + 23, 4);
@@ -201,7 +209,8 @@ static int64_t note(PyObject *producers, const uint8_t *h) {
         char *start; Py_ssize_t whole;
         PyBytes_AsStringAndSize(row, &start, &whole);
         uint8_t *out = (uint8_t *)start;
-        memcpy(out, h + 43, 8); memcpy(out + 8, h + 51, 2); put(out + 10, last_ms, 8); out[18] = (uint8_t)(older / BATCH + 1);
+        memcpy(out, h + 43, 8); memcpy(out + 8, h + 51, 2); put(out + 10, last_ms, 8);
+        out[18] = (uint8_t)((older / BATCH + 1) | (in_transaction ? IN_TRANSACTION : 0));
         if (older) memcpy(out + PRODUCER, had + size - older, older);
         out += PRODUCER + older;
         put(out, first, 4); put(out + 4, (first + delta) & 0x7fffffffu, 4); put(out + 8, end, 8); memcpy(out + 16, h + 12, 4);
@@ -223,7 +232,7 @@ static PyObject *remember(PyObject *self, PyObject *const *args, Py_ssize_t give
         const uint8_t *h = bytes + at;
         int64_t size = run.len - at < HEADER_SIZE ? 0 : (int64_t)(int32_t)big_endian(h + 8, 4) + LENGTH_FROM;
         if (size < HEADER_SIZE || size > run.len - at) { PyErr_Format(PyExc_ValueError, "remember(): no whole batch at %zd", at); break; }
-        if ((int64_t)big_endian(h + 43, 8) >= 0 && !(h[22] & CONTROL)) grown += note(args[1], h);
+        if ((int64_t)big_endian(h + 43, 8) >= 0 && !(h[22] & CONTROL)) grown += note(args[1], h, 0);
         at += size;
     }
     PyBuffer_Release(&run);
@@ -234,11 +243,16 @@ static PyObject *remember(PyObject *self, PyObject *const *args, Py_ssize_t give
 
 enum { LOWEST = 7, FLEXIBLE = 9, BY_ID = 13, HIGHEST = 13, MOST_BATCHES = 64, MAX_RECORDS = 1 << 17, PER_BYTE = 4, RUNS = 128 };
 
-/* An open run of a partition, as it was read from its Python object. */
-typedef struct { PyObject *object, *data, *producers; int64_t offset, term, log_start, room, most_bytes, oldest_ms, latest_ms, grown; } Run;
+/* An open run of a partition, as it was read from its Python object; or what a lane takes, which may be for records with keys only. */
+typedef struct {
+    PyObject *object, *data, *producers; int64_t offset, term, log_start, room, most_bytes, oldest_ms, latest_ms, grown; int keyed;
+} Run;
 typedef struct { int32_t index; Run *run; const uint8_t *batch; Py_ssize_t size; int64_t base; } Row;
 typedef struct { const uint8_t *name; Py_ssize_t size; int rows; } Topic;
-typedef struct { int version, topics, rows; const uint8_t *correlation_id; Topic topic[MOST_BATCHES]; Row row[MOST_BATCHES]; } Request;
+/* `who` is its bytes from the client id to the transactional id, and `transaction` the length of that: -1 if it has none. */
+typedef struct {
+    int version, topics, rows; const uint8_t *correlation_id, *who; int64_t who_size, transaction; Topic topic[MOST_BATCHES]; Row row[MOST_BATCHES];
+} Request;
 
 static const char *const names[] = {"data", "producers", "offset", "term", "log_start", "room", "most_bytes", "oldest_ms", "latest_ms", "grown"};
 enum { DATA, PRODUCERS, OFFSET, TERM, LOG_START, ROOM, MOST_BYTES, OLDEST_MS, LATEST_MS, GROWN, NAMES };
@@ -272,7 +286,7 @@ static int write_back(Runs *runs) {
     return failed;
 }
 
-static Run *run_of(Runs *runs, PyObject *object) {
+static Run *read_run(Runs *runs, PyObject *object) {
     for (int i = runs->count - 1; i >= 0; i--)
         if (runs->run[i].object == object) return &runs->run[i];
     PyObject *data = PyObject_GetAttr(object, interned[DATA]), *producers = PyObject_GetAttr(object, interned[PRODUCERS]);
@@ -280,7 +294,7 @@ static Run *run_of(Runs *runs, PyObject *object) {
         PyErr_Format(PyExc_TypeError, "the data of a run must be a bytearray");
     Run run = {
         object, data, producers, number_of(object, OFFSET), number_of(object, TERM), number_of(object, LOG_START),
-        number_of(object, ROOM), number_of(object, MOST_BYTES), number_of(object, OLDEST_MS), number_of(object, LATEST_MS), number_of(object, GROWN),
+        number_of(object, ROOM), number_of(object, MOST_BYTES), number_of(object, OLDEST_MS), number_of(object, LATEST_MS), number_of(object, GROWN), 0,
     };
     if (PyErr_Occurred()) {
         if (data) Py_DecRef(data);
@@ -289,6 +303,12 @@ static Run *run_of(Runs *runs, PyObject *object) {
     }
     runs->run[runs->count] = run;
     return &runs->run[runs->count++];
+}
+
+/* The run that is open there and not full. */
+static Run *run_of(void *runs, PyObject *object) {
+    Run *run = read_run(runs, object);
+    return run && PyByteArray_Size(run->data) <= run->room ? run : NULL;
 }
 
 /* What is left of a frame. A read behind its end yields 0, and `cut` is set. */
@@ -318,26 +338,66 @@ static const uint8_t *skip(Frame *frame, int64_t bytes) {
     return frame->at - bytes;
 }
 
+static const char *row_of_producer(PyObject *producers, const uint8_t *h, Py_ssize_t *size) {
+    PyObject *number = PyLong_FromLongLong((long long)big_endian(h + 43, 8));
+    char *had;
+    PyObject *known = number ? known_row(producers, number, &had, size) : NULL;
+    if (number) Py_DecRef(number);
+    return known ? had : NULL;
+}
+
+/* Has the producer of a batch a transaction open in the batch's epoch? The first batch of a transaction is not everyday. */
+static int is_in_transaction(PyObject *producers, const uint8_t *h) {
+    Py_ssize_t size;
+    const char *had = (int64_t)big_endian(h + 43, 8) >= 0 ? row_of_producer(producers, h, &size) : NULL;
+    return had && had[PRODUCER - 1] & IN_TRANSACTION && !memcmp(had + 8, h + 51, 2);
+}
+
 /* Does a batch come right behind the last one of its producer? An unknown producer may begin anywhere. */
 static int continues(PyObject *producers, const uint8_t *h) {
-    PyObject *number = PyLong_FromLongLong((long long)big_endian(h + 43, 8));
-    char *had; Py_ssize_t size;
-    PyObject *known = number ? known_row(producers, number, &had, &size) : NULL;
-    if (number) Py_DecRef(number);
-    if (!known) return !PyErr_Occurred();
-    if (had[PRODUCER - 1] & IN_TRANSACTION) return 0;
+    Py_ssize_t size;
+    const char *had = row_of_producer(producers, h, &size);
+    if (!had) return !PyErr_Occurred();
+    if (had[PRODUCER - 1] & IN_TRANSACTION && !(h[22] & TRANSACTIONAL)) return 0;
     int before = (int16_t)big_endian((uint8_t *)had + 8, 2), epoch = (int16_t)big_endian(h + 51, 2);
     uint32_t first = (uint32_t)big_endian(h + 53, 4), last = (uint32_t)big_endian((uint8_t *)had + size - BATCH + 4, 4);
     return epoch != before ? epoch > before && first == 0 : first == ((last + 1) & 0x7fffffffu);
 }
 
-static int is_plain(const Run *run, const uint8_t *h, int64_t size) {
+/* A number of a record; wider ones than 35 bits count as cut. */
+static int64_t zigzag(Frame *frame) {
+    int64_t number = count_of(frame, 1) + 1;
+    frame->cut |= number < 0;
+    return number & 1 ? -(number >> 1) - 1 : number >> 1;
+}
+
+/* Has each record of a batch a key, and a time that the run takes, and has the header the largest? (nebula/cluster/validation.py) */
+static int is_keyed(const Run *run, const uint8_t *h, int64_t size) {
+    Frame records = {h + HEADER_SIZE, h + size, 0};
+    int64_t first_ms = big_endian(h + 27, 8), span = (int64_t)(big_endian(h + 35, 8) - (uint64_t)first_ms), largest = -1;
+    if (h[22] & CODEC || first_ms < 0) return 0;
+    for (int32_t count = (int32_t)big_endian(h + 57, 4); count > 0; count--) {
+        int64_t length = zigzag(&records);
+        Frame record = {skip(&records, length), NULL, 0};
+        record.end = records.at;
+        next(&record, 1);
+        int64_t delta = zigzag(&record);
+        zigzag(&record);
+        if (zigzag(&record) < 0 || records.cut || record.cut || delta > span || first_ms + delta < 0 || first_ms + delta < run->oldest_ms) return 0;
+        if (delta > largest) largest = delta;
+    }
+    return records.at == records.end && largest == span;
+}
+
+static int is_plain(const Run *run, const uint8_t *h, int64_t size, int has_transaction) {
     int64_t delta = (int32_t)big_endian(h + 23, 4), first_ms = big_endian(h + 27, 8), last_ms = big_endian(h + 35, 8);
-    return !big_endian(h, 8) && (int64_t)(int32_t)big_endian(h + 8, 4) == size - LENGTH_FROM && h[16] == 2 && big_endian(h + 21, 2) <= 4
+    return !big_endian(h, 8) && (int64_t)(int32_t)big_endian(h + 8, 4) == size - LENGTH_FROM && h[16] == 2
+        && (big_endian(h + 21, 2) & ~(uint64_t)TRANSACTIONAL) <= 4
+        && (!(h[22] & TRANSACTIONAL) || (has_transaction && is_in_transaction(run->producers, h)))
         && delta >= 0 && delta < MAX_RECORDS && delta < PER_BYTE * size && (int32_t)big_endian(h + 57, 4) == delta + 1
         && last_ms >= 0 && run->oldest_ms <= first_ms && first_ms <= last_ms && last_ms <= run->latest_ms
         && ((int64_t)big_endian(h + 43, 8) < 0 || (!(h[53] & 0x80) && continues(run->producers, h)))
-        && crc32c(h + CRC_FROM, size - CRC_FROM) == big_endian(h + 17, 4);
+        && crc32c(h + CRC_FROM, size - CRC_FROM) == big_endian(h + 17, 4) && (!run->keyed || is_keyed(run, h, size));
 }
 
 /* For a new object that nobody else has. */
@@ -346,19 +406,31 @@ static void zero_first(PyObject *bytes) {
     if (!PyBytes_AsStringAndSize(bytes, &start, &size)) *start = 0;
 }
 
-/* Read one request. Returns 1 if it is an everyday publish, and 0 if not: `missing` says so if a partition without an open run is why. */
-static int read_request(Frame *frame, PyObject *topics, Runs *runs, Request *request, PyObject **missing) {
+/* Read a request up to its topics. Returns 1 if it is a publish that expects an answer. */
+static int read_head(Frame *frame, Request *request) {
     if (next(frame, 2) || frame->cut) return 0;
     int version = request->version = (int16_t)next(frame, 2), compact = version >= FLEXIBLE;
     if (version < LOWEST || version > HIGHEST) return 0;
-    request->correlation_id = skip(frame, 4);
+    request->correlation_id = skip(frame, 4), request->who = frame->at;
     int client = (int16_t)next(frame, 2);
     skip(frame, client > 0 ? client : 0);
-    if (next(frame, 2) != (compact ? 0 : 0xffff)) return 0;  /* no tags and no transaction; or only the latter */
+    if (compact && next(frame, 1)) return 0;  /* tags */
+    const uint8_t *before = frame->at;
+    request->transaction = compact ? count_of(frame, 1) : (int16_t)next(frame, 2);
+    if (request->transaction < -1 || (compact && request->transaction < 0 && frame->at - before != 1)) return 0;
+    skip(frame, request->transaction > 0 ? request->transaction : 0);
+    request->who_size = frame->at - request->who;
     int acks = (int16_t)next(frame, 2);
     skip(frame, 4);
+    return !frame->cut && (acks == 1 || acks == -1);
+}
+
+/* Read the rest. Returns 1 if all of it is everyday, and 0 if not: `missing` says so if a partition without a run is why. `topics` has
+   for each partition what `find` makes a run of. */
+static int read_rows(Frame *frame, PyObject *topics, Run *(*find)(void *, PyObject *), void *where, Request *request, PyObject **missing) {
+    int version = request->version, compact = version >= FLEXIBLE;
     int64_t count = count_of(frame, compact);
-    if (frame->cut || (acks != 1 && acks != -1) || count < 1) return 0;
+    if (frame->cut || count < 1) return 0;
     request->topics = request->rows = 0;
     for (; count; count--) {
         int64_t size = version >= BY_ID ? 16 : compact ? count_of(frame, 1) : (int16_t)next(frame, 2);
@@ -376,13 +448,13 @@ static int read_request(Frame *frame, PyObject *topics, Runs *runs, Request *req
             PyObject *partition = open ? PyLong_FromLongLong(index) : NULL;
             PyObject *object = partition ? PyDict_GetItemWithError(open, partition) : NULL;
             if (partition) Py_DecRef(partition);
-            Run *run = object ? run_of(runs, object) : NULL;
+            Run *run = object ? find(where, object) : NULL;
             if (PyErr_Occurred()) break;
-            if (!run || PyByteArray_Size(run->data) > run->room) { *missing = Py_BuildValue("(Oi)", key, index); break; }
+            if (!run) { *missing = Py_BuildValue("(Oi)", key, index); break; }
             int64_t bytes = count_of(frame, compact);
             if (frame->cut || bytes < HEADER_SIZE || bytes > run->most_bytes) break;
             const uint8_t *batch = skip(frame, bytes);
-            if (frame->cut || (compact && next(frame, 1)) || frame->cut || !is_plain(run, batch, bytes)) break;
+            if (frame->cut || (compact && next(frame, 1)) || frame->cut || !is_plain(run, batch, bytes, request->transaction > 0)) break;
             int twice = 0;
             for (int i = 0; i < request->rows; i++) twice |= request->row[i].run == run;
             if (twice) break;
@@ -443,17 +515,22 @@ static uint8_t *grow(PyObject *array, Py_ssize_t bytes) {
     return PyByteArray_Resize(array, have + bytes) ? NULL : (uint8_t *)PyByteArray_AsString(array) + have;
 }
 
+/* Give the batch of a row, which lies at `batch`, the next offsets of its run. */
+static void stamp(Row *row, uint8_t *batch) {
+    Run *run = row->run;
+    put(batch, run->offset, 8), put(batch + 12, run->term, 4);
+    row->base = run->offset;
+    run->offset += (int32_t)big_endian(batch + 23, 4) + 1;
+    if ((int64_t)big_endian(batch + 43, 8) >= 0) run->grown += note(run->producers, batch, batch[22] & TRANSACTIONAL);
+}
+
 /* Put the batches of a request into their runs. Returns 0, or 1 with an exception. */
 static int carry_out(Request *request) {
     for (Row *row = request->row; row < request->row + request->rows; row++) {
-        Run *run = row->run;
-        uint8_t *to = grow(run->data, row->size);
+        uint8_t *to = grow(row->run->data, row->size);
         if (!to) return 1;
         memcpy(to, row->batch, row->size);
-        put(to, run->offset, 8), put(to + 12, run->term, 4);
-        row->base = run->offset;
-        run->offset += (int32_t)big_endian(to + 23, 4) + 1;
-        if ((int64_t)big_endian(to + 43, 8) >= 0) run->grown += note(run->producers, to);
+        stamp(row, to);
         if (PyErr_Occurred()) return 1;
     }
     return 0;
@@ -509,8 +586,9 @@ static int64_t take_some(Taken *taken, const uint8_t *bytes, int64_t at, int64_t
         if (start >= stop || stop > end) break;
         if (taken->runs.count + MOST_BATCHES > RUNS && write_back(&taken->runs)) break;
         Frame frame = {bytes + start, bytes + stop, 0};
-        if (!read_request(&frame, topics, &taken->runs, &taken->request, &taken->missing) || carry_out(&taken->request)
-            || add_answer(&taken->answers, list, &taken->request)) break;
+        Request *request = &taken->request;
+        if (!read_head(&frame, request) || request->transaction >= 0 || !read_rows(&frame, topics, run_of, &taken->runs, request, &taken->missing)
+            || carry_out(request) || add_answer(&taken->answers, list, request)) break;
         at = stop;
     }
     return at;
@@ -552,105 +630,8 @@ static PyObject *take(PyObject *self, PyObject *const *args, Py_ssize_t given) {
     return Py_BuildValue("(LNN)", (long long)at, list, or_none(taken.missing));
 }
 
-static PyObject *take_all(PyObject *self, PyObject *const *args, Py_ssize_t given) {
-    (void)self;
-    if (given != 6) return PyErr_Format(PyExc_TypeError, "take_all() takes 6 arguments, not %zd", given);
-    int64_t number = PyLong_AsLongLong(args[1]), at = PyLong_AsLongLong(args[2]);
-    Py_ssize_t count = PyList_Size(args[3]);
-    Py_buffer data;
-    if (PyErr_Occurred()) return NULL;
-    if (PyList_Size(args[4]) != count || PyList_Size(args[5]) != count || number < 0 || at < 0)
-        return PyErr_Occurred() ? NULL : PyErr_Format(PyExc_ValueError, "take_all(): lists that do not fit");
-    if (PyObject_GetBuffer(args[0], &data, PyBUF_SIMPLE)) return NULL;
-    PyObject *found = PyList_New(0), *list = NULL;
-    Taken taken;
-    taken.runs.count = 0, taken.answers.count = 0, taken.missing = NULL;
-    for (int64_t end; found && number < count && !taken.missing && !PyErr_Occurred(); number++, at = end) {
-        end = PyLong_AsLongLong(PyList_GetItem(args[3], number));
-        int64_t most = PyLong_AsLongLong(PyList_GetItem(args[4], number));
-        if (PyErr_Occurred()) break;
-        if (end < at || end > data.len) { PyErr_Format(PyExc_ValueError, "take_all(): places outside of the data"); break; }
-        if (!(list = PyList_New(0))) break;
-        int64_t rest = take_some(&taken, data.buf, at, end, 0, most, PyList_GetItem(args[5], number), list);
-        if (PyErr_Occurred() || hand_over(&taken.answers, list)) break;
-        if (append(found, Py_BuildValue("(LO)", (long long)rest, list))) break;
-        Py_DecRef(list), list = NULL;
-    }
-    PyBuffer_Release(&data);
-    int failed = finish(&taken, list);
-    if (list) Py_DecRef(list);
-    if (failed || !found) {
-        if (found) Py_DecRef(found);
-        return NULL;
-    }
-    return Py_BuildValue("(NN)", found, or_none(taken.missing));
-}
-
-/* ── sockets ── */
-
-/* A thin shell around the system's calls: so many sockets for each time that Python's lock is let go. None is remembered. */
-enum { TOGETHER = 128, MOST_RECEIVED = 64 << 10 };
-extern Py_ssize_t recv(int, void *, size_t, int);
-extern Py_ssize_t send(int, const void *, size_t, int);
-
-static PyObject *receive(PyObject *self, PyObject *const *args, Py_ssize_t given) {
-    (void)self;
-    if (given != 2) return PyErr_Format(PyExc_TypeError, "receive() takes 2 arguments, not %zd", given);
-    Py_ssize_t count = PyList_Size(args[0]), at = 0, received[TOGETHER];
-    int descriptors[TOGETHER];
-    Py_buffer block;
-    if (count < 0 || PyObject_GetBuffer(args[1], &block, PyBUF_WRITABLE)) return NULL;
-    PyObject *sizes = PyList_New(0);
-    for (Py_ssize_t first = 0; sizes && first < count && block.len - at >= MOST_RECEIVED; first += TOGETHER) {
-        int some = (int)(count - first < TOGETHER ? count - first : TOGETHER), done = 0;
-        for (int i = 0; i < some; i++) descriptors[i] = (int)PyLong_AsLongLong(PyList_GetItem(args[0], first + i));
-        if (PyErr_Occurred()) break;
-        PyThreadState *thread = PyEval_SaveThread();
-        for (; done < some && block.len - at >= MOST_RECEIVED; done++) {
-            received[done] = recv(descriptors[done], (uint8_t *)block.buf + at, MOST_RECEIVED, 0);
-            if (received[done] > 0) at += received[done];
-        }
-        PyEval_RestoreThread(thread);
-        for (int i = 0; i < done; i++)
-            if (append(sizes, PyLong_FromLongLong(received[i]))) break;
-        if (PyErr_Occurred()) break;
-    }
-    PyBuffer_Release(&block);
-    if (!sizes || !PyErr_Occurred()) return sizes;
-    Py_DecRef(sizes);
-    return NULL;
-}
-
-static PyObject *answer(PyObject *self, PyObject *const *args, Py_ssize_t given) {
-    (void)self;
-    if (given != 2) return PyErr_Format(PyExc_TypeError, "answer() takes 2 arguments, not %zd", given);
-    Py_ssize_t count = PyList_Size(args[0]), sent[TOGETHER];
-    int descriptors[TOGETHER];
-    Py_buffer frames[TOGETHER];
-    if (count < 0 || (PyList_Size(args[1]) != count && !PyErr_Occurred()))
-        return PyErr_Occurred() ? NULL : PyErr_Format(PyExc_ValueError, "answer(): lists that do not fit");
-    PyObject *sizes = PyErr_Occurred() ? NULL : PyList_New(0);
-    for (Py_ssize_t first = 0; sizes && first < count; first += TOGETHER) {
-        int some = (int)(count - first < TOGETHER ? count - first : TOGETHER), held = 0;
-        for (; held < some; held++) {
-            descriptors[held] = (int)PyLong_AsLongLong(PyList_GetItem(args[0], first + held));
-            if (PyErr_Occurred() || PyObject_GetBuffer(PyList_GetItem(args[1], first + held), &frames[held], PyBUF_SIMPLE)) break;
-        }
-        if (held == some) {
-            PyThreadState *thread = PyEval_SaveThread();
-            for (int i = 0; i < some; i++) sent[i] = send(descriptors[i], frames[i].buf, frames[i].len, 0);
-            PyEval_RestoreThread(thread);
-        }
-        for (int i = 0; i < held; i++) PyBuffer_Release(&frames[i]);
-        for (int i = 0; held == some && i < some; i++)
-            if (append(sizes, PyLong_FromLongLong(sent[i]))) break;
-        if (PyErr_Occurred()) break;
-    }
-    if (!sizes || !PyErr_Occurred()) return sizes;
-    Py_DecRef(sizes);
-    return NULL;
-}
-
+#include "lanes.c"
+#include "wait.c"
 #include "columns.h"
 
 /* ── the module ── */
@@ -668,7 +649,13 @@ static int begin(PyObject *module) {
 #define FUNCTION(name) {#name, (PyCFunction)(void *)name, METH_FASTCALL, NULL}
 static PyMethodDef functions[] = {
     FUNCTION(columns), FUNCTION(json_lines),
-    FUNCTION(answer), FUNCTION(follow), FUNCTION(receive), FUNCTION(remember), FUNCTION(take), FUNCTION(take_all), {NULL, NULL, 0, NULL},
+    FUNCTION(follow), FUNCTION(remember), FUNCTION(take),
+    FUNCTION(new_lanes), FUNCTION(lend), FUNCTION(recall), FUNCTION(tell), FUNCTION(watch), FUNCTION(set_free), FUNCTION(publishes),
+    FUNCTION(release), FUNCTION(play),
+#ifdef HAS_WAIT
+    FUNCTION(wait_for_python), FUNCTION(use_tls),
+#endif
+    {NULL, NULL, 0, NULL},
 };
 static PyModuleDef_Slot slots[] = {{Py_mod_exec, (void *)begin}, {0, NULL}};
 static PyModuleDef module = {PyModuleDef_HEAD_INIT, "_kernel", NULL, 0, functions, slots, NULL, NULL, NULL};

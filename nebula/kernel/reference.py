@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import os
 import struct
-from collections.abc import Sequence
 from typing import Protocol
 
 from crc32c import crc32c
@@ -197,29 +195,6 @@ def take(
     return at, answers, None
 
 
-def take_all(
-    data: Buffer, number: int, at: int, ends: list[int], most: list[int], topics: list[Topics]
-) -> tuple[list[tuple[int, list[Answers]]], tuple[bytes, int] | None]:
-    """Take the everyday publishes of several connections, whose bytes stand one behind the other in `data`: those of each up to its place
-    in `ends`. It begins with connection `number`, whose bytes begin at `at`. `most` and `topics` have what `take` gets, for each.
-
-    Returns for each connection where the rest of its bytes begins, and the answers. If a partition has no open run, it stops there, and
-    returns which one: the last row is that of a connection which is to go on.
-    """
-    if not len(ends) == len(most) == len(topics) or number < 0 or at < 0:
-        raise ValueError("take_all(): lists that do not fit")
-    found = []
-    for end, each, runs in zip(ends[number:], most[number:], topics[number:], strict=True):
-        if end < at:
-            raise ValueError("take_all(): places outside of the data")
-        rest, answers, missing = take(data, at, end, False, each, runs)
-        found.append((rest, answers))
-        if missing is not None:
-            return found, missing
-        at = end
-    return found, None
-
-
 def _same_kind(answers: Answers, runs: tuple[RunFields, ...], version: int, headers: bytes) -> bool:
     """Are these the answers to requests of the same producer and version, and for the same partitions?"""
     same = answers[2] == runs and answers[3] == version
@@ -387,41 +362,3 @@ def _add(run: RunFields, batch: memoryview, header: tuple[int, ...]) -> Offset:
     if producer >= 0:
         run.grown += note(run.producers, producer, epoch, first, delta, last_ms, end, run.term)
     return base
-
-
-# ── sockets ─────────────────────────────────────────────────────────────────────────────────────────────────────────
-
-MOST_RECEIVED = 64 << 10
-"""Bytes that are read of a socket in one go."""
-
-
-def receive(descriptors: list[int], block: bytearray) -> list[int]:
-    """Read each of these sockets once into `block`, one behind the other, until it has no room for `MOST_RECEIVED` bytes more.
-
-    Returns how many bytes came of each that was read: 0 if its other side sends no more, and -1 if there was nothing, or an error.
-    """
-    sizes: list[int] = []
-    at, view = 0, memoryview(block)
-    for descriptor in descriptors:
-        if len(block) - at < MOST_RECEIVED:
-            break
-        try:
-            size = os.readv(descriptor, [view[at : at + MOST_RECEIVED]])
-        except OSError:
-            size = -1
-        sizes.append(size)
-        at += max(0, size)
-    return sizes
-
-
-def answer(descriptors: list[int], frames: Sequence[Buffer]) -> list[int]:
-    """Send each of these sockets its bytes. Returns how many each has taken: -1 if none, because it is full or broken."""
-    if len(descriptors) != len(frames):
-        raise ValueError("answer(): lists that do not fit")
-    sizes = []
-    for descriptor, each in zip(descriptors, frames, strict=True):
-        try:
-            sizes.append(os.write(descriptor, each))
-        except OSError:
-            sizes.append(-1)
-    return sizes

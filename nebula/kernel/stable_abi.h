@@ -14,6 +14,7 @@
 /* Nothing else is needed, not even the headers of a C library: compilers know these themselves, and Python has them loaded. */
 #define memcmp __builtin_memcmp
 #define memcpy __builtin_memcpy
+#define memmove __builtin_memmove
 #define memset __builtin_memset
 
 typedef ptrdiff_t Py_ssize_t;
@@ -72,6 +73,13 @@ extern int PyDict_SetItem(PyObject *, PyObject *, PyObject *);
 extern int PyDict_DelItem(PyObject *, PyObject *);
 extern long long PyLong_AsLongLong(PyObject *);
 extern PyObject *Py_BuildValue(const char *, ...);
+extern PyObject *PyTuple_GetItem(PyObject *, Py_ssize_t);
+extern int PyDict_Next(PyObject *, Py_ssize_t *, PyObject **, PyObject **);
+extern PyObject *PyIter_Next(PyObject *);
+extern PyObject *PyObject_CallMethod(PyObject *, const char *, const char *, ...);
+extern PyObject *PyCapsule_New(void *, const char *, void (*)(PyObject *));
+extern void *PyCapsule_GetPointer(PyObject *, const char *);
+extern _Noreturn void Py_FatalError(const char *);
 extern PyThreadState *PyEval_SaveThread(void);
 extern void PyEval_RestoreThread(PyThreadState *);
 extern PyObject *PyErr_Occurred(void);

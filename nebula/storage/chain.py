@@ -172,7 +172,29 @@ class Chain:
             segment.end, segment.size = entry.end, last + len(entry.data)
         at = followed.last if followed is not None else 0
         segment.last = LastBatch(last + at, int.from_bytes(entries[-1].data[at + 17 : at + 21], "big"))
-        self.appended += segment.size - before
+        self._appended(segment, segment.size - before)
+
+    def grew(
+        self, end: Position, nbytes: int, newest_ms: int, last: LastBatch, marks: Sequence[tuple[int, Offset, int]],
+        syncs: int, durable: bool,
+    ) -> None:  # fmt: skip
+        """A lane has written batches with records behind the last segment's end, and synced it so often. `durable`: after the last one."""
+        segment, (file, index) = self.rows[-1], self.active
+        for at, offset, newest in marks:
+            index.add(Position(end.term, offset), at, newest)
+        segment.end, segment.size, segment.newest_ms, segment.last = end, segment.size + nbytes, newest_ms, last
+        self._syncs += syncs
+        if not durable:
+            self._unsynced.wrote(file)
+        self._appended(segment, nbytes)
+
+    @property
+    def is_handed_out(self) -> bool:
+        """Was a sync requested for all that was written or named?"""
+        return self._unsynced.is_empty
+
+    def _appended(self, segment: Segment, nbytes: int) -> None:
+        self.appended += nbytes
         if self._reserve is not None and self._reserve.worthwhile and self._is_filled(segment):
             self._reserve.want(self.segment_bytes, segment.size // max(1, self._syncs))
 
@@ -317,6 +339,10 @@ class Unsynced:
     def wrote(self, file: File) -> None:
         if not self._written or self._written[-1] is not file:
             self._written.append(file)
+
+    @property
+    def is_empty(self) -> bool:
+        return not (self._written or self._unnamed)
 
     def named(self) -> None:
         """A segment was given a name."""

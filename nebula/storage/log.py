@@ -161,6 +161,11 @@ class NebulaLog(Outlined):
     def segment_bytes(self, size: int) -> None:
         self._chain.segment_bytes = size
 
+    @property
+    def chain(self) -> Chain:
+        """For lanes, which write to the last segment themselves."""
+        return self._chain
+
     def rows(self) -> list[Segment]:
         """A row for each segment, oldest first. Do not change them. The last is the segment that is written to."""
         return list(self._chain.rows)

@@ -79,10 +79,21 @@ class FrameReader:
         """Has a frame arrived only in part?"""
         return bool(self._rest or self._put_off) or self._own is not None
 
-    @property
-    def shares(self) -> bool:
-        """May the next bytes come into memory that others use, too? Whoever has sent large frames gets buffers of his own."""
-        return self._first == FIRST and self._own is None and not self._rest and not self._put_off
+    def hand_over(self) -> bytes:
+        """Somebody else reads on. Returns the frame that has begun, with its length, and forgets it."""
+        size, begun = (self._put_off, self._rest) if self._own is None else (self._size, self._own[: self._got])
+        self._own, self._put_off, self._rest = None, 0, b""
+        return (LENGTH.pack(size) if size else b"") + begun
+
+    def take_up(self, begun: bytes) -> None:
+        """Read on behind somebody else, who has got this part of a frame whose length is allowed."""
+        size = LENGTH.unpack_from(begun)[0] if len(begun) >= 4 else 0
+        if size <= LARGE:
+            self._rest = begun
+            return
+        self._put_off, self._rest = size, begun[4:]
+        if self._admit is None or self._admit(size):
+            self.begin()
 
     @property
     def missing(self) -> int:
@@ -97,7 +108,7 @@ class FrameReader:
 
     def _allocate(self, size: int, begun: Buffer) -> None:
         """A buffer for a large frame of `size` bytes, of which `begun` has come."""
-        self._own = memoryview(bytearray(min(size, self._first)))
+        self._own = memoryview(bytearray(min(size, max(self._first, len(begun) + 1))))
         self._size, self._got = size, len(begun)
         self._own[: self._got] = begun
 

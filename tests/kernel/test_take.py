@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import random
 import struct
-from itertools import accumulate
 from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
@@ -25,26 +24,6 @@ def taken(kernel: Any, data: bytearray, seed: int, bare: bool = False, most: int
     return at, told, missing, [run.state() for run in rows.values()]
 
 
-def taken_of_all(kernel: Any, streams: list[bytearray], seed: int) -> tuple[Any, ...]:
-    """What a kernel takes of several connections. A connection's later bytes are not looked at if it meets a partition without a run."""
-    runs = open_runs(random.Random(seed))
-    rows = {id(run): run for partitions in runs.values() for run in partitions.values()}
-    ends = list(accumulate(map(len, streams)))
-    most = [seed % 3 + 1] * len(streams)
-    data, told, at, number = b"".join(streams), [], 0, 0
-    while number < len(streams):
-        found, missing = kernel.take_all(data, number, at, ends, most, [runs] * len(streams))
-        for at, answers in found:
-            each = [
-                (bytes(frames), count, [run.number for run in waited], *more)
-                for frames, count, waited, *more in answers
-            ]
-            told.append((number, at, each, missing))
-            at = ends[number]
-            number += 1
-    return told, [run.state() for run in rows.values()]
-
-
 class TakeTests(SynchronousTestCase):
     """Requests of all kinds."""
 
@@ -58,18 +37,6 @@ class TakeTests(SynchronousTestCase):
             at, answers, missing, _ = expected
             ends["missing" if missing else "all" if at == len(data) else "some" if answers else "none"] += 1
         self.assertGreater(min(ends.values()), 100, ends)
-
-    def test_several_connections(self) -> None:
-        """If this failed, a client's publishes would get lost among those of others, or the two kernels would not take the same."""
-        rng, in_c = random.Random(6), kernel_in_c()
-        for seed in range(150):
-            streams = [stream(rng) for _ in range(rng.choice((1, 3, 20)))]
-            expected = taken_of_all(reference, streams, seed)
-            self.assertEqual(taken_of_all(in_c, streams, seed), expected, seed)
-            self.assertEqual(len(expected[0]), len(streams))
-        for kernel in (reference, in_c):
-            for wrong in ((-1, 0, [4]), (0, -1, [4]), (0, 0, [5]), (0, 3, [2]), (0, 0, [4, 4])):
-                self.assertRaises(ValueError, kernel.take_all, b"1234", *wrong, [1], [{}])
 
     def test_what_is_taken(self) -> None:
         """If this failed, batches would get other offsets than their answers say, or answers that clients cannot read."""

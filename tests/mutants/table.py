@@ -12,18 +12,19 @@ from nebula.broker.coordinators.consumer_groups import GroupShard
 from nebula.broker.coordinators.shard import Shard
 from nebula.broker.coordinators.transaction_coordinators import MarkerSender, TransactionCoordinators
 from nebula.broker.disk.commit import GroupCommit
-from nebula.broker.kafka.answer_slots import RunAnswers, SharedAnswers
+from nebula.broker.kafka.answer_slots import RunAnswers
 from nebula.broker.kafka.apis.fetch import FetchAttempts, Sessions
-from nebula.broker.kafka.client_sockets import answer_all
 from nebula.broker.kafka.login.scram import ScramExchange
 from nebula.broker.kafka.partition_servers import PartitionServers
-from nebula.broker.kafka.produce_runs import owe_all
+from nebula.broker.kafka.server import ClientProtocol
 from nebula.broker.network import duplicate_names
 from nebula.broker.network.peers import Peers
+from nebula.broker.network.transport import FramedProtocol
 from nebula.broker.replicas.appends import Appends
 from nebula.broker.replicas.dormancy import Dormancy
 from nebula.broker.replicas.drain import Drain
 from nebula.broker.replicas.host import DoubtedLeaders
+from nebula.broker.replicas.lanes import Lanes
 from nebula.broker.replicas.presence import Presence
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replica_producers import ReplicaProducers
@@ -340,15 +341,21 @@ PRODUCERS = (
     Mutant("a request is answered when the first of its partitions is committed",
            RunAnswers.committed, "if not self._left:", "if not self.done:",
            (Test("broker.replicas.test_open_runs.OpenRunTests.test_one_of_two_partitions_is_lost"),)),
-    Mutant("clients that were read together are answered when the first of their partitions is committed",
-           SharedAnswers.committed, "self._left or self._apart", "self._apart",
-           (Test(f"{SOCKETS}.test_requests_for_two_partitions"),)),
-    Mutant("an answer goes to the descriptor that its client had once",
-           answer_all, "transport.fileno()", 'vars(transport).setdefault("number", transport.fileno())',
+    Mutant("an answer in a lane goes to the next client with its descriptor",
+           FramedProtocol.connectionLost, "self.recall()", "pass",
            (Test(f"{SOCKETS}.test_the_next_client_with_its_descriptor"),)),
-    Mutant("a client gets the answer of one that was read before it",
-           owe_all, "slot.answers[connection] = answers[0]", "slot.answers[connection] = [*slot.answers.values(), answers[0]][0]",
-           (Test(f"{SOCKETS}.test_each_gets_its_own"),)),
+    Mutant("a lane answers before Python's earlier answers have left",
+           ClientProtocol.is_free, "self.row or ", "",
+           (Test(f"{SOCKETS}.test_behind_an_answer_of_python"),)),
+    Mutant("answers stay in the lane of a leader that was replaced",
+           Lanes.forsake, "self.take_clients_back()", "pass",
+           (Test(f"{SOCKETS}.test_leadership_is_lost"),)),
+    Mutant("a client keeps its lanes when its rights end",
+           Lanes.prepare, "self.take_clients_back()", "pass",
+           (Test(f"{SOCKETS}.test_rights_and_quotas"),)),
+    Mutant("nobody syncs what a lane has left to Python",
+           Chain.grew, "self._unsynced.wrote(file)", "pass",
+           (Test("simulation.test_lanes.LaneTests.test_slow_disks"),)),
     Mutant("producers are remembered by batches that were cut off",
            Replica.carry_out, "if ready.truncate is not None or lost:", "if False:",
            (Test("broker.replicas.test_overtaken.DeposedTests"),)),

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from tests.simulator.cluster.world import WholeWorld
+from tests.simulator.cluster.world import BusyWorld, WholeWorld
 from tests.simulator.partition.compaction import CompactedWorld
 from tests.simulator.partition.groups import GroupWorld
 from tests.simulator.partition.observed import ObservedWorld
@@ -17,6 +17,7 @@ WORLDS: dict[str, Callable[[int], Any]] = {
     "whole nodes": lambda seed: WholeWorld(seed, 4.0),
     "transactions of whole nodes": lambda seed: WholeWorld(seed, 4.0, transacting=True),
     "queues of whole nodes": lambda seed: WholeWorld(seed, 4.0, queueing=True),
+    "busy nodes": BusyWorld,
     "plain": lambda seed: World(seed, seconds=8.0),
     "turmoil": lambda seed: World(seed, seconds=4.0, turmoil=True),
     "producers": lambda seed: World(seed, seconds=6.0, producing=True),

@@ -188,6 +188,21 @@ class GroupCommit:
         if not self._busy:
             self._run_rounds()
 
+    def in_place(self) -> tuple[int, int, int]:
+        """What the lanes may sync by themselves now: so many files, -1 while a round runs (rule 1); less than so many bytes; and
+        until a round takes so many microseconds."""
+        quick = self._failed is None and not (self._stopped or self.slower_s) and self._is_quick(1, 0)
+        return -1 if self._busy else INLINE_FILES * quick, self._inline_bytes, int(QUICK_S * 1e6)
+
+    def synced_in_place(self, rounds: Iterable[tuple[float, int]], error: BaseException | None) -> None:
+        """The lanes have synced: so many seconds, so often; the slowest last."""
+        self._failed = self._failed or error
+        for seconds, count in rounds:
+            self.rounds += count
+            self.timing.observe(seconds, count)
+            for _ in range(min(count, LATEST)):
+                self._expect(seconds)
+
     def _sync_at_once(self, fds: Collection[int], done: ErrorCallback) -> None:
         """The commonest round: files that were written to, in place and by their own descriptors."""
         error, began = None, self._system.monotonic()

@@ -33,7 +33,7 @@ LEAST_FILES = 100
 class RealFile:
     """An open file. After close() its descriptor is -1, so a late user fails instead of reaching somebody else's file."""
 
-    __slots__ = ("_disk", "_fd", "_files", "_identity", "clean", "path", "used")
+    __slots__ = ("_disk", "_fd", "_files", "_identity", "clean", "path", "recall", "used")
 
     def __init__(self, path: str, fd: int, disk: RealDisk) -> None:
         self.path = path
@@ -44,6 +44,8 @@ class RealFile:
         """Nothing was written that no sync was asked for."""
         self.used = False
         """Since `Descriptors` last looked."""
+        self.recall: Callable[[], None] | None = None
+        """Takes the descriptor back from a lane that has it."""
         self._identity: tuple[int, int] | None = None
         """Device and inode of a file that is kept: its descriptor may be taken away, and comes back with its next use."""
 
@@ -56,8 +58,15 @@ class RealFile:
         self._identity = found.st_dev, found.st_ino
         return self
 
+    @property
+    def descriptor(self) -> int:
+        """For whoever sets `recall`; below 0 if there is none now."""
+        return self._fd
+
     def park(self) -> None:
         """Give up the descriptor, until the next use."""
+        if self.recall is not None:
+            self.recall()
         fd, self._fd = self._fd, PARKED
         self._files.close(fd)
 
@@ -139,6 +148,8 @@ class RealFile:
 
     def close(self) -> None:
         """Close the file. What was not synced may be lost. A second call does nothing."""
+        if self.recall is not None:
+            self.recall()
         fd, self._fd = self._fd, -1
         if fd >= 0:
             if self._identity is not None:

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections import deque
 from time import perf_counter
 from typing import TYPE_CHECKING, Any, Protocol
 
 from nebula import wire
 from nebula.broker.kafka.connection import Caller, KafkaConnection
 from nebula.broker.kafka.refusals import code_of
+from nebula.broker.replicas.lanes import LentConnection
 from nebula.model import Buffer
 from nebula.records.batch import HEADER_SIZE, read_header
 
@@ -18,32 +18,19 @@ if TYPE_CHECKING:
     from nebula.wire.bodies.core import ProduceAnswer
 
 
-class AnsweredConnection(KafkaConnection, Protocol):
+class AnsweredConnection(KafkaConnection, LentConnection, Protocol):
     """What those must know of a connection who owe it answers. `server.py` explains the members."""
 
-    row: deque[Any]
-    owed: int
-    most_owed: int
     asked: float
-    paused: bool
-    transport: Any
     writable: Any
 
     @property
     def free_places(self) -> int: ...
-    @property
-    def shares_reads(self) -> bool: ...
     def caller(self, client_id: str | None) -> Caller: ...
-    def dataReceived(self, data: bytes) -> None: ...
+    def recall(self) -> None: ...
     def owe(self, slot: AnswerSlot) -> AnswerSlot: ...
     def slot_filled(self, slot: AnswerSlot, seconds: float) -> None: ...
     def flush(self) -> None: ...
-
-
-class AnswerSender(Protocol):
-    """Sends the answers of several clients together (`client_sockets.py`)."""
-
-    def answered(self, answers: dict[AnsweredConnection, Answers], seconds: float) -> None: ...
 
 
 class AnswerSlot:
@@ -75,12 +62,12 @@ class RunAnswers(AnswerSlot):
 
     __slots__ = ("_headers", "_left", "_runs", "_version")
 
-    def __init__(self, connection: AnsweredConnection, answers: Answers, left: int = 0) -> None:
-        """`left`: runs that are not committed yet; all, unless it is said. Each has to tell this slot."""
+    def __init__(self, connection: AnsweredConnection, answers: Answers) -> None:
+        """Each batch's run has to tell this slot; for batches that a lane has appended, `settled` is called."""
         frames, count, self._runs, self._version, self._headers = answers
         super().__init__(connection, count)
         self.chunks.append(frames)
-        self._left = left or len(self._runs)
+        self._left = len(self._headers) // HEADER_SIZE
 
     def committed(self) -> None:
         """One of the runs is committed."""
@@ -91,7 +78,16 @@ class RunAnswers(AnswerSlot):
 
     def lost(self, run: OpenRun, error: Exception) -> None:
         """Nobody knows whether `run` will be committed: its rows say so, and the batches behind them are refused alike."""
-        number = self._runs.index(run)
+        self._refuse(self._runs.index(run), run.entered, error)
+
+    def settled(self, number: int, _offset: int, error: Exception | None) -> None:
+        """A `CommitCallback` for one of the batches."""
+        if error is None:
+            self.committed()
+        else:
+            self._refuse(number, True, error)
+
+    def _refuse(self, number: int, entered: bool, error: Exception) -> None:
         header = read_header(self._headers, number * HEADER_SIZE)
         told, answers = memoryview(self.chunks[0]), list[Buffer]()
         while told:
@@ -102,7 +98,7 @@ class RunAnswers(AnswerSlot):
             topic, row = rows[number]
             row["error_code"], row["error_message"] = code_of(error), str(error) or None
             row["log_start_offset"] = -1
-            if not run.entered:
+            if not entered:
                 row["base_offset"] = -1
             answers += wire.encode_response(0, self._version, serial, found)
             told = told[size:]
@@ -110,45 +106,3 @@ class RunAnswers(AnswerSlot):
         self.connection.refused.note(place, header, code_of(error))
         self.chunks = [b"".join(answers)]
         self.committed()
-
-
-class SharedAnswers:
-    """The same for several clients that wait for the same runs, and for nothing else. It stands in the row of each of them.
-
-    Nearly always all their answers leave together. Otherwise each client gets a slot of its own.
-    """
-
-    __slots__ = ("_apart", "_began", "_left", "_sockets", "answers")
-
-    api = 0
-    done = False
-    """It is replaced before its answers leave."""
-
-    def __init__(self, sockets: AnswerSender, runs: int, began: float) -> None:
-        self.answers: dict[AnsweredConnection, Answers] = {}
-        self._sockets = sockets
-        self._began = began
-        self._left = runs
-        self._apart: list[RunAnswers] = []
-
-    def committed(self) -> None:
-        """One of the runs is committed."""
-        for slot in self._apart:
-            slot.committed()
-        self._left -= 1
-        if not (self._left or self._apart):
-            self._sockets.answered(self.answers, perf_counter() - self._began)
-
-    def lost(self, run: OpenRun, error: Exception) -> None:
-        """Nobody knows whether `run` will be committed."""
-        if not self._apart:
-            self._apart = [self._part(*each) for each in self.answers.items() if each[0].open]
-        for slot in self._apart:
-            slot.lost(run, error)
-        self._left -= 1
-
-    def _part(self, connection: AnsweredConnection, answers: Answers) -> RunAnswers:
-        """A slot for one client, in the place of this."""
-        slot = connection.row[0] = RunAnswers(connection, answers, self._left)
-        slot.began = self._began
-        return slot

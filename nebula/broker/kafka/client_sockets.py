@@ -1,113 +1,122 @@
-"""ClientSockets: the clients that have sent something in a turn are read by one call of the kernel, and answered by another.
+"""ClientSockets: a client that publishes is lent to the lanes (`replicas/lanes.py`), and Python's answers leave at the end of the turn.
 
-This is for what is everyday: publishes over plain TCP, and answers that a socket takes at once. Everything else goes on by the connection's
-own transport: TLS, the middle of a frame, large frames, a client that waits, the end of a connection, and what a socket did not take.
-
-A number of a descriptor is never kept. The system gives it to the next client as soon as a connection is closed, and an answer would reach
-that one. So each call asks the transports for their numbers, and a closed one has none.
+The kernel takes a client's publishes only to topics that it was *granted*, under the client id and transactional id that it had then.
+In front of any other request the client comes back, and Python answers that. It is lent again with its next publish.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
 from functools import partial
-from itertools import accumulate
-from typing import TYPE_CHECKING, Any
+from time import perf_counter
+from typing import TYPE_CHECKING
 
-from nebula.broker.kafka.answer_slots import AnsweredConnection, AnswerSlot
-from nebula.broker.network.transport import GatherTransport
+from nebula import wire
+from nebula.broker.kafka.answer_slots import AnsweredConnection, RunAnswers
 from nebula.broker.process.clock import Clock
-from nebula.broker.process.counters import Histogram
 from nebula.broker.process.reactor import at_turn_end
-from nebula.kernel import answer, receive
-from nebula.model import Buffer
+from nebula.broker.replicas.lanes import CLIENT, Lanes, Owed, Released
+from nebula.model import DecodeError, Position
 
 if TYPE_CHECKING:
     from nebula.broker.kafka.produce_runs import ProduceRuns
-    from nebula.kernel.reference import Answers
 
-BLOCK = 256 << 10
-"""Bytes that are read in one call: four sockets that are full, or a thousand small publishes."""
+MOST_PASSED = 63
+"""Publishes that a client waits at most to be lent again, if the kernel could take none of them: lending costs some microseconds."""
+SILENT_S = 3.0
+"""A client without a whole publish for so long is taken back: Python looks after those that are idle or stuck (`IdleClients`)."""
 
 
 class ClientSockets:
     """The sockets of one node's clients."""
 
-    def __init__(self, reactor: Clock, runs: ProduceRuns | None, timings: Histogram) -> None:
-        """`timings`: how long publishes have taken."""
+    def __init__(self, reactor: Clock, runs: ProduceRuns | None, lanes: Lanes | None) -> None:
         self._reactor = reactor
         self._runs = runs
-        self._timings = timings
-        self._block = bytearray(BLOCK)
+        self._lanes = lanes
+        self._lent: dict[AnsweredConnection, tuple[int, int]] = {}
+        """Their numbers, and how many publishes the kernel had taken at the last look."""
         self._ready: dict[AnsweredConnection, None] = {}
         """Clients whose answers may leave, as far as they are at the head of their rows."""
-        self._answered: list[dict[AnsweredConnection, Answers]] = []
 
-    def read(self, transports: Iterable[GatherTransport]) -> list[tuple[GatherTransport, Callable[[], Any]]]:
-        """Read clients' connections, and take their everyday publishes. Returns what is left to do, one connection at a time."""
-        runs = self._runs
-        if runs is None or runs.off:
-            return [(transport, transport.doRead) for transport in transports]
-        left: list[tuple[GatherTransport, Callable[[], Any]]] = []
-        connections: list[AnsweredConnection] = []
-        for transport in transports:
-            connection: AnsweredConnection = transport.protocol  # type: ignore[assignment]  # only they are read together
-            if connection.shares_reads:
-                connections.append(connection)
-            else:
-                left.append((transport, transport.doRead))
-        while connections:
-            sizes = receive([each.transport.fileno() for each in connections], self._block)
-            ends = list(accumulate([size if size > 0 else 0 for size in sizes]))
-            read, connections = connections[: len(sizes)], connections[len(sizes) :]
-            rests = runs.take_all(self, read, self._block, ends)
-            for connection, size, rest, end in zip(read, sizes, rests, ends, strict=True):
-                if size <= 0:
-                    left.append((connection.transport, connection.transport.doRead))
-                elif rest < end:
-                    left.append((connection.transport, partial(connection.dataReceived, bytes(self._block[rest:end]))))
-        return left
+    @property
+    def by_lanes(self) -> int:
+        """How many publishes the kernel has answered."""
+        return self._lanes.answered if self._lanes is not None else 0
 
     def ready(self, connection: AnsweredConnection) -> None:
         """Let `connection` send at the end of the turn: pipelined publishes are answered together."""
-        self._send_later()
+        if not self._ready:
+            at_turn_end(self._reactor, self._send)
         self._ready[connection] = None
 
-    def answered(self, answers: dict[AnsweredConnection, Answers], seconds: float) -> None:
-        """These answers are true now: let them leave at the end of the turn. Their requests took so long."""
-        self._timings.observe(seconds, sum([count for _frame, count, *_ in answers.values()]))
-        self._send_later()
-        self._answered.append(answers)
-
-    def _send_later(self) -> None:
-        if not (self._ready or self._answered):
-            at_turn_end(self._reactor, self._send)
-
     def _send(self) -> None:
-        answered, self._answered = self._answered, []
-        transports: list[GatherTransport] = []
-        frames: list[Buffer] = []
-        for answers in answered:
-            for connection, (frame, count, *_) in answers.items():
-                if len(connection.row) == 1 and not connection.paused and connection.transport.is_free:
-                    connection.row.clear()
-                    connection.owed = 0
-                    transports.append(connection.transport)
-                    frames.append(frame)
-                elif connection.open:
-                    connection.row[0] = slot = AnswerSlot(connection, count)  # in the place of what it shared
-                    slot.chunks, slot.done = [frame], True
-                    self._ready[connection] = None
-        if transports:
-            answer_all(transports, frames)
         ready, self._ready = self._ready, {}
         for connection in ready:
             connection.flush()
 
+    def published(self, connection: AnsweredConnection) -> None:
+        """Python has got a publish. Let the kernel take the next ones."""
+        writable, lanes = connection.writable, self._lanes
+        if writable.passed:
+            writable.passed -= 1
+        elif lanes is not None:
+            lanes.offer(connection, partial(self._lend, lanes, connection))
 
-def answer_all(transports: list[GatherTransport], frames: list[Buffer]) -> None:
-    """Send each connection its frame. What a socket does not take, its transport keeps."""
-    sizes = answer([transport.fileno() for transport in transports], frames)
-    for transport, frame, size in zip(transports, frames, sizes, strict=True):
-        if size != len(frame):
-            transport.keep(frame, max(0, size))
+    def _lend(self, lanes: Lanes, connection: AnsweredConnection) -> None:
+        writable = connection.writable
+        grants = writable.granted(lanes.rules, writable.who)
+        number = lanes.watch(connection, CLIENT, partial(self._back, lanes, connection), 0, grants, writable.who)
+        if number >= 0:
+            self._lent[connection] = number, 0
+        else:
+            writable.passed = MOST_PASSED
+
+    def look(self) -> None:
+        """Called about once a second."""
+        now = perf_counter()
+        for connection, (number, before) in list(self._lent.items()):
+            assert self._lanes is not None
+            publishes = self._lanes.publishes(number)
+            if publishes > before:
+                self._lent[connection], connection.asked = (number, publishes), now
+            elif now - connection.asked >= SILENT_S:
+                connection.recall()
+
+    def _back(self, lanes: Lanes, connection: AnsweredConnection, released: Released) -> None:
+        """Python owes the client what the kernel did."""
+        if released.publishes > self._lent.pop(connection)[1]:
+            connection.asked = perf_counter()
+        if not connection.open:
+            return
+        rows: list[Owed] = []
+        for row in map(Owed._make, released.owed):
+            rows.append(row)
+            if row.answer:
+                self._owe(lanes, connection, rows)
+                rows = []
+        granted = released.asks is not None and self._grant(lanes, connection, released.asks, released.rest)
+        writable = connection.writable
+        writable.passed = writable.patience = (
+            0 if granted or released.publishes else min(MOST_PASSED, 2 * writable.patience + 1)
+        )
+
+    def _owe(self, lanes: Lanes, connection: AnsweredConnection, rows: list[Owed]) -> None:
+        """The answer to one request."""
+        headers = b"".join(row.header for row in rows)
+        slot = RunAnswers(connection, (rows[-1].answer, 1, (), rows[-1].version, headers))
+        connection.owe(slot)
+        for number, row in enumerate(rows):
+            replica = lanes.led[row.group]
+            if row.committed or (replica.applied.term == row.term and replica.applied.offset >= row.end):
+                slot.committed()
+            else:
+                replica.appends.wait(Position(row.term, row.end), partial(slot.settled, number))
+                lanes.heed(replica)
+
+    def _grant(self, lanes: Lanes, connection: AnsweredConnection, who: bytes, rest: bytes) -> bool:
+        """Grant the topics of the request at the head of `rest`. False if one of them has to stay in Python."""
+        try:
+            request = wire.decode_request(memoryview(rest)[4 : 4 + int.from_bytes(rest[:4], "big")])
+        except DecodeError:
+            return False
+        return self._runs is not None and self._runs.grant(lanes, connection, who, request)

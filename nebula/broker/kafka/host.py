@@ -59,6 +59,7 @@ from nebula.broker.process.counters import Sample
 from nebula.broker.process.jobs import JobRunner
 from nebula.broker.process.turns import Turns
 from nebula.broker.replicas.environment import ServeCall
+from nebula.broker.replicas.lanes import Lanes
 from nebula.broker.replicas.replicas import Replicas
 from nebula.broker.settings import NodeSettings
 from nebula.broker.trust.node_trust import NodeTrust
@@ -73,7 +74,7 @@ class ServiceHost:
         self, identity: Identity, cluster: ClusterView, replicas: Replicas, peers: Links, listeners: Addresses, settings: NodeSettings,
         *, clock: DatedClock, reactor: Clock, rng: random.Random, serve: ServeCall, jobs: Callable[[], JobRunner],
         trust: NodeTrust | None, rebalanced: Callable[[Rebalance], None], report: AnswerReport, order: CarryOutOrder,
-        awaited: Callable[[], str], wall_ms: Callable[[], int],
+        awaited: Callable[[], str], wall_ms: Callable[[], int], lanes: Lanes | None = None,
     ) -> None:  # fmt: skip
         """:param jobs: makes a thread for work that takes long. :param trust: None unless the cluster has a secret.
         :param awaited: says why this node belongs to no cluster yet; nothing if it does."""
@@ -119,7 +120,7 @@ class ServiceHost:
         owners = produce, *self._owners(serve, listeners, report, order, awaited)
         self.calls = Calls(owners, cluster, replicas, self.rights, self.quotas, reactor)
         self.server = NodeServer(
-            reactor, self.calls.dispatch, produce.produce_single, runs=self.runs, log_in=self.logins.begin,
+            reactor, self.calls.dispatch, produce.produce_single, runs=self.runs, lanes=lanes, log_in=self.logins.begin,
             limits=client_limits(settings.connections, settings.connections_each, self.quotas.connect),
         )  # fmt: skip
         self._idle = IdleClients(self.server.connections, settings.client_idle)
@@ -191,6 +192,7 @@ class ServiceHost:
 
     def look(self) -> None:
         """Called about once a second: what is over is forgotten."""
+        self.server.sockets.look()
         self._idle.look()
         self.audit.look()
         self.quotas.look()
@@ -200,6 +202,7 @@ class ServiceHost:
     def samples(self) -> Iterator[Sample]:
         """For metrics: connections, batches that wait, and how long each kind of request took."""
         yield "nebula_client_connections", (), len(self.server.connections)
+        yield "nebula_lane_publishes_total", (), self.server.sockets.by_lanes
         yield "nebula_publishes_waiting", (), self.backlog.waiting
         for api, timing in sorted(self.server.timings.items()):
             yield "nebula_request_seconds", (CALLS[api].name,), timing

@@ -1,4 +1,4 @@
-"""ProduceRuns: everyday publishes, all that were read of a connection or of several in one call of the kernel.
+"""ProduceRuns: everyday publishes, all that Python has read of a connection in one call of the kernel; and what lanes may take.
 
 Their batches go into the open runs of their partitions (`replicas/open_runs.py`), and their answers are ready and wait for the commits.
 Nothing is refused here: in front of the first request that is not an everyday one it stops, and the generic call goes on there.
@@ -6,18 +6,21 @@ Nothing is refused here: in front of the first request that is not an everyday o
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
-from time import perf_counter
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable
+from typing import TYPE_CHECKING
 
+from nebula import wire
 from nebula.broker.control.view import ClusterView
-from nebula.broker.kafka.answer_slots import AnsweredConnection, AnswerSender, RunAnswers, SharedAnswers
+from nebula.broker.kafka.answer_slots import AnsweredConnection, RunAnswers
 from nebula.broker.kafka.quotas import ClientQuotas
 from nebula.broker.kafka.rights import Authorizer
+from nebula.broker.replicas.lanes import Grants, Lanes
 from nebula.broker.replicas.replicas import Replicas
 from nebula.cluster.access.acls import Operation, Resource
-from nebula.cluster.topics import Topic
-from nebula.kernel import take, take_all
+from nebula.cluster.admission import PLAIN
+from nebula.cluster.configs import effective
+from nebula.cluster.topics import INTERNAL, Topic
+from nebula.kernel import take
 from nebula.model import Buffer
 
 if TYPE_CHECKING:
@@ -27,6 +30,8 @@ if TYPE_CHECKING:
 
 BY_ID = b"\0"
 """Before a topic's id. Names have no such byte."""
+IN_LANES = ("cleanup.policy", "min.insync.replicas")
+"""Configs that lanes keep to, whatever they say."""
 OpenTopics = dict[bytes, "Runs"]
 """The open runs of this turn, by what clients call their topic."""
 
@@ -34,13 +39,24 @@ OpenTopics = dict[bytes, "Runs"]
 class Writable:
     """The topics that a connection has published to lately, for as long as nothing can have changed that."""
 
-    __slots__ = ("_allowed", "_rules", "_turn", "topics")
+    __slots__ = ("_allowed", "_granted_at", "_grants", "_rules", "_turn", "passed", "patience", "topics", "who")
 
     def __init__(self) -> None:
         self.topics: OpenTopics = {}
         self._turn = -1
         self._rules = -1
         self._allowed: set[str] = set()
+        self._grants: Grants = {}
+        self._granted_at: object = None
+        self.who = b""
+        self.passed = self.patience = 0
+        """Publishes until the connection is lent again, and how many that were the last time (`client_sockets.py`)."""
+
+    def granted(self, rules: object, who: bytes) -> Grants:
+        """What lanes may take of requests that name `who`, while the lanes' `rules` stay the same."""
+        if (self._granted_at, self.who) != (rules, who):
+            self._granted_at, self.who, self._grants = rules, who, {}
+        return self._grants
 
     def in_turn(self, turn: int) -> OpenTopics:
         """The runs that may be open in this turn. What clients call by a topic's name may be another one in the next."""
@@ -71,14 +87,8 @@ class ProduceRuns:
         quotas: ClientQuotas,
         wall_ms: Callable[[], int],
     ) -> None:
-        self._cluster, self._replicas, self._rights, self._quotas, self._wall_ms = (
-            cluster,
-            replicas,
-            rights,
-            quotas,
-            wall_ms,
-        )
-        self._guarded = self._rights.guarded
+        self._cluster, self._replicas, self._rights = cluster, replicas, rights
+        self._quotas, self._wall_ms = quotas, wall_ms
         self._everybody = Writable()
         """Where no rights are asked for, all connections share this."""
         self._runs: dict[str, Runs] = {}
@@ -90,6 +100,10 @@ class ProduceRuns:
         """Is nothing everyday now? With quotas, each publish is charged by itself."""
         return self._quotas.on
 
+    def is_guarded(self) -> bool:
+        """Are rights checked? That may begin while the node runs."""
+        return self._rights.guarded
+
     def take(self, connection: AnsweredConnection, data: Buffer, at: int, end: int, bare: bool) -> int:
         """Take the everyday publishes between `at` and `end`, and owe `connection` their answers. `bare`: there is one, without its length.
 
@@ -98,7 +112,7 @@ class ProduceRuns:
         if self.off:
             return at
         self._replicas.step_down_after_pause()
-        writable = connection.writable if self._guarded else self._everybody
+        writable = connection.writable if self._rights.guarded else self._everybody
         topics = writable.in_turn(self._replicas.turn)
         while True:
             at, answers, missing = take(data, at, end, bare, connection.free_places, topics)
@@ -107,31 +121,31 @@ class ProduceRuns:
             if missing is None or not self._open(connection, writable, *missing):
                 return at
 
-    def take_all(
-        self, sockets: AnswerSender, connections: Sequence[AnsweredConnection], data: Buffer, ends: list[int]
-    ) -> list[int]:
-        """Take the everyday publishes of several connections, whose bytes stand one behind the other, and owe each its answers.
-
-        `ends` says where the bytes of each end, and `sockets` will send the answers. Returns where the first other request of each begins.
-        """
-        self._replicas.step_down_after_pause()
-        turn = self._replicas.turn
-        writable = [each.writable if self._guarded else self._everybody for each in connections]
-        topics, most = [each.in_turn(turn) for each in writable], [each.free_places for each in connections]
-        rests: list[int] = []
-        at = 0
-        while True:
-            found, missing = take_all(data, len(rests), at, ends, most, topics)
-            owe_all(sockets, connections[len(rests) :], found)
-            rests += [rest for rest, _answers in found]
-            if missing is None:
-                return rests
-            last = len(rests) - 1
-            if self._open(connections[last], writable[last], *missing):
-                most[last] = connections[last].free_places
-                at = rests.pop()  # it goes on where it was
-            else:
-                at = ends[last]
+    def grant(self, lanes: Lanes, connection: AnsweredConnection, who: bytes, request: wire.Request) -> bool:
+        """Let lanes take what the client publishes as in this request. False: Python has to look at that."""
+        caller, transaction = connection.caller(request.client_id), request.body["transactional_id"]
+        if self._quotas.limits_publishes(caller):
+            return False
+        if transaction is not None and not self._rights.may(
+            caller, Operation.WRITE, Resource.TRANSACTIONAL_ID, transaction
+        ):
+            return False
+        grants, known = connection.writable.granted(lanes.rules, who), True
+        for data in request.body["topic_data"]:
+            name, topic_id = data.get("name", ""), data.get("topic_id", b"")
+            topic = self._cluster.topic(name, topic_id)
+            if topic is None or topic.name in INTERNAL or not self._may_write(connection, topic):
+                return False
+            if topic.name not in lanes.wanted:
+                if any(effective(topic.configs, key) != value for key, value in PLAIN.items() if key not in IN_LANES):
+                    return False
+                lanes.wanted[topic.name] = (
+                    topic.configs,
+                    {index: each.group for index, each in enumerate(topic.partitions)},
+                )
+            key = name.encode() or BY_ID + topic_id
+            known, grants[key] = known and key in grants, lanes.wanted[topic.name][1]
+        return not known
 
     def _open(self, connection: AnsweredConnection, writable: Writable, key: bytes, index: int) -> bool:
         """Open a run of the partition that a client calls so. False: the generic call has to look at the request."""
@@ -177,26 +191,3 @@ def owe(connection: AnsweredConnection, answers: Answers) -> None:
     for run in answers[2]:
         run.waiters.append(slot)  # type: ignore[attr-defined]  # the kernel knows less of a run
     connection.owe(slot)
-
-
-def owe_all(
-    sockets: AnswerSender, connections: Iterable[AnsweredConnection], found: Iterable[tuple[int, list[Answers]]]
-) -> None:
-    """Owe several clients what `take_all` has found for them. Those that wait for the same runs, and for nothing else, share a slot."""
-    slots: dict[tuple[Any, ...], SharedAnswers] = {}
-    now = perf_counter()
-    for connection, (_rest, answers) in zip(connections, found, strict=False):
-        if len(answers) != 1 or connection.row or not connection.asked or answers[0][1] >= connection.most_owed:
-            for each in answers:
-                owe(connection, each)
-            continue
-        runs = answers[0][2]
-        slot = slots.get(runs)
-        if slot is None:
-            slot = slots[runs] = SharedAnswers(sockets, len(runs), now)
-            for run in runs:
-                run.waiters.append(slot)  # type: ignore[attr-defined]  # the kernel knows less of a run
-        slot.answers[connection] = answers[0]
-        connection.row.append(slot)
-        connection.owed = answers[0][1]
-        connection.asked = now

@@ -132,6 +132,10 @@ class ClientQuotas:
         user = caller.principal.partition(":")[2]
         return self._cluster.state.access.quotas.find(key, user, caller.client_id or "")
 
+    def limits_publishes(self, caller: Caller) -> bool:
+        """Has the client a quota that its publishes count for?"""
+        return any(self._found(key, caller) is not None for key in (PRODUCED, TIME))
+
     def _count(self, key: str, amount: float, caller: Caller) -> None:
         found = self._found(key, caller)
         if found is not None and amount:

@@ -31,9 +31,10 @@ from nebula.broker.kafka.connection import ANONYMOUS, Caller, ConnectionLogin, R
 from nebula.broker.kafka.connection_limits import UNTAKEN_MS, WAITS, ConnectionLimits, RequestMemory, limit_silence
 from nebula.broker.kafka.produce_runs import ProduceRuns, Writable
 from nebula.broker.kafka.refusals import NO_HTTP, CloseConnection
-from nebula.broker.network.transport import HIGH_WATER, FramedProtocol, GatherTransport
+from nebula.broker.network.transport import HIGH_WATER, FramedProtocol
 from nebula.broker.process.clock import Clock
 from nebula.broker.process.counters import Histogram
+from nebula.broker.replicas.lanes import Lanes
 from nebula.model import Buffer, DecodeError
 from nebula.wire import API_VERSIONS, errors
 from nebula.wire.fast_produce import SingleBatch, SingleBatchReader
@@ -70,8 +71,8 @@ class ClientProtocol(FramedProtocol):
     def __init__(self, server: NodeServer) -> None:
         super().__init__()
         self._server = server
-        self.row: deque[Any] = deque()
-        """An `AnswerSlot` for each answer that the client is owed, in the order of its requests. The first may be a `SharedAnswers`."""
+        self.row: deque[AnswerSlot] = deque()
+        """An `AnswerSlot` for each answer that the client is owed, in the order of its requests."""
         self._singles = SingleBatchReader()
         self.refused = RefusedBatches()
         self.software = ""
@@ -111,8 +112,7 @@ class ClientProtocol(FramedProtocol):
         """When the latest request came; 0 before the first."""
         self.login: ConnectionLogin | None = None
         """How this client logs in; None if it need not."""
-        self.gate: ConnectionLogin | None = None
-        """The same while it has to. It is asked about each frame before anything else looks at it."""
+        self._gate: ConnectionLogin | None = None
         self.principal = ANONYMOUS
         self.client_id: str | None = None
         """What the client has called itself last."""
@@ -129,16 +129,14 @@ class ClientProtocol(FramedProtocol):
             self.transport.setTcpKeepAlive(True)
         limit_silence(self.transport, UNTAKEN_MS)
         self.open = True
-        if isinstance(self.transport, GatherTransport):
-            self.transport.together = self._server.sockets
         self._frames.early = self._everyday
         host = self.transport.getHost()
         self._local = (host.host, host.port) if hasattr(host, "port") else None
         self.login = self._server.log_in(self)
 
     def connectionLost(self, reason: Any = None) -> None:
-        super().connectionLost(reason)
         self.open = False
+        super().connectionLost(reason)
         self._server.connections.leave(self)
         self.row.clear()
         self._later.clear()
@@ -149,9 +147,19 @@ class ClientProtocol(FramedProtocol):
             self.login.connection_lost()
 
     @property
+    def gate(self) -> ConnectionLogin | None:
+        """The client's `login` while it has to log in. It is asked about each frame before anything else looks at it."""
+        return self._gate
+
+    @gate.setter
+    def gate(self, login: ConnectionLogin | None) -> None:
+        self._gate = login
+        self.recall()
+
+    @property
     def is_quiet(self) -> bool:
         """Is nothing on its way, in either direction?"""
-        return not (self.row or self._held or self.pending_bytes or self._frames.begun)
+        return not (self.row or self._held or self.pending_bytes or self._frames.begun or self.take_back)
 
     def admit(self, size: int) -> bool:
         self._large = self._server.request_memory.admit(self, size)
@@ -217,6 +225,7 @@ class ClientProtocol(FramedProtocol):
         if self.gate is not None and not self.gate.admits(frame):
             return
         if frame[:2] == PRODUCE:
+            self._server.sockets.published(self)
             if len(frame) <= COPIED:
                 if self._everyday(frame, len(frame), True):
                     return
@@ -256,15 +265,27 @@ class ClientProtocol(FramedProtocol):
         return not (self.paused or self.gate is not None or self.refused.rows)
 
     @property
-    def shares_reads(self) -> bool:
-        """May the client's next bytes be read together with those of others?"""
-        return self._frames.shares and not (self.paused or self.gate is not None or self.refused.rows)
+    def is_lendable(self) -> bool:
+        return super().is_lendable and self.takes_runs
+
+    @property
+    def is_free(self) -> bool:
+        return not (self.row or self.pending_bytes) and self.transport.is_free
+
+    def hand_over(self) -> bytes:
+        begun = super().hand_over()
+        if self._large:
+            self._let_go()
+        return begun
 
     def _everyday(self, data: Buffer, end: int, bare: bool = False) -> int:
         """Publish what is everyday at the head of what has come. Returns where the rest begins. `bare`: it is one request without its
         length."""
         runs = self._server.runs
-        return runs.take(self, data, 0, end, bare) if runs is not None and self.takes_runs else 0
+        at = runs.take(self, data, 0, end, bare) if runs is not None and self.takes_runs else 0
+        if at and not bare:
+            self._server.sockets.published(self)
+        return at
 
     def _short_way(self, single: SingleBatch) -> bool:
         """A large publish of one batch, without a dict or a Deferred. False: it must go the generic way."""
@@ -378,11 +399,13 @@ class ClientProtocol(FramedProtocol):
 
     def end(self) -> None:
         """Close the connection once all answers have left."""
+        self.recall()
         self.transport.loseConnection()
 
     def finish(self, looks: bool) -> bool:
         """The node stops: close the connection as soon as the client has all answers; returned is whether it owes one. Unless the node
         still `looks` at requests, those that it has not looked at get none: their clients know that nothing was done."""
+        self.recall()
         asks = bool(self._later or self._frames.begun or queued(self.transport, FIONREAD))
         if not looks and not self._leaving:
             self._leaving = True
@@ -470,7 +493,7 @@ class NodeServer(Factory):
     def __init__(
         self, reactor: Clock, dispatch: Callable[[wire.Request, Caller], Any],
         short_way: Callable[[SingleBatch, AnswerSlot], bool], *,
-        runs: ProduceRuns | None = None,
+        runs: ProduceRuns | None = None, lanes: Lanes | None = None,
         log_in: Callable[[ClientProtocol], ConnectionLogin | None] = lambda _connection: None, limits: ConnectionLimits | None = None,
     ) -> None:  # fmt: skip
         """Requests are answered by `dispatch`, but for everyday publishes that `runs` or `short_way` accepts.
@@ -480,7 +503,9 @@ class NodeServer(Factory):
         self.request_memory = RequestMemory(reactor)
         self.connections = ConnectionLimits(connections(allowed())) if limits is None else limits
         self.timings: dict[int, Histogram] = {api: Histogram() for api in wire.SERVED}
-        self.sockets = ClientSockets(reactor, runs, self.timings[0])
+        self.sockets = ClientSockets(reactor, runs, lanes)
+        if lanes is not None and runs is not None:
+            lanes.timings, lanes.is_guarded = self.timings[0], runs.is_guarded
         self.dispatch, self.short_way, self.runs, self.log_in = dispatch, short_way, runs, log_in
 
     def buildProtocol(self, addr: Any) -> ClientProtocol:

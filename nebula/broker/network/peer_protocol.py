@@ -17,6 +17,7 @@ from nebula.broker.network.peer_frames import ANSWER, CALL, HELLO, INVITATION, L
 from nebula.broker.network.tls import TLSProtocol, why_no_handshake
 from nebula.broker.network.transport import FramedProtocol
 from nebula.broker.replicas.environment import Hello
+from nebula.broker.replicas.lanes import INLET
 from nebula.broker.trust.stage import SecurityStage
 from nebula.gossip.member import UNSPECIFIED
 from nebula.levels import FIRST, level_of
@@ -106,6 +107,13 @@ class PeerProtocol(FramedProtocol):
                 self._take(frame)
         except DecodeError as error:
             self.frame_error(error)
+        if self.take_back is None and self._step is not None and self.peers.lanes is not None:
+            self.peers.lanes.offer(self, self._lend)
+
+    def _lend(self) -> None:
+        lanes = self.peers.lanes
+        if lanes is not None and self._sender is not None:
+            lanes.watch(self, INLET, sender=lanes.number(self._sender))
 
     def _take(self, frame: memoryview) -> None:
         kind = frame[0] if len(frame) else 0
@@ -128,6 +136,7 @@ class PeerProtocol(FramedProtocol):
             raise DecodeError(f"unknown peer frame {kind}")
 
     def _hello(self, hello: Hello) -> None:
+        self.recall()
         if hello["port"] not in PORTS or hello.get("raft", 1) not in PORTS:
             raise DecodeError("its hello names no port that there is")
         if not self.is_believed(hello["node"]):

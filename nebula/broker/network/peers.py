@@ -28,6 +28,7 @@ from nebula.broker.network.peer_protocol import PeerProtocol, StepReplica
 from nebula.broker.network.tls import TLSFactory
 from nebula.broker.network.tls_or_plain import TLSOrPlain
 from nebula.broker.replicas.environment import Hello
+from nebula.broker.replicas.lanes import Lanes
 from nebula.broker.trust.node_trust import NodeTrust
 from nebula.broker.trust.stage import SecurityStage
 from nebula.gossip.member import UNSPECIFIED
@@ -121,6 +122,7 @@ class Peers:
         self.sending: list[PeerLink] = []
         """Links that have messages to send at the end of the turn."""
         self._encoder = MessageEncoder()
+        self.lanes: Lanes | None = None
         self.apart: frozenset[NodeName] = frozenset()
         """Nodes that this one has no connections with: in clusters for coding links may be cut on purpose."""
 
@@ -259,6 +261,17 @@ class Peers:
         link = links[isinstance(message, (Append, Install))]
         if link.protocol_now is not None and link.remote is not None and link.remote["incarnation"] == to.incarnation:
             link.queue(*self._encoder.encode(group, message, link.protocol_now.level))
+
+    def lend_to(self, lanes: Lanes) -> None:
+        """Let lanes read the connections that others make."""
+        self.lanes = lanes
+
+    def outlet(self, to: Voter, bulk: bool) -> PeerProtocol | None:
+        """The connection by which `send` would reach a voter now."""
+        link = self._links[to.node][bulk] if to.node in self._links else None
+        if link is None or link.remote is None or link.remote["incarnation"] != to.incarnation:
+            return None
+        return link.protocol_now
 
     def knows(self, protocol: PeerProtocol) -> bool:
         """Has the other end said hello, as a node that the cluster knows?"""

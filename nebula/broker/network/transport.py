@@ -17,7 +17,7 @@ from __future__ import annotations
 import socket
 import threading
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from itertools import islice
 from typing import Any
@@ -31,6 +31,7 @@ from zope.interface import implementer
 
 from nebula.addresses import is_address, text_of
 from nebula.broker.network.host_names import NamedConnection
+from nebula.broker.network.tls import TLSProtocol
 from nebula.broker.process.limited_warnings import LimitedWarnings
 from nebula.model import Buffer, DecodeError
 from nebula.wire.frames import BLOCK, FrameReader
@@ -79,6 +80,9 @@ class FramedProtocol(Protocol):
     transport: Any
     """TCP or TLS, ours or Twisted's: no interface has all that is asked of them."""
 
+    take_back: Callable[[], None] | None = None
+    """While the connection is lent to the lanes (`replicas/lanes.py`): what ends that."""
+
     _frames: FrameReader
     _transport: Any = None
     _writer: GatherTransport | _StockWriter | None = None
@@ -113,6 +117,7 @@ class FramedProtocol(Protocol):
     def pause(self) -> None:
         """Read no more from the socket. Frames that were read already still arrive: at most a buffer of them."""
         self._reading = False
+        self.recall()
         if self._writer is not None:
             self._transport.pauseProducing()
 
@@ -122,7 +127,70 @@ class FramedProtocol(Protocol):
         if self._writer is not None:
             self._transport.resumeProducing()
 
+    # The lanes' side
+
+    def recall(self) -> None:
+        """Python reads and writes the connection from now on."""
+        if self.take_back is not None:
+            self.take_back()
+
+    @property
+    def is_lendable(self) -> bool:
+        return self._writer is not None and self._reading and not self._transport.disconnecting
+
+    @property
+    def is_free(self) -> bool:
+        """May somebody else write to the socket? Nothing of ours waits to be sent."""
+        return not self.pending_bytes and self._transport.is_free
+
+    def wires(self) -> tuple[int, int, int, int] | None:
+        """The descriptor and what `TLSProtocol.wires` has, or zeros; None if others cannot use this connection."""
+        transport = self._transport
+        if isinstance(transport, TLSProtocol):
+            return transport.wires()
+        return (transport.fileno(), 0, 0, 0) if hasattr(transport, "is_free") else None
+
+    def hand_over(self) -> bytes:
+        """The part of a frame that has come; the lanes read on."""
+        return self._frames.hand_over()
+
+    def take_up(self, begun: bytes) -> None:
+        """The part of a frame that the lanes have got."""
+        if self._writer is not None:
+            self._frames.take_up(begun)
+
+    def returned(self, rest: bytes) -> None:
+        """The lanes have stopped in front of these bytes, or at the connection's end."""
+        self._guarded(self.dataReceived, rest)
+        if isinstance(self._transport, TLSProtocol):
+            self._guarded(self._transport.read_on)
+
+    def passed_on(self, frame: bytearray) -> None:
+        """A frame that the lanes have read."""
+        self._guarded(self._deliver, [memoryview(frame)])
+
+    def send_rest(self, rest: bytearray, sealed: bool) -> None:
+        """What the socket did not take from the lanes. `sealed`: it has been through TLS."""
+        if sealed:
+            self._transport.transport.write(rest)
+        else:
+            self.send([rest])
+
+    def _guarded(self, call: Callable[..., object], *args: object) -> None:
+        """An exception ends this connection alone, as the reactor has it for what it reads."""
+        try:
+            if self._writer is not None:
+                call(*args)
+        except Exception:
+            self.log.failure("what {peer} has sent could not be carried out", peer=self._peer())
+            self._abort()
+
     # Twisted's side
+
+    def connectionLost(self, reason: Any = None) -> None:
+        """Lanes forget the descriptor's number, which the next connection may get."""
+        self._lost()
+        self.recall()
 
     def makeConnection(self, transport: Any) -> None:
         """Set up before connectionMade, so that subclasses are free to override that."""
@@ -238,8 +306,6 @@ class GatherTransport(tcp.Connection):
         self._framed = protocol
         tune_socket(self.socket)
 
-    together: Any = None
-    """Who reads this connection together with others (`TurnReactor`), if anybody does."""
     _framed: FramedProtocol | None = None
     _queued = 0
     _chunks_made: deque[Buffer] | None = None
@@ -299,11 +365,6 @@ class GatherTransport(tcp.Connection):
     def is_free(self) -> bool:
         """May something be sent that is not in the queue? Nothing waits there, and the connection is not at its end."""
         return bool(self.connected and not (self._chunks_made or self._aborting or self._writeDisconnected))
-
-    def keep(self, chunk: Buffer, sent: int) -> None:
-        """Send the rest of what somebody else has begun to send."""
-        if self.connected and not self._aborting:
-            self._queue((chunk,), len(chunk), sent)
 
     def _queue(self, chunks: Sequence[Buffer], size: int, sent: int) -> None:
         """Keep what the socket did not take of `chunks`."""

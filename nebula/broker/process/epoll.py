@@ -1,7 +1,5 @@
 """An EPollReactor with a lean poll and a hook at the end of each turn. Linux only; `process/reactor.py` installs it.
 
-Connections that are read together (`Together`) are read once it is known which of them have something.
-
 Rules: A hook runs before the reactor next waits for anything, wherever it was registered, in a timed call too. A hook that raises is
 logged and does not stop the others. Hooks that register hooks cannot keep the reactor from its sockets.
 """
@@ -11,24 +9,31 @@ from __future__ import annotations
 import errno
 import sys
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from select import EPOLLIN
-from typing import Any, Protocol
+from typing import Protocol
 
 from twisted.internet.epollreactor import EPollReactor
 from twisted.internet.interfaces import IReadDescriptor
 from twisted.python import log
 from twisted.python.failure import Failure
 
+from nebula import kernel
+
 MAX_PASSES = 8
 """How often hooks registered by hooks still run in the same turn: drain -> responses -> flush takes three."""
+LONGEST_S = 3600.0
+EVENTS = 256
+"""Most events of one turn, so that thousands of clients do not make it a long one. epoll tells the others next."""
 
 
-class Together(Protocol):
-    """Reads several selectables in one go: those whose attribute `together` it is."""
+class WorkingWait(Protocol):
+    """What stands in the place of epoll's poll, and works meanwhile: a node's `Lanes`."""
 
-    def read(self, selectables: list[Any]) -> Iterable[tuple[Any, Callable[[], Any]]]:
-        """Read them. Returns what is left to do, each with the selectable that is to be disconnected if it fails, or says why."""
+    stopped: bool
+
+    def prepare(self) -> None: ...
+    def wait(self, epoll: int, seconds: float) -> list[tuple[int, int]]: ...
 
 
 class TurnReactor(EPollReactor):
@@ -39,58 +44,57 @@ class TurnReactor(EPollReactor):
 
     def __init__(self) -> None:
         self._turn_end: list[Callable[[], None]] = []
+        self.lanes: WorkingWait | None = None
         super().__init__()  # type: ignore[no-untyped-call]
 
+    @property
+    def takes_lanes(self) -> bool:
+        """Can the kernel wait in this reactor's place? Of several nodes in one process, it does so for the first."""
+        return hasattr(kernel.IN_C, "wait_for_python") and (self.lanes is None or self.lanes.stopped)
+
+    def wait_in(self, lanes: WorkingWait) -> None:
+        self.lanes = lanes
+
     def at_turn_end(self, call: Callable[[], None]) -> None:
-        """Run `call` once, at the end of this turn; from a timed call, at the end of the poll that follows at once."""
+        """Run `call` once, at the end of this turn; from a timed call, before the reactor waits again."""
         self._turn_end.append(call)
 
     def doPoll(self, timeout: float | None) -> None:
         """One turn. Plain reads skip Twisted's log context and dispatch, which cost more than the reads themselves."""
-        if self._turn_end:
-            timeout = 0
-        try:
-            events = self._poller.poll(-1 if timeout is None else timeout, max(1, len(self._selectables)))
-        except OSError as error:
-            if error.errno != errno.EINTR:
-                raise
-            events = []
-        selectables, together = self._selectables, dict[Together, list[Any]]()
-        for fd, event in events:
+        selectables = self._selectables
+        for fd, event in self._poll(timeout):
             selectable = selectables.get(fd)
             if selectable is None:
                 continue  # closed by an event earlier in this turn
             if event == EPOLLIN:
-                reader = getattr(selectable, "together", None)
-                if reader is None:
-                    self._do(selectable, selectable.doRead)
-                else:
-                    together.setdefault(reader, []).append(selectable)
+                self._read(selectable)
             else:
                 log.callWithLogger(selectable, self._doReadOrWrite, selectable, fd, event)  # type: ignore[no-untyped-call]
-        for reader, readable in together.items():
-            self._read_together(reader, readable)
         if self._turn_end:
             self._run_turn_end()
 
     doIteration = doPoll
 
-    def _read_together(self, reader: Together, selectables: list[Any]) -> None:
-        """If `reader` fails, nobody knows what it has read, and all of them are disconnected."""
+    def _poll(self, timeout: float | None) -> list[tuple[int, int]]:
+        lanes = self.lanes
+        if lanes is not None and self._turn_end:
+            self._run_turn_end()  # a partition with work that waits is not lent
+        if lanes is not None and not lanes.stopped:
+            lanes.prepare()
+            left = [each for each in (timeout, self.timeout(), LONGEST_S) if each is not None]
+            return lanes.wait(self._poller.fileno(), 0 if self._turn_end else min(left))
         try:
-            left = reader.read(selectables)
-        except BaseException as error:  # as Twisted does for one
-            log.err()  # type: ignore[no-untyped-call]
-            why = error
-            left = [(selectable, lambda: why) for selectable in selectables]
-        for selectable, call in left:
-            if selectable.fileno() >= 0:  # else it was closed by one before it
-                self._do(selectable, call)
+            seconds = 0 if self._turn_end else self.timeout() if lanes is not None and timeout else timeout
+            return self._poller.poll(-1 if seconds is None else seconds, EVENTS)
+        except OSError as error:
+            if error.errno != errno.EINTR:
+                raise
+            return []
 
-    def _do(self, selectable: IReadDescriptor, call: Callable[[], Any]) -> None:
-        """doRead, or what is left of it, as Twisted does it: an exception is logged and disconnects."""
+    def _read(self, selectable: IReadDescriptor) -> None:
+        """doRead, as Twisted does it: an exception is logged and disconnects."""
         try:
-            why: Failure | BaseException | None = call()
+            why: Failure | BaseException | None = selectable.doRead()
         except BaseException:  # as Twisted does
             why = sys.exc_info()[1]
             log.err()  # type: ignore[no-untyped-call]

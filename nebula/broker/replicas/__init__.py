@@ -7,6 +7,7 @@ of all replicas, in an order that must not change.
   its parts.
 - `replicas`: all replicas of this node, and their files. `listener`: how other wings hear of replicas.
 - `drain`: the turn's work. `straight_lane`: everyday events, for which the drain need not look at all of a replica.
+- `lanes`: the same events in the kernel, while Python waits.
 - `dormancy`: thousands of idle groups that cost nothing, and how they find a new leader. `presence`: which nodes are there.
   `rounds`: looks at all replicas, some at a time.
 - `repair`: damaged replicas come back. `samples`: figures for metrics.

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from typing import TYPE_CHECKING
 
 from twisted.internet.defer import Deferred
@@ -185,6 +186,16 @@ class Appends:
         """Keep the room that the next commit makes for the publishes in the backlog, or open it to all."""
         if self._raft.lead is not None:
             self._raft.lead.reserve(reserved)
+            self._drain.recall(self._replica)
+
+    def wait(self, end: Position, done: CommitCallback) -> None:
+        """Call `done` when a batch that a lane has appended is committed."""
+        self._waiters.wait(end, -1, done)
+
+    @property
+    def awaited(self) -> float:
+        """Where the first batch ends that somebody waits for."""
+        return self._waiters.row[0][0].offset if self._waiters.row else math.inf
 
     @property
     def waiting(self) -> bool:

@@ -41,6 +41,15 @@ class Ballots(Protocol):
     def append(self, ballots: Sequence[tuple[GroupID, int, Voter | None]]) -> None: ...
 
 
+class Lender(Protocol):
+    """Who has to know when Python changes a replica: the node's `Lanes`."""
+
+    def recall(self, replica: Replica) -> None: ...
+    def heed(self, replica: Replica) -> None: ...
+    def forsake(self, replica: Replica) -> None: ...
+    def stop(self) -> None: ...
+
+
 class Drain:
     """Collects the replicas where something happened during a turn, and carries out their `Ready`s at its end."""
 
@@ -62,7 +71,7 @@ class Drain:
         self._failed = failed
         self._broken = broken
         self._step_down_after_pause = step_down_after_pause
-        self._dirty: dict[GroupID, Replica] = {}
+        self.dirty: dict[GroupID, Replica] = {}
         self._scheduled = False
         self.stopped = False
         """Nothing is carried out any more."""
@@ -75,6 +84,7 @@ class Drain:
         self._writes: dict[Replica, tuple[Position, int, int]] = {}
         """What the turn has written to a log: up to where, how many bytes, and after how many cuts."""
         self.turns = 0
+        self.lanes: Lender | None = None
         self.write_caching = WriteCaching(environment.log_syncs, self.guard, self.disk_failed)
 
     def mark(self, replica: Replica) -> None:
@@ -87,7 +97,17 @@ class Drain:
 
     def look(self, replica: Replica) -> None:
         """Look at the end of this turn whether clients have sent `replica` something, and what is committed (`straight_lane.py`)."""
-        self._dirty[replica.group] = replica
+        self.dirty[replica.group] = replica
+        self.recall(replica)
+        self.soon()
+
+    def recall(self, replica: Replica) -> None:
+        """Take `replica` back from the lanes, because it changes. `mark` and `look` do that."""
+        if self.lanes is not None:
+            self.lanes.recall(replica)
+
+    def soon(self) -> None:
+        """Do the turn's work at the end of this turn."""
         if not self._scheduled and not self.stopped:
             self._scheduled = True
             self._at_turn_end(self.run)
@@ -95,7 +115,9 @@ class Drain:
     def stop(self) -> None:
         """Carry out nothing from now on (the node is stopping or its disk is dead)."""
         self.stopped = True
-        self._dirty.clear()
+        self.dirty.clear()
+        if self.lanes is not None:
+            self.lanes.stop()
 
     def ballot(self, replica: Replica, ballot: Any) -> None:
         """`replica` has a new ballot; it goes to the journal this turn."""
@@ -132,10 +154,11 @@ class Drain:
 
     def stop_replica(self, replica: Replica, error: NebulaError) -> None:
         """Stop a replica that cannot be trusted any more. Nothing that it still wanted is carried out, and its best follower stands."""
-        self._dirty.pop(replica.group, None)
+        self.dirty.pop(replica.group, None)
         self._votes = [row for row in self._votes if row[0] is not replica]
         self._writes.pop(replica, None)
         replica.stopped = True
+        self.recall(replica)
         for to, message in replica.raft.resign():
             self.send(to, replica.group, message)
         self._peers.flush()
@@ -165,7 +188,7 @@ class Drain:
             self._finish()
 
     def _carry_out(self) -> None:
-        dirty, self._dirty = self._dirty, {}
+        dirty, self.dirty = self.dirty, {}
         for replica in dirty.values():
             self.guard(replica, replica.carry_out, self)
             if self.stopped:

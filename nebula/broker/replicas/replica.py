@@ -186,6 +186,13 @@ class Replica:
     def watch(self, wake: Callable[[], None]) -> None:
         """Call `wake` whenever the high watermark moves or leadership changes."""
         self._watchers[wake] = None
+        if self._drain.lanes is not None:
+            self._drain.lanes.heed(self)
+
+    @property
+    def awaited(self) -> float:
+        """The offset whose commit somebody in Python waits for first."""
+        return 0 if self._watchers or self.raft.announce_commits else self.appends.awaited
 
     def unwatch(self, wake: Callable[[], None]) -> None:
         self._watchers.pop(wake, None)
@@ -214,6 +221,7 @@ class Replica:
     def drive(self, machine: StateMachine) -> None:
         """Let `machine` follow what is committed. Its followers hear of each commit at once: they answer from what they applied."""
         self._machine, self.unusual = machine, True
+        self._drain.recall(self)
         self.raft.announce_commits = True
 
     @property
@@ -253,6 +261,7 @@ class Replica:
         """Let the replica sleep: it is not ticked until something happens (see `dormancy.py`)."""
         if not self.dormant:
             self.dormant = self.unusual = True
+            self._drain.recall(self)
             self._listener.rested(self)
 
     def wake(self) -> None:
@@ -268,6 +277,7 @@ class Replica:
         return bool(lags or self._rounds or self.appends.waiting or self.start_agreement.waited_for)
 
     def step(self, sender: Voter, message: Any) -> None:
+        self._drain.recall(self)
         if self.dormant:
             if type(message) is HeartbeatReply:  # of the last heartbeat before all agreed to rest
                 return self.raft.step(sender, message)
@@ -324,6 +334,7 @@ class Replica:
 
     def cached(self, end: Position) -> None:
         """The log is in the page cache up to `end`, which is enough for a topic with write.caching."""
+        self._drain.recall(self)
         self.raft.persisted(end)
         self.lane.counted()
 
@@ -360,6 +371,7 @@ class Replica:
         """
         if self.raft.end() != self.log.end():
             return False
+        self._drain.recall(self)
         try:
             self._drain.with_room(self.log.roll)
         except OSError as error:
@@ -443,6 +455,8 @@ class Replica:
 
     def _fail_waiting(self) -> None:
         """Fail all calls that wait for a commit or a confirmation: their clients ask the next leader."""
+        if self._drain.lanes is not None:
+            self._drain.lanes.forsake(self)
         self.appends.fail()
         self.start_agreement.fail()
         rounds, self._rounds = self._rounds, []
@@ -455,6 +469,8 @@ class Replica:
         elif commit != self.raft.applied_end:
             self.raft.applied_end = commit  # the log is all the state there is
         self.appends.advance(commit)
+        if self._drain.lanes is not None:
+            self._drain.lanes.heed(self)
         self.start_agreement.advance(self, self._listener)
         while self._rounds and self._rounds[0][0] <= self.raft.confirmed_round:
             self._rounds.pop(0)[1].callback(None)

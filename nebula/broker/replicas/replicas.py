@@ -297,6 +297,11 @@ class Replicas(ReplicaListener):
         self.tick(pause)
         return True
 
+    @property
+    def paused_after(self) -> float:
+        """The time from which on `step_down_after_pause` finds a pause, unless there is a tick before."""
+        return self._ticked + self._settings.election_timeout
+
     def tick(self, late: float = 0.0) -> None:
         """Let time pass for all replicas that are awake.
 

@@ -1,22 +1,32 @@
-"""Clients that are read together, and answered together: who gets which answer."""
+"""Clients that are lent to the lanes, over real sockets: who gets which answer, and what stays with Python."""
 
 from __future__ import annotations
 
 import socket
 import tempfile
+import time
 from collections.abc import Sequence
-from typing import Any
+from typing import Any, cast
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula import wire
-from nebula.broker.kafka.client_sockets import answer_all
+from nebula import kernel, wire
+from nebula.broker.disk.commit import GroupCommit
+from nebula.broker.kafka import client_sockets
+from nebula.broker.kafka.client_sockets import ClientSockets
 from nebula.broker.network.transport import GatherTransport, listen_tcp
 from nebula.broker.process.epoll import TurnReactor
+from nebula.broker.replicas.lanes import Lanes
+from nebula.broker.replicas.replicas import Replicas
+from nebula.cluster.access.quotas import PRODUCED, AlterQuotas
+from nebula.cluster.commands import SetConfigs
 from nebula.model import Position
 from nebula.raft.messages import Vote
+from nebula.records.batch import TRANSACTIONAL, read_header
+from nebula.records.record import build_batch
 from nebula.wire import errors
 from tests.broker.replicas.test_hotpath import TOPIC, VOTERS, Leader, batch
+from tests.kernel.test_kernel import kernel_in_c
 
 VERSIONS = b"\0\0\0\x0a\0\x12\0\x63\0\0\0\1\xff\xff"
 """A request that is answered at once, with its length."""
@@ -34,18 +44,20 @@ class Client:
         self.offsets: list[int] = []
         self.codes: list[int] = []
 
-    def request(self, size: int = 10, topics: Sequence[str] = (TOPIC,)) -> bytes:
+    def request(
+        self, size: int = 10, topics: Sequence[str] = (TOPIC,), records: bytes = b"", transaction: str | None = None
+    ) -> bytes:
         """A publish, with its length."""
         self.number += 1
         self.asked.append(self.number)
-        parts = [{"index": 0, "records": bytes(batch(bytes(size)))}]
+        parts = [{"index": 0, "records": records or bytes(batch(bytes(size)))}]
         data = [{"name": topic, "partition_data": parts} for topic in topics]
-        body = {"transactional_id": None, "acks": -1, "timeout_ms": 30_000, "topic_data": data}
+        body = {"transactional_id": transaction, "acks": -1, "timeout_ms": 30_000, "topic_data": data}
         return b"".join(map(bytes, wire.encode_request(0, 9, self.number, "c", body)))
 
-    def answers(self) -> list[int]:
+    def answers(self, come: bytes = b"") -> list[int]:
         """The serial numbers of the answers that have come."""
-        data, found = memoryview(self.come()), []
+        data, found = memoryview(come + self.come()), []
         while data:
             size = 4 + int.from_bytes(data[:4], "big")
             serial, body = wire.decode_response(0, 9, data[4:size])
@@ -77,6 +89,16 @@ class ClientSocketsTests(SynchronousTestCase):
         self.leader.server.connections.most_each = 1000
         self.reactor = TurnReactor()
         self.addCleanup(self.close)
+        self.patch(kernel, "IN_C", kernel_in_c())
+        self.patch(Replicas, "paused_after", 1e12)  # the node's clock is the test's, and the kernel's is the machine's
+        vars(self.leader)["outlet"] = lambda _to, _bulk: None  # Python feeds the followers
+        syncs, server, links = GroupCommit(self.reactor), self.leader.server, cast(Any, self.leader)
+        self.addCleanup(syncs.stop)
+        self.lanes = self.reactor.lanes = Lanes(
+            self.leader.replicas, self.leader.drain, links, syncs, self.leader.wall_ms
+        )
+        self.lanes.timings, self.lanes.is_guarded = server.timings[0], self.leader.broker.runs.is_guarded
+        server.sockets = ClientSockets(self.leader.clock, server.runs, self.lanes)
         self.port = listen_tcp(self.reactor, "127.0.0.1", 0, self.leader.server)
         self.clients: list[Client] = []
 
@@ -96,22 +118,37 @@ class ClientSocketsTests(SynchronousTestCase):
             self.reactor.runUntilCurrent()
             self.reactor.doPoll(0)
 
-    def connect(self, count: int) -> list[Client]:
-        """New clients, each of which has asked for something before."""
+    def connect(self, count: int, **asked: Any) -> list[Client]:
+        """New clients, whose next publish of this kind a lane takes."""
         new = [Client(self.port.getHost().port, len(self.clients) + number) for number in range(count)]
         self.clients += new
         self.turn()
+        for _ in range(2):
+            for client in new:
+                client.socket.send(client.request(**asked))
+            self.turn()
+            self.commit()
         for client in new:
-            client.socket.send(VERSIONS)
-        self.turn()
-        self.leader.run()
-        self.assertTrue(all(client.come() for client in new))
+            self.assertEqual(client.answers(), client.asked)
+            client.asked, client.offsets, client.codes = [], [], []
+        self.assertGreaterEqual(len(self.lanes.clients), count)
+        self.leader.generic = 0
         return new
+
+    def publish(self, client: Client, **asked: Any) -> tuple[int, bool]:
+        """The error code of one publish, and whether a lane has answered it."""
+        before = self.lanes.answered
+        client.socket.send(client.request(**asked))
+        self.turn()
+        self.commit()
+        self.assertEqual(client.answers(), client.asked[-1:])
+        return client.codes[-1], self.lanes.answered > before
 
     def commit(self) -> None:
         """All that was read is written, and the followers have it."""
         self.leader.run()
         self.leader.acknowledge()
+        self.turn()
 
     def test_each_gets_its_own(self) -> None:
         """If this failed, a producer would take another one's answer for its own."""
@@ -129,7 +166,9 @@ class ClientSocketsTests(SynchronousTestCase):
                 client.asked.clear()
         offsets = [offset for client in clients for offset in client.offsets]
         self.assertEqual(sorted(offsets), list(range(min(offsets), min(offsets) + len(offsets))))
-        self.assertEqual(sum(self.leader.server.timings[0].counts), len(offsets))
+        self.assertEqual(
+            (self.lanes.answered, sum(self.leader.server.timings[0].counts)), (len(offsets), len(offsets) + 60)
+        )
 
     def test_the_next_client_with_its_descriptor(self) -> None:
         """If this failed, an answer to a client that has left would reach the next one that connects."""
@@ -141,15 +180,13 @@ class ClientSocketsTests(SynchronousTestCase):
                 client.socket.send(client.request())
             self.turn()
         self.leader.run()
-        transport = self.reactor_side(leaving)
+        self.reactor_side(leaving).abortConnection()
         leaving.socket.close()
         self.turn(3)
         (coming,) = self.connect(1)
         self.assertEqual(self.reactor_side(coming).fileno(), number)
         self.commit()
         self.assertEqual((coming.come(), staying.answers()), (b"", staying.asked))
-        answer_all([transport], [b"late"])
-        self.assertEqual(coming.come(), b"")
         coming.socket.send(coming.request())
         self.turn()
         self.commit()
@@ -197,7 +234,7 @@ class ClientSocketsTests(SynchronousTestCase):
     def test_requests_for_two_partitions(self) -> None:
         """If this failed, clients would be told of records that are not committed in the second of their partitions."""
         self.leader.create("alone")  # it is committed as soon as it is on the leader's disk
-        clients = self.connect(3)
+        clients = self.connect(3, topics=(TOPIC, "alone"))
         for lost in (False, True):
             for client in clients:
                 client.socket.send(client.request(topics=(TOPIC, "alone")))
@@ -228,27 +265,130 @@ class ClientSocketsTests(SynchronousTestCase):
     def test_a_client_that_does_not_read(self) -> None:
         """If this failed, the end of an answer that a socket did not take would get lost, or be overtaken by the next one."""
         (client,) = self.connect(1)
-        transport = self.reactor_side(client)
-        large = bytes(range(256)) * (32 << 10)
-        answer_all([transport], [large])
-        self.assertFalse(transport.is_free)
-        client.socket.send(client.request())
-        come = b""
-        for _ in range(1000):
+        for end, option in ((self.reactor_side(client).socket, socket.SO_SNDBUF), (client.socket, socket.SO_RCVBUF)):
+            end.setsockopt(socket.SOL_SOCKET, option, 4096)
+        while self.reactor_side(client).is_free:
+            client.socket.send(b"".join(client.request() for _ in range(100)))
+            self.turn(3)
+            self.commit()
+        come, size = b"", 60 * len(client.asked)
+        self.assertFalse(self.lanes.clients)
+        client.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1 << 20)
+        deadline = time.monotonic() + 30
+        while time.monotonic() < deadline and (not come or len(come) < size):
             come += client.come()
+            size = (4 + come[3]) * len(client.asked)
             self.turn()
             self.commit()
-            if len(come) > len(large):
-                break
-        self.assertEqual(come[: len(large)], large)
-        self.assertEqual(come[len(large) + 4 :][:4], client.asked[0].to_bytes(4, "big"))
-        self.assertTrue(transport.is_free)
+        self.assertEqual(client.answers(come), client.asked)
+
+    def test_behind_an_answer_of_python(self) -> None:
+        """If this failed, a lane's answer would overtake an earlier one that Python owes."""
+        self.leader.create("alone")
+        (client,) = self.connect(1, topics=("alone",))
+        for topic in (TOPIC, "alone"):  # Python takes the first, for which there was no grant
+            client.socket.send(client.request(topics=(topic,)))
+            self.turn(2)
+            self.leader.run()
+        self.turn()
+        self.assertEqual((client.come(), self.lanes.publishes(*self.lanes.clients)), (b"", 1))
+        self.commit()
+        self.assertEqual(client.answers(), client.asked)
+
+    def test_large_publishes(self) -> None:
+        """If this failed, a request would be damaged that the lanes and Python have each read a part of."""
+        (client,) = self.connect(1)
+        (connection,) = self.leader.server.connections
+        for taken_back in (False, True):
+            request, before = client.request(300_000), self.lanes.answered
+            for at in range(0, len(request), 20_000):
+                client.socket.sendall(request[at : at + 20_000])
+                self.turn(4)
+                if taken_back:
+                    connection.recall()
+                    self.assertEqual(self.leader.server.request_memory.bytes > 0, at + 20_000 < len(request))
+                    self.leader.server.sockets.published(connection)
+                    connection.writable.passed = 0
+            self.commit()
+            self.assertEqual((client.answers(), client.codes[-1]), (client.asked[-1:], 0))
+            self.assertTrue(taken_back or self.lanes.answered > before)
+        self.assertEqual(self.leader.server.request_memory.bytes, 0)
+
+    def test_rights_and_quotas(self) -> None:
+        """If this failed, a client would go on publishing after its right or its login has ended, or beyond a new quota."""
+        (client,) = self.connect(1)
+        (connection,) = self.leader.server.connections
+        self.leader.create("other")
+        self.leader.submit(AlterQuotas((("client-id", "not c"),), ((PRODUCED, 1.0),)))
+        self.leader.broker.quotas.look()
+        self.assertEqual([self.publish(client) for _ in range(5)][-1], (0, True), "the quota is another client's")
+        self.leader.submit(AlterQuotas((("client-id", "c"),), ((PRODUCED, 1e9),)))
+        (other,) = self.lanes.clients
+        self.turn()
+        self.assertNotIn(other, self.lanes.clients)
+        self.assertEqual({self.publish(client) for _ in range(5)}, {(0, False)})
+        self.leader.submit(AlterQuotas((("client-id", "c"),), ((PRODUCED, None),)))
+        self.assertEqual([self.publish(client) for _ in range(12)][-1], (0, True))
+        connection.gate = cast(Any, object())
+        self.turn()
+        self.assertFalse(self.lanes.clients)
+        connection.gate = None
+        self.patch(type(self.leader.broker.rights), "guarded", True)
+        self.assertEqual({self.publish(client) for _ in range(5)}, {(errors.TOPIC_AUTHORIZATION_FAILED, False)})
+
+    def test_configs(self) -> None:
+        """If this failed, a lane would take what its topic refuses, or compacted topics would go the slow way."""
+        (client,) = self.connect(1)
+        self.leader.submit(SetConfigs(TOPIC, {"cleanup.policy": "compact", "max.message.bytes": "200"}))
+        keyed, keyless, late = (b"k", b"v", (), 1000), (None, b"v", (), 1000), (b"k", b"v", (), 1 << 33)
+        for records, code in (
+            ([keyed, keyless], errors.INVALID_RECORD), ([keyed] * 50, errors.MESSAGE_TOO_LARGE), ([keyed, late], errors.INVALID_TIMESTAMP),
+        ):  # fmt: skip
+            self.assertEqual([self.publish(client, records=build_batch([keyed] * 2)) for _ in range(5)][-1], (0, True))
+            self.assertEqual(self.publish(client, records=build_batch(records)), (code, False))
+            client.socket.close()
+            self.clients.remove(client)
+            (client,) = self.connect(1, records=build_batch([keyed]))
+
+    def test_transactions(self) -> None:
+        """If this failed, a batch could begin a transaction that its coordinator does not know, or all of them would go the slow way."""
+        (client,) = self.connect(1)
+        batches = [
+            batch(producer_id=5, producer_epoch=0, base_sequence=number, attributes=TRANSACTIONAL)
+            for number in range(6)
+        ]
+        self.leader.replica.append_then(batches[0], read_header(batches[0]), lambda _offset, _error: None)
+        self.commit()
+        self.assertEqual([self.publish(client, records=each, transaction="x") for each in batches[1:5]][-1], (0, True))
+        self.assertTrue(self.leader.replica.producers.state.in_transaction(5, 0))
+        outside = batch(producer_id=5, producer_epoch=0, base_sequence=5)
+        self.assertEqual(self.publish(client, records=outside, transaction="x"), (errors.INVALID_TXN_STATE, False))
+        (client,) = self.connect(1, transaction="x")
+        first, end = (
+            batch(producer_id=6, producer_epoch=0, base_sequence=0, attributes=TRANSACTIONAL),
+            self.leader.replica.end,
+        )
+        client.socket.send(client.request(records=first, transaction="x"))
+        self.turn()
+        self.assertEqual((self.leader.generic, self.leader.replica.end), (1, end))
+
+    def test_a_client_that_falls_silent(self) -> None:
+        """If this failed, half a request would keep memory and a connection for ever, or a busy client would count as idle."""
+        busy, stuck = self.connect(2)
+        stuck.socket.send(stuck.request()[:-1])
+        self.assertEqual(self.publish(busy), (0, True))
+        self.patch(client_sockets, "SILENT_S", 0.0)
+        self.leader.server.sockets.look()
+        self.assertEqual(
+            [(each.take_back is None, each.task() is not None) for each in self.leader.server.connections],
+            [(False, False), (True, True)],
+        )
 
     def test_too_many_in_flight(self) -> None:
         """If this failed, a client could have more answers waiting than it may."""
         (client,) = self.connect(1)
         client.socket.send(b"".join(client.request() for _ in range(300)))
-        self.turn(2)
+        self.turn(30)
         (connection,) = self.leader.server.connections
         self.assertEqual((connection.owed, connection.paused), (256, True))
         self.commit()

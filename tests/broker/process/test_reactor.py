@@ -124,31 +124,6 @@ class TurnReactorTests(SynchronousTestCase):
         self.assertEqual(len(self.flushLoggedErrors(ZeroDivisionError)), 1)
         self.assertEqual((len(pipe.lost), pipe in self.reactor.getReaders()), (1, False))
 
-    def test_read_together(self) -> None:
-        """If this failed, a bug that meets one client could end the reactor, or clients would wait for answers that never come."""
-        first, second, third = (self.pipe(lambda: None) for _ in range(3))
-        calls = {first: lambda: self.order.append("left"), second: lambda: 1 // 0}
-
-        class Reader:
-            """Reads several pipes in one go."""
-
-            def read(self, pipes: list[Any]) -> list[Any]:
-                for pipe in pipes:
-                    os.read(pipe.near, 1)
-                return [(pipe, calls[pipe]) for pipe in pipes if pipe is not third]
-
-        for pipe in (first, second, third):
-            pipe.together = Reader() if pipe is third else first.__dict__.setdefault("together", Reader())
-        self.reactor.doIteration(5)
-        self.assertEqual((self.order, [len(pipe.lost) for pipe in (first, second, third)]), (["left"], [0, 1, 0]))
-        os.write(first.far, b"x")
-        calls.clear()
-        self.reactor.doIteration(5)
-        self.assertEqual([len(pipe.lost) for pipe in (first, second, third)], [1, 1, 0])
-        self.assertEqual(
-            (len(self.flushLoggedErrors(ZeroDivisionError)), len(self.flushLoggedErrors(KeyError))), (1, 1)
-        )
-
 
 class AnyReactorTests(SynchronousTestCase):
     def test_fallback(self) -> None:

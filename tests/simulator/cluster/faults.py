@@ -56,14 +56,14 @@ class Faults:
         """May a disk lose what it had synced? Then one replica is too few."""
         self._found_at = 0.0
         """When the last damage has surely been found."""
-        self._every = self.rng.choice(EVERY_S)
+        self.every = self.rng.choice(EVERY_S)
 
     def begin(self) -> None:
         self.on, self.began = True, self.world.clock.now
         self._wait()
 
     def _wait(self) -> None:
-        self.world.clock.later(self.rng.expovariate(1 / self._every), self._strike)
+        self.world.clock.later(self.rng.expovariate(1 / self.every), self._strike)
 
     def _strike(self) -> None:
         if not self.on:

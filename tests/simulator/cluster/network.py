@@ -148,6 +148,7 @@ class End:
         self._producer: Any = None
         self._held = False
         network.ends.setdefault(process, {})[self] = None
+        self.number = process.reactor.open(self)
 
     # ── bytes on their way ──────────────────────────────────────────────────────────────────────────────────────────
 
@@ -188,12 +189,35 @@ class End:
         """Bytes have arrived here."""
         self._unread.extend(arrived)
         while self._unread and self._reading and not self.dead:
+            if self.process.reactor.leaves_to_lanes(self):
+                return
             data = self._unread.popleft()
             if data == CLOSED:
                 self.lose(error.ConnectionDone())
             else:
                 self.protocol.dataReceived(data)
         self.other._look()
+
+    @property
+    def has_bytes(self) -> bool:
+        """Is something to be read, and is it not the connection's end?"""
+        return bool(self._unread and self._unread[0] != CLOSED and self._reading and not self.dead)
+
+    def read(self, most: int) -> bytes:
+        """Some of what has arrived, for lanes."""
+        data = b""
+        while self.has_bytes and len(data) < most:
+            data += self._unread.popleft()
+        if data[most:]:
+            self._unread.appendleft(data[most:])
+        return data[:most]
+
+    def fileno(self) -> int:
+        return self.number
+
+    @property
+    def is_free(self) -> bool:
+        return not self._held
 
     def _pending(self) -> int:
         return sum(len(data) for _at, data in self._sent) + sum(map(len, self.other._unread))
@@ -219,6 +243,7 @@ class End:
         def tell() -> None:
             if self._producer is not None:
                 self._producer.stopProducing()
+            self.process.reactor.sockets.pop(self.number)
             self.protocol.connectionLost(reason)
             self.on_lost(reason)
 

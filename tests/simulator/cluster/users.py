@@ -58,7 +58,8 @@ class User:
 class Writer(User):
     """Publishes records that carry its name and their number."""
 
-    def __init__(self, cluster: SimulatedCluster, name: str, once: bool = True) -> None:
+    def __init__(self, cluster: SimulatedCluster, name: str, once: bool = True, pause_s: float = 0.08) -> None:
+        self._pause_s = pause_s
         super().__init__(
             cluster, name, idempotence=once, linger=cluster.rng.choice([0.0, 0.005]), delivery_timeout=GIVEN_UP_S
         )
@@ -74,7 +75,7 @@ class Writer(User):
             if topic is not None and self.waiting < MOST_WAITING:
                 for _ in range(self.rng.choice([1, 1, 3, 10])):
                     self.publish(topic)
-            await self.pause(self.rng.expovariate(1 / 0.08))
+            await self.pause(self.rng.expovariate(1 / self._pause_s))
 
     def publish(self, topic: OperatedTopic, partition: int | None = None) -> None:
         """Send one record."""

@@ -12,6 +12,7 @@ import random
 
 from nebula.testing.history.tasks import RecordedTasks
 from nebula.testing.history.transactions import RecordedTransactions
+from nebula.testing.storm.operations import create_kept
 from nebula.testing.storm.queue_users import make_queue
 from tests.simulator.cluster.cluster import SimulatedCluster
 from tests.simulator.cluster.faults import SCRUBBED_S, Faults
@@ -136,3 +137,26 @@ class WholeWorld(SimulatedCluster):
 
     def explain(self) -> str:
         return f"{self._busy()} {unsettled(self)}"
+
+
+class BusyWorld(WholeWorld):
+    """Writers publish without a break, and nobody changes topics: most records go by lanes, and faults meet them there."""
+
+    def __init__(self, seed: int, seconds: float = 2.0) -> None:
+        super().__init__(seed, seconds)
+        self.faults.every /= 4
+
+    def _begin_users(self) -> None:
+        operator = Operator(self, "operator")
+        operator.begin(self._prepare(operator))
+        self.wait("there is a topic", lambda: not operator.works)
+        self.end = self.clock.now + self._seconds
+        for number in range(3):
+            writer = Writer(self, f"w{number}", once=number != 1, pause_s=0.015)
+            writer.begin(writer.write())
+        reader = PartitionReader(self, "reader")
+        reader.begin(reader.read())
+
+    async def _prepare(self, operator: Operator) -> None:
+        await create_kept(operator, self.rng)
+        await operator.admin.alter_topic_configs(self.topics.live()[0].name, {"segment.bytes": "100000"})

@@ -1,0 +1,117 @@
+"""librdkafka publishes without a break to nodes with lanes, with TLS and without, while leaders are killed."""
+
+from __future__ import annotations
+
+import re
+import signal
+import ssl
+from typing import Any
+from urllib.request import urlopen
+
+from confluent_kafka import Producer
+from twisted.trial.unittest import SynchronousTestCase
+
+from longtests.process.world import batches
+from nebula import NebulaClient
+from nebula.records.batch import read_header
+from nebula.testing.processes import ProcessCluster, eventually
+
+TOPIC, PARTITIONS = "busy", 3
+SIZES = (10,) * 40 + (3_000,) * 8 + (40_000, 400_000)
+
+
+class LaneTests(SynchronousTestCase):
+    """Three nodes."""
+
+    def by_lanes(self, cluster: ProcessCluster) -> int:
+        """How many publishes the lanes of all nodes have answered."""
+        pages = [
+            urlopen(f"http://127.0.0.1:{cluster.port(name) + 3000}/metrics", timeout=30).read().decode()
+            for name in cluster.names
+        ]
+        return sum(
+            int(float(number))
+            for page in pages
+            for number in re.findall(r"^nebula_lane_publishes_total (\S+)", page, re.M)
+        )
+
+    def publish(self, cluster: ProcessCluster, kills: int) -> int:
+        """Publish while leaders are killed, and compare the replicas with the answers. Returns `by_lanes` of the calm before."""
+        config: dict[str, Any] = {
+            "bootstrap.servers": cluster.bootstrap,
+            "enable.idempotence": True,
+            "linger.ms": 0,
+            "log_level": 0,
+        }
+        more: dict[str, Any] = {}
+        if cluster.login is not None:
+            config |= {
+                "security.protocol": "SASL_SSL",
+                "sasl.mechanism": "SCRAM-SHA-256",
+                "ssl.ca.location": cluster.trusted,
+            }
+            config["sasl.username"], config["sasl.password"] = cluster.login
+            more = {
+                "user": cluster.login[0],
+                "password": cluster.login[1],
+                "ssl_context": ssl.create_default_context(cafile=cluster.trusted),
+            }
+        with NebulaClient(cluster.bootstrap, **more) as client:
+            client.create_topic(TOPIC, PARTITIONS, 3, {"min.insync.replicas": "2"})
+        producer, acked, sent = Producer(config), dict[tuple[int, int], bytes](), 0
+
+        def delivered(error: Any, message: Any) -> None:
+            acked[message.partition(), -1 if error else message.offset()] = message.key()
+
+        def send(count: int) -> None:
+            nonlocal sent
+            for number in range(sent, sent + count):
+                producer.produce(
+                    TOPIC, bytes(SIZES[number % len(SIZES)]), b"<%d>" % number, number % PARTITIONS, delivered
+                )
+                while len(producer) > 12 and all(process.poll() is None for process in cluster.processes.values()):
+                    producer.poll(0.1)
+            sent += count
+
+        send(900)
+        by_lanes = self.by_lanes(cluster)
+        for turn in range(kills):
+            victim = cluster.leader_of(TOPIC, turn)
+            send(200)
+            cluster.kill(victim, signal.SIGKILL)
+            send(100)
+            cluster.restart(victim)
+        self.assertEqual(producer.flush(120), 0)
+        self.assertEqual(
+            acked, {(number % PARTITIONS, number // PARTITIONS): b"<%d>" % number for number in range(sent)}
+        )
+        for index in range(PARTITIONS):
+            self.compare(cluster, index, {offset: key for (place, offset), key in acked.items() if place == index})
+        return by_lanes
+
+    def compare(self, cluster: ProcessCluster, index: int, acked: dict[int, bytes]) -> None:
+        """The replicas are equal, and have each record where its answer said, and no other."""
+
+        def equal() -> dict[int, bytes] | None:
+            first, *others = (batches(cluster, name, TOPIC, index) for name in cluster.names)
+            return first if all(other == first for other in others) else None
+
+        stored = eventually("equal replicas", equal)
+        self.assertEqual(sum(read_header(data).count for data in stored.values()), len(acked))
+        for base, data in stored.items():
+            self.assertTrue(all(acked[offset] in data for offset in range(base, read_header(data).end_offset)), base)
+
+    def test_plain(self) -> None:
+        """If this failed, a record that a lane has acknowledged would be lost with its leader, or stored twice."""
+        with ProcessCluster(3) as cluster:
+            self.assertGreater(self.publish(cluster, 2), 30)
+
+    def test_secured(self) -> None:
+        """If this failed, clusters with TLS and logins would go the slow way, or the kernel and Python would disagree about TLS."""
+        with ProcessCluster(3, secured=True) as cluster:
+            self.assertGreater(self.publish(cluster, 1), 30)
+
+    def test_switched_off(self) -> None:
+        """If this failed, an operator who doubts the lanes could not do without them."""
+        with ProcessCluster(3, settings={"LANES": "false"}) as cluster:
+            self.assertEqual(self.publish(cluster, 0), 0)

@@ -1,0 +1,159 @@
+"""The lanes take what the kernel in Python takes, however the bytes are cut or damaged. `tests.simulation` has them in whole nodes."""
+
+from __future__ import annotations
+
+import random
+import struct
+from collections import defaultdict
+from typing import Any
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.broker.replicas.lanes import CLIENT, FRAME, INLET, NEVER, OUTLET, RETURNED, Moved, Released
+from nebula.kernel import reference
+from nebula.model import Position
+from nebula.raft import codec
+from nebula.raft.messages import Append, AppendReply
+from nebula.records.entries import Run
+from tests.kernel.publishes import NOW, TOPICS, Producer, open_runs, stream
+from tests.kernel.test_kernel import kernel_in_c, some_run
+
+IN_PLACE = 1000, 1 << 30, 10**6
+"""Everything may be synced at once."""
+
+
+class Hands:
+    """Files and sockets in memory."""
+
+    def __init__(self) -> None:
+        self.files, self.sent = defaultdict[int, bytes](bytes), defaultdict[int, bytes](bytes)
+        self.unsynced: set[int] = set()
+
+    def write(self, file: int, data: bytes, at: int) -> int:
+        assert at == len(self.files[file])
+        self.files[file] += data
+        self.unsynced.add(file)
+        return 0
+
+    def sync(self, file: int) -> int:
+        self.unsynced.remove(file)
+        return 0
+
+    def send(self, socket: int, data: bytes) -> int:
+        self.sent[socket] += data
+        return len(data)
+
+    def microseconds(self) -> int:
+        return 1
+
+
+def pieces(rng: random.Random, data: bytes, socket: int) -> list[dict[int, bytes]]:
+    """Turns in which these bytes arrive."""
+    cuts = sorted(rng.randint(0, len(data)) for _ in range(rng.randrange(4)))
+    return [{socket: data[start:end]} for start, end in zip([0, *cuts], [*cuts, len(data)], strict=True)]
+
+
+def compare_publishes(kernel: Any, rng: random.Random) -> int:
+    """Give a client's bytes to lanes that are alone in their groups, and to `take`. Returns how many publishes both took."""
+    data, topics, hands, lanes = bytes(stream(rng)), open_runs(rng), Hands(), kernel.new_lanes()
+    runs: list[Any] = list({id(run): run for each in topics.values() for run in each.values()}.values())
+    groups, producers = {id(run): group for group, run in enumerate(runs)}, [dict[int, bytes]() for _ in runs]
+    grants = {key: {index: groups[id(run)] for index, run in each.items()} for key, each in topics.items()}
+    for group, run in enumerate(runs):
+        run.room, rules = 1 << 30, (run.log_start, run.most_bytes, run.oldest_ms, run.latest_ms, False)
+        kernel.lend(
+            lanes,
+            group,
+            run.term,
+            run.offset,
+            group,
+            0,
+            run.room,
+            -1,
+            0,
+            -1,
+            False,
+            True,
+            0,
+            *rules,
+            producers[group],
+            [],
+        )
+        kernel.tell(lanes, group, run.term, 0, NEVER)
+    rest, who, taken = data, b"", 0
+    while True:  # once more for each client id
+        kernel.watch(lanes, 0, CLIENT, 0, 0, 0, 0, grants, who, b"")
+        kernel.set_free(lanes, 0, True)
+        turns = iter(pieces(rng, rest, 0))
+        kernel.play(lanes, *IN_PLACE, hands, turns)
+        back = Released(*kernel.release(lanes, 0))
+        rest, taken = back.rest + b"".join(turn[0] for turn in turns), taken + back.publishes
+        if back.asks in (None, who):
+            break
+        who = back.asks or b""
+    at, answers, _missing = reference.take(data, 0, len(data), False, 100, topics)  # type: ignore[arg-type]
+    assert (rest, hands.sent[0], hands.unsynced) == (data[at:], b"".join(each[0] for each in answers), set()), (
+        data.hex()
+    )
+    found = [(hands.files[group], list(known.items())) for group, known in enumerate(producers)]
+    assert found == [(run.data[6:], list(run.producers.items())) for run in runs], data.hex()
+    return taken
+
+
+def compare_appends(kernel: Any, rng: random.Random) -> bool:
+    """Give a follower's lane an append, which is damaged now and then. Returns whether it was everyday."""
+    run, hands, lanes = bytes(some_run(rng)), Hands(), kernel.new_lanes()
+    size, end, newest, last, count, *_ = reference.follow(run, 5, 3, 0)
+    message = b"".join(
+        codec.encode(9, Append(3, Position(3, 5), Run((run,), Position(3, end), len(run)), Position(3, 2), 4))
+    )
+    frame, damaged = bytearray(b"R" + struct.pack(">I", len(message)) + message), rng.random() < 0.3
+    if damaged:
+        frame[rng.randrange(min(len(frame), 100))] = rng.getrandbits(8)
+    kernel.watch(lanes, 0, INLET, 7, 0, 0, 0, None, b"", b"")
+    kernel.watch(lanes, 1, OUTLET, 0, 0, 0, 0, None, b"", b"")
+    kernel.set_free(lanes, 1, True)
+    kernel.lend(lanes, 9, 3, 5, 2, 0, 1 << 30, -1, 0, 5, *(0,) * 8, {}, [(7, 1, 0, 0, 0)])
+    kernel.tell(lanes, 9, 3, 0, NEVER)
+    moved, left, *_ = kernel.play(lanes, *IN_PLACE, hands, iter(pieces(rng, struct.pack(">I", len(frame)) + frame, 0)))
+    assert RETURNED not in [what for what, *_ in left] and not hands.unsynced
+    everyday = bool(run) and size == len(run)
+    if not damaged and everyday:
+        row, reply = Moved(*moved[0]), b"".join(codec.encode(9, AppendReply(3, Position(3, end), 4)))
+        assert (row.end, row.newest_ms, row.last_at, row.batches, row.commit) == (end, newest, last, count, 2), (
+            run.hex()
+        )
+        assert (hands.files[2], hands.sent[1][9:], left) == (run, reply, []), run.hex()
+    elif not damaged:
+        assert (hands.files[2], hands.sent[1], left) == (b"", b"", [(FRAME, 0, frame)]), run.hex()
+    return everyday
+
+
+class LaneTests(SynchronousTestCase):
+    """Without a node around them."""
+
+    def test_publishes(self) -> None:
+        """If this failed, a node with lanes would store or answer something else than one without."""
+        self.assertGreater(sum(compare_publishes(kernel_in_c(), random.Random(seed)) for seed in range(300)), 300)
+
+    def test_appends(self) -> None:
+        """If this failed, a follower's lane would acknowledge what Python refuses, or lose what it leaves to Python."""
+        self.assertIn(sum(compare_appends(kernel_in_c(), random.Random(seed)) for seed in range(400)), range(30, 370))
+
+    def test_a_failed_sync(self) -> None:
+        """If this failed, a publish would be acknowledged after a sync that failed, or after the next one (durability rule 3)."""
+        kernel, hands, rng = kernel_in_c(), Hands(), random.Random(1)
+        lanes, request = kernel.new_lanes(), Producer(-1).request(rng, 7)
+        grants = {
+            name.encode(): {index: 3 * number + index for index in range(3)} for number, name in enumerate(TOPICS)
+        }
+        for group in range(9):
+            kernel.lend(
+                lanes, group, 1, 0, group, 0, 1 << 30, -1, 0, 0, False, True, 0, 0, 1 << 20, 0, 2 * NOW, False, {}, []
+            )
+        kernel.watch(lanes, 0, CLIENT, 0, 0, 0, 0, grants, request[12 : 16 + request[13]], b"")
+        kernel.set_free(lanes, 0, True)
+        self.patch(hands, "sync", lambda _file: 5)
+        *_, errno = kernel.play(lanes, *IN_PLACE, hands, iter([{0: request}] * 2))
+        self.assertEqual((errno, kernel.publishes(lanes, 0), dict(hands.sent)), (5, 1, {}))
+        self.assertRaises(ValueError, kernel.play, lanes, *IN_PLACE, Hands(), iter(()))
