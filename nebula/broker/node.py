@@ -53,7 +53,7 @@ from nebula.broker.process.reactor import at_turn_end
 from nebula.broker.process.repeated import Repeated
 from nebula.broker.process.signals import stop
 from nebula.broker.replicas.environment import CONTROLLER, ReplicaEnvironment
-from nebula.broker.replicas.host import ReplicaHost
+from nebula.broker.replicas.host import TICK, ReplicaHost
 from nebula.broker.replicas.lanes import Lanes
 from nebula.broker.replicas.repair import Repairs
 from nebula.broker.replicas.replica import Replica
@@ -172,7 +172,7 @@ class NebulaNode(MultiService):
         environment = ReplicaEnvironment(
             disk=data.disk, directory=data.path, space=data.space, background=data.background, peers=self.peers,
             log_syncs=data.log_syncs, ballot_syncs=data.ballot_syncs, at_turn_end=partial(at_turn_end, self.reactor),
-            clock=self.clock.seconds, rng=self.rng,
+            clock=self.clock.seconds, rng=self.rng, stirred=partial(self._ticks.call_within, TICK),
         )  # fmt: skip
         times = RaftSettings(election_timeout=s.election_timeout, heartbeat=s.heartbeat)
         self.jobs, self.surveys, self.searches = (self._thread() for _ in range(3))

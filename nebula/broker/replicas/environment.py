@@ -100,6 +100,8 @@ class ReplicaEnvironment:
     clock: Callable[[], float]
     """Seconds of a clock that only goes on."""
     rng: random.Random
+    stirred: Callable[[], None] = lambda: None
+    """Something has begun that needs ticks: the next one must not wait as long as on an idle node."""
     space: Room = field(default_factory=Unlimited)
     background: Background = field(default_factory=ImmediateBackground)
     """For files that nobody waits for."""

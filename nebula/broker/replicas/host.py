@@ -17,7 +17,7 @@ from nebula.broker.disk.space import with_room
 from nebula.broker.process.clock import Clock, pause
 from nebula.broker.replicas.dormancy import Dormancy, sleep_question
 from nebula.broker.replicas.drain import Drain
-from nebula.broker.replicas.environment import ReplicaEnvironment, ReplicaLinks, ServeCall
+from nebula.broker.replicas.environment import CONTROLLER, ReplicaEnvironment, ReplicaLinks, ServeCall
 from nebula.broker.replicas.presence import Presence
 from nebula.broker.replicas.repair import Repairs
 from nebula.broker.replicas.replica import Replica
@@ -32,6 +32,8 @@ TICK = 0.02
 TICKED_EASILY, TICK_MOST = 200, 0.05
 """Where more groups are awake, they are ticked less often: a tick of a thousand takes some milliseconds. At most this long
 between two ticks: heartbeats are late by half their interval then, and elections by a twentieth of their timeout."""
+TICK_IDLE = 0.1
+"""At most so long where all partitions sleep: groups and transactions go by the same ticks."""
 
 UNREACHED = 2.0
 """Election timeouts without a majority in reach until this node gives up the sleeping groups that it leads."""
@@ -51,6 +53,7 @@ class ReplicaHost:
         `repairs`: without them, a replica that is damaged stays closed until the next start."""
         self.ballots = with_room(environment.space, BallotJournal.open, environment.disk, environment.directory)
         self._gave_up = gave_up
+        self._idle_pause = min(max(TICK, settings.heartbeat), TICK_IDLE)
         self.level = environment.level
         """What the files of replicas must be readable for. Whoever knows the cluster's state keeps it up to date."""
         self.drain = Drain(
@@ -75,7 +78,15 @@ class ReplicaHost:
 
     @property
     def pause(self) -> float:
-        """Seconds until the next tick."""
+        """Seconds until the next tick. Where only the controller is awake and all is well, nothing is due between its heartbeats."""
+        active = self.replicas.active
+        controller = active.get(CONTROLLER) if len(active) == 1 else None
+        if (
+            controller is not None
+            and controller.leader is not None
+            and not (self.presence.silent or self.replicas.opening)
+        ):
+            return self._idle_pause
         return min(TICK * (1 + len(self.replicas.active) / TICKED_EASILY), TICK_MOST)
 
     def tick(self, late: float = 0.0) -> None:

@@ -34,7 +34,7 @@ class LogStartAgreement:
         self._waits: list[tuple[Offset, Deferred[Offset]]] = []
 
     def wait(self, offset: Offset) -> Deferred[Offset]:
-        """Fires with the log's start once a majority's begins at `offset` or later; fails with NotLeader.
+        """Fires with the log's start once a majority's begins at `offset` or later; fails with NotLeading.
 
         :raises TooManyWaits: (at once) try again later.
         """

@@ -157,7 +157,7 @@ class Replica:
         return chunks
 
     def confirmed(self) -> Deferred[None]:
-        """Fires when a heartbeat round begun now has shown that this node still leads; fails with NotLeader."""
+        """Fires when a heartbeat round begun now has shown that this node still leads; fails with NotLeading."""
         if not self.elected:
             raise NotLeading(f"{self.name} is not served by this node yet")
         asleep = self._listener.confirmed_asleep(self) if self.dormant else None

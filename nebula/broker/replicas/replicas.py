@@ -86,6 +86,7 @@ class Replicas(ReplicaListener):
         self._presence = presence
         self._rng = environment.rng
         self._clock = environment.clock
+        self._stirred = environment.stirred
         self._settings = settings
         self.groups: dict[GroupID, Replica] = {}
         self.active: dict[GroupID, Replica] = {}
@@ -157,6 +158,8 @@ class Replicas(ReplicaListener):
         self._early.forget_before(group)
         if tp is not None:
             self.by_name[tp] = replica
+        if len(self.active) <= 2:
+            self._stirred()
         self.opened(replica)
         for sender, message in self._early.take(group):
             replica.step(sender, message)
@@ -385,6 +388,8 @@ class Replicas(ReplicaListener):
             replica.raft.settings = self._settings
             replica.raft.resume(self._clock(), leader is not None and self._presence.lives(leader))
             self.active[replica.group] = replica
+            if len(self.active) <= 2:
+                self._stirred()
 
     def confirmed_asleep(self, replica: Replica) -> Deferred[None] | None:
         return self._confirmed_asleep(replica)
@@ -406,6 +411,7 @@ class Replicas(ReplicaListener):
 
         Sleeping groups are left to `dormancy.py`.
         """
+        self._stirred()
         for replica in list(self.active.values()):
             leader = replica.raft.leader
             if leader is not None and leader.node == node:
