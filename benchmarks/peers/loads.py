@@ -97,6 +97,8 @@ class LoadShape(NamedTuple):
 
     def suits(self, system: PeerSystem) -> bool:
         """Can it be put on this system?"""
+        if getattr(system, "properties", ()):
+            return self.name == PRODUCER
         plain = not (self.fetches or self.busy or self.name == PRODUCER or self.transacts)
         return plain or isinstance(system, KafkaSpeaking)
 
@@ -239,7 +241,7 @@ def _producer(system: KafkaSpeaking, seconds: float) -> Figures:
     command = [
         "java", "-Xmx512M", "-cp", str(jars() / "*"), "org.apache.kafka.tools.ProducerPerformance", "--topic", MANY,
         "--num-records", str(count), "--record-size", str(RECORD), "--throughput", "-1", "--bootstrap-server", brokers,
-        "--print-metrics",
+        "--print-metrics", *(("--command-property", *system.properties) if system.properties else ()),
     ]  # fmt: skip
     idle = cpu_s(system.pids)
     time.sleep(IDLE_S)

@@ -202,6 +202,12 @@ class KafkaSpeaking(PeerSystem):
     """Of the topics, with fsync and without it."""
     brokers: list[HostPort]
 
+    properties: tuple[str, ...] = ()
+    """What Kafka's producer needs to get in. The other generators know no TLS and no logins."""
+
+    def client(self) -> WireClient:
+        return WireClient(self.brokers[0], 60)
+
     def make_topics(self) -> None:
         """Create them, and wait until their partitions are led by the nodes that should lead them: then no leader moves later."""
         rows = [
@@ -209,7 +215,7 @@ class KafkaSpeaking(PeerSystem):
              "configs": [{"name": key, "value": value} for key, value in self.configs[self.fsync].items()]}
             for name, count in PARTITIONS.items()
         ]  # fmt: skip
-        with WireClient(self.brokers[0], 60) as client:
+        with self.client() as client:
             made = client.call(19, 5, {"topics": rows, "timeout_ms": 50_000, "validate_only": False})
         wrong = [(row["name"], row["error_code"], row["error_message"]) for row in made["topics"] if row["error_code"]]
         if wrong:
@@ -217,7 +223,7 @@ class KafkaSpeaking(PeerSystem):
         self.wait("each partition's first replica leads it", self._is_led)
 
     def _is_led(self) -> bool:
-        with WireClient(self.brokers[0]) as client:
+        with self.client() as client:
             topics = client.metadata(list(PARTITIONS), create=False)["topics"]
         partitions = [row for topic in topics for row in topic["partitions"]]
         return len(partitions) == sum(PARTITIONS.values()) and all(
@@ -232,7 +238,7 @@ class KafkaSpeaking(PeerSystem):
         """The ports of the nodes that lead a topic's partitions."""
 
         def led() -> list[int]:
-            with WireClient(self.brokers[0]) as client:
+            with self.client() as client:
                 found = client.metadata([topic], create=False)
             ports = {row["node_id"]: row["port"] for row in found["brokers"]}
             rows = sorted(found["topics"][0]["partitions"], key=lambda row: row["partition_index"])
@@ -250,6 +256,7 @@ class NebulaServers(KafkaSpeaking):
     python = sys.executable
     workers = 1
     """Nodes on each of three machines."""
+    secured, lanes = False, True
 
     @classmethod
     def version(cls, folder: Path) -> str:
@@ -257,8 +264,11 @@ class NebulaServers(KafkaSpeaking):
         return subprocess.run(told, capture_output=True, text=True, check=True, cwd=folder).stdout.strip()
 
     def start(self) -> None:
-        base, settings = free_base(3 * self.workers), {"LEADER_RETURN": "0"}
-        self._cluster = NodesElsewhere(3, base, directory=str(self.folder), settings=settings)
+        base, settings = (
+            free_base(3 * self.workers),
+            {"LEADER_RETURN": "0"} | ({} if self.lanes else {"LANES": "false"}),
+        )
+        self._cluster = NodesElsewhere(3, base, directory=str(self.folder), settings=settings, secured=self.secured)
         self._cluster.python, self._cluster.workers = self.python, self.workers
         self._cluster.start()
         self.brokers = list(map(self._cluster.client_address, self._cluster.names))
@@ -279,6 +289,36 @@ class NebulaServers(KafkaSpeaking):
             for process in self._cluster.processes.values():
                 process.wait(START_S)
         self._cluster.close()
+
+
+class WithoutLanes(NebulaServers):
+    """Nebula with `lanes=false`: Python does everything."""
+
+    name, lanes = "python", False
+
+
+class SecuredServers(NebulaServers):
+    """Nebula with TLS between its nodes and to clients, with logins and rights."""
+
+    name, secured = "tls", True
+
+    def client(self) -> WireClient:
+        return self._cluster.client(self._cluster.names[0])
+
+    @property
+    def properties(self) -> tuple[str, ...]:  # type: ignore[override]
+        user, password = self._cluster.login or ("", "")
+        return (
+            "security.protocol=SASL_SSL", "sasl.mechanism=SCRAM-SHA-256", "ssl.truststore.type=PEM",
+            f"ssl.truststore.location={self._cluster.trusted}",
+            f'sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required username="{user}" password="{password}";',
+        )  # fmt: skip
+
+
+class SecuredWithoutLanes(SecuredServers):
+    """The same with `lanes=false`."""
+
+    name, lanes = "tls-py", False
 
 
 class NodesElsewhere(ProcessCluster):
@@ -370,8 +410,8 @@ def jars() -> Path:
     """The folder with the jars of Kafka's broker and tools. :raises MissingProgram: there is none, or no Java."""
     if shutil.which("java") is None:
         raise MissingProgram("there is no Java (Debian: apt-get install default-jre-headless)")
-    folder = Path(os.environ.get("NEBULA_JARS") or Path(tempfile.gettempdir()) / "nebula-jars") / "broker"
-    if not (folder / "complete").exists():
-        fetch = "PYTHONPATH=. python -c 'from longtests.interop.java_tools import jars; jars(\"broker\")'"
+    folder = Path(os.environ.get("NEBULA_JARS") or Path(tempfile.gettempdir()) / "nebula-kafka")
+    if not any(folder.glob("kafka-tools-*.jar")):
+        fetch = "PYTHONPATH=. python -c 'from longtests.interop.java_tools import jars; jars()'"
         raise MissingProgram(f"Kafka's jars are not in {folder} ({fetch} fetches them, with Maven)")
     return folder
