@@ -22,7 +22,7 @@ enum {
     MOST_PEERS = 8, MOST_OWED = 256, MOST_PARTS = 256, SLOTS = 1024, BUCKETS = 27, MARKED_EVERY = 16 << 10,
     GATHERED = 8 << 10,       /* batches that are smaller on average are copied together; larger ones are sent and written where they came */
     NOTED_AFTER = 1 << 20,    /* bytes of a lane after which Python looks at the windows of its followers again */
-    TURN_BYTES = 4 << 20,     /* with so much nothing more is read in a turn */
+    TURN_BYTES = 2 << 20,     /* with so much nothing more is read in a turn */
     CLIENT_FRAME = 4 << 20, PEER_FRAME = 16 << 20,
     CLIENTS_HOLD = 128 << 20, /* in the buffers of all lent clients */
 };

@@ -36,8 +36,9 @@ INLINE_FILES = 8
 FEW_FILES = 2
 """Files that the thread syncs one after the other; more of them go to `Syncs`."""
 
-QUICK_S = 0.005
-"""Small rounds are synced in place while most of the latest took less than this; a reactor turn under load takes as long."""
+QUICK_S = 0.015
+"""Small rounds are synced in place while most of the latest took less than this. Reads wait so long then; publishes would wait for the
+round anyway. On the thread, large batches cost half as much again."""
 
 PAUSE_S = 0.02
 """Between two tries to open a directory."""
@@ -132,7 +133,7 @@ class GroupCommit:
     log = Logger()
 
     def __init__(
-        self, reactor: ReaderReactor, sync: Callable[[int], object] | None = None, inline_bytes: int = 256 * 1024,
+        self, reactor: ReaderReactor, sync: Callable[[int], object] | None = None, inline_bytes: int = 4 << 20,
         sync_system: Sync | None = None, duplicates: int = 10_000, system: System = SYSTEM,
     ) -> None:  # fmt: skip
         """`sync_system` makes durable all that was written to the file system of a descriptor; None: file by file.
