@@ -28,22 +28,17 @@ from nebula.storage import NebulaLog, Spares
 WAYS = ("growing", "allocated at the roll", "prepared", "prepared from retired")
 
 
-class Readers:
+class CalledReactor:
     """As much of a reactor as the background's thread wants."""
 
     def __init__(self) -> None:
-        self._readers: list[Any] = []
-
-    def addReader(self, reader: Any) -> None:
-        self._readers.append(reader)
-
-    def removeReader(self, reader: Any) -> None:
-        self._readers.remove(reader)
+        self._calls: list[Any] = []
+        self.callFromThread = self._calls.append
 
     def run(self) -> None:
         """Let the thread report what is done; called after every append."""
-        for reader in self._readers:
-            reader.doRead()
+        while self._calls:
+            self._calls.pop(0)()
 
 
 class GrowingDisk(RealDisk):
@@ -67,7 +62,7 @@ def failed(error: BaseException) -> None:
 def run(way: str, directory: str, megabytes: int, batch_bytes: int) -> tuple[float, int]:
     """(MB/s, segments that began in a prepared file)."""
     disk = GrowingDisk() if way == "growing" else RealDisk()
-    readers = Readers()
+    readers = CalledReactor()
     thread = FileWorker(readers, failed)
     spares = Spares(disk, f"{directory}/spares", thread) if way.startswith("prepared") else None
     path = f"{directory}/log"

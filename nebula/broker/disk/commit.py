@@ -25,7 +25,7 @@ from twisted.logger import Logger
 
 from nebula.broker.disk.system import SYSTEM, System
 from nebula.broker.process.counters import Histogram
-from nebula.broker.process.worker import ReaderReactor
+from nebula.broker.process.jobs import ThreadedReactor
 from nebula.model import DiskFailed
 from nebula.storage.background import ErrorCallback, Work
 from nebula.storage.disk import NONE_LEFT, PARKED, Syncable, has_none_left
@@ -133,7 +133,7 @@ class GroupCommit:
     log = Logger()
 
     def __init__(
-        self, reactor: ReaderReactor, sync: Callable[[int], object] | None = None, inline_bytes: int = 4 << 20,
+        self, reactor: ThreadedReactor, sync: Callable[[int], object] | None = None, inline_bytes: int = 4 << 20,
         sync_system: Sync | None = None, duplicates: int = 10_000, system: System = SYSTEM,
     ) -> None:  # fmt: skip
         """`sync_system` makes durable all that was written to the file system of a descriptor; None: file by file.
@@ -341,7 +341,7 @@ class FileWorker:
     log = Logger()
 
     def __init__(
-        self, reactor: ReaderReactor, failed: Callable[[BaseException], None], system: System = SYSTEM
+        self, reactor: ThreadedReactor, failed: Callable[[BaseException], None], system: System = SYSTEM
     ) -> None:
         """Calls `failed(error)` if a `done` raises, which means that the disk failed."""
         self._failed = failed

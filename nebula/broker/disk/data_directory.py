@@ -11,7 +11,7 @@ from nebula.broker.disk.files import RealDisk, lock_directory
 from nebula.broker.disk.space import Space
 from nebula.broker.disk.system import SYSTEM, System
 from nebula.broker.process.counters import Sample
-from nebula.broker.process.worker import ReaderReactor
+from nebula.broker.process.jobs import ThreadedReactor
 from nebula.model import StartRefused
 
 
@@ -35,7 +35,7 @@ class DataDirectory:
     """It is locked from the moment it is made until `release`."""
 
     def __init__(
-        self, path: str, open_files: int, reactor: ReaderReactor, failed: Callable[[BaseException], None], system: System = SYSTEM
+        self, path: str, open_files: int, reactor: ThreadedReactor, failed: Callable[[BaseException], None], system: System = SYSTEM
     ) -> None:  # fmt: skip
         """`open_files`: how many files may be open at a time; 0 for half of what the process may open.
         `failed` hears of writes in the background that failed.

@@ -21,8 +21,7 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import Executor, ThreadPoolExecutor
 from typing import Any, Protocol, TypeVar
 
-from nebula.broker.process.jobs import JobRunner, JobThread
-from nebula.broker.process.worker import ReaderReactor, Worker
+from nebula.broker.process.jobs import JobRunner, JobThread, ThreadedReactor, Worker
 from nebula.model import Buffer
 
 # syncfs(2), which Python does not have: everything written to one file system, durable at once.
@@ -112,7 +111,7 @@ def allowed() -> int:
 
 
 class Thread(Protocol[W_contra]):
-    """A thread that does pieces of work in order: `nebula.broker.process.worker.Worker`."""
+    """A thread that does pieces of work in order: `nebula.broker.process.jobs.Worker`."""
 
     def give(self, work: W_contra) -> None: ...
     def stop(self) -> None: ...
@@ -177,7 +176,7 @@ class System(Protocol):
         """The thread that asks."""
 
     def worker(
-        self, reactor: ReaderReactor, name: str, run: Callable[[W], object], over: Callable[[W], object]
+        self, reactor: ThreadedReactor, name: str, run: Callable[[W], object], over: Callable[[W], object]
     ) -> Thread[W]:
         """A new thread; see `Worker`."""
 
@@ -201,12 +200,12 @@ class RealSystem:
         fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
 
     def worker(
-        self, reactor: ReaderReactor, name: str, run: Callable[[W], object], over: Callable[[W], object]
+        self, reactor: ThreadedReactor, name: str, run: Callable[[W], object], over: Callable[[W], object]
     ) -> Worker[W]:
         return Worker(reactor, name, run, over)
 
     def jobs(self, reactor: Any) -> JobThread:
-        return JobThread(reactor.callFromThread)
+        return JobThread(reactor)
 
     def pool(self, threads: int, name: str) -> ThreadPoolExecutor:
         return ThreadPoolExecutor(threads, thread_name_prefix=name)

@@ -1,4 +1,4 @@
-"""Jobs: long work in short steps on a thread of its own, so that retention and compaction slow nobody down.
+"""Threads. A `Worker` is the one kind that a node has; a `JobThread` is one for long work in short steps, which slows nobody down.
 
 A job is a generator. Every `yield` ends a step, and what it returns is its result. Rules:
 
@@ -13,17 +13,73 @@ from __future__ import annotations
 import threading
 import time
 from collections.abc import Callable, Generator
+from dataclasses import dataclass
 from queue import SimpleQueue
-from typing import Protocol, TypeVar
-
-from twisted.logger import Logger
+from typing import Any, Generic, Protocol, TypeVar
 
 R = TypeVar("R")
+W = TypeVar("W")
 Job = Generator[None, None, R]
 JobCallback = Callable[[R | None, BaseException | None], None]
 """Called with (result, None) or (None, error)."""
 REST_S = 0.001
 """Seconds; the reactor shares with a step (`reactor.SWITCH_S` says how), and then has at least this long for itself."""
+
+
+class ThreadedReactor(Protocol):
+    """What a `Worker` needs of the reactor."""
+
+    def callFromThread(self, call: Callable[[], object], /) -> None: ...
+
+
+class Worker(Generic[W]):
+    """A thread that does pieces of work in order, and hands each back to the reactor's. It is started by the first `give`.
+
+    Its queues are not bounded. The callers bound their work: the group commit has one round in flight.
+    """
+
+    def __init__(
+        self, reactor: ThreadedReactor, name: str, run: Callable[[W], object], over: Callable[[W], object]
+    ) -> None:
+        """`run` is called on the thread and must not raise; then `over` on the reactor's, in the same order."""
+        self._reactor, self._name, self._run, self._over = reactor, name, run, over
+        self._given: SimpleQueue[W | None] = SimpleQueue()
+        self._finished: SimpleQueue[W] = SimpleQueue()
+        self.thread: threading.Thread | None = None
+
+    def give(self, work: W) -> None:
+        if self.thread is None:
+            self.thread = threading.Thread(target=self._work_off, name=f"nebula-{self._name}", daemon=True)
+            self.thread.start()
+        self._given.put(work)
+
+    def stop(self) -> None:
+        """Run all that was given, then end the thread. Blocks until then. Only `collect` hands back what is left."""
+        if self.thread is not None:
+            self._given.put(None)
+            self.thread.join()
+            self.thread = None
+
+    def collect(self) -> None:
+        """Hand back what the thread has finished."""
+        while not self._finished.empty():
+            self._over(self._finished.get())
+
+    def _work_off(self) -> None:
+        while (work := self._given.get()) is not None:
+            self._run(work)
+            self._finished.put(work)
+            self._reactor.callFromThread(lambda: self.thread and self.collect())
+
+
+@dataclass(slots=True)
+class _GivenJob:
+    """A job, and what has come of it. Without `done` it was withdrawn."""
+
+    job: Job[Any]
+    done: JobCallback[Any] | None
+    result: Any = None
+    error: BaseException | None = None
 
 
 class JobRunner(Protocol):
@@ -36,63 +92,45 @@ class JobRunner(Protocol):
 class JobThread:
     """Runs jobs on a thread, which the first job starts."""
 
-    log = Logger()
-
-    def __init__(self, call_here: Callable[..., object], sleep: Callable[[float], object] = time.sleep) -> None:
-        """`call_here` calls a function with arguments on this thread, whichever thread asks: the reactor's callFromThread."""
-        self._call_here = call_here
+    def __init__(self, reactor: ThreadedReactor, sleep: Callable[[float], object] = time.sleep) -> None:
+        self._worker = Worker(reactor, "cleaner", self._carry_out, self._report)
         self._sleep = sleep
-        self._queue: SimpleQueue[Callable[[], None] | None] = SimpleQueue()
-        self._thread: threading.Thread | None = None
         self._stopped = False
         self._stepping = threading.Lock()
 
     def run(self, job: Job[R], done: JobCallback[R]) -> Callable[[], None]:
         """Queue the job. Callers keep one job per replica at most. Nothing runs after `stop`."""
-        if self._stopped:
-            return lambda: None
-        if self._thread is None:
-            self._thread = threading.Thread(target=self._work_off, name="nebula-cleaner", daemon=True)
-            self._thread.start()
-        over = False
-
-        def finished(result: R | None, error: BaseException | None) -> None:
-            nonlocal over
-            if not over and not self._stopped:
-                over = True
-                done(result, error)
+        given = _GivenJob(job, done)
+        if not self._stopped:
+            self._worker.give(given)
 
         def withdraw() -> None:
-            nonlocal over
-            if not over:
-                over = True
+            if given.done is not None:
+                given.done = None
                 with self._stepping:  # waits for the step that runs now
                     job.close()
 
-        self._queue.put(lambda: self._carry_out(job, finished))
         return withdraw
 
     def stop(self) -> None:
         """End the thread after its present step. Unfinished jobs leave what a crash would leave, which is harmless."""
         self._stopped = True
-        if self._thread is not None:
-            self._queue.put(None)
-            self._thread.join()
-            self._thread = None
+        self._worker.stop()
 
-    def _work_off(self) -> None:
-        while (task := self._queue.get()) is not None and not self._stopped:
-            task()
-
-    def _carry_out(self, job: Job[R], finished: JobCallback[R]) -> None:
+    def _carry_out(self, given: _GivenJob) -> None:
         """On the thread."""
         try:
             while not self._stopped:
                 began = time.perf_counter()
                 with self._stepping:
-                    next(job)
+                    next(given.job)
                 self._sleep(max(REST_S, time.perf_counter() - began))
         except StopIteration as over:
-            self._call_here(finished, over.value, None)
+            given.result = over.value
         except BaseException as error:  # reported to the one who gave the job; the thread must live on
-            self._call_here(finished, None, error)
+            given.error = error
+
+    def _report(self, given: _GivenJob) -> None:
+        done, given.done = given.done, None
+        if done is not None:
+            done(given.result, given.error)

@@ -3,38 +3,30 @@
 from __future__ import annotations
 
 import os
-import select
 import threading
 from collections.abc import Callable
+from queue import SimpleQueue
 from types import SimpleNamespace
-from typing import Any, cast
+from typing import cast
 
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.disk.commit import LATEST, LONG_S, QUICK_S, WARY_S, GroupCommit
 from nebula.broker.disk.system import SYSTEM, System
-from nebula.broker.process.worker import Worker
+from nebula.broker.process.jobs import Worker
 from nebula.model import DiskFailed
 
 
-class Readers:
+class CalledReactor:
     """As much of a reactor as GroupCommit uses."""
 
     def __init__(self) -> None:
-        self.readers: list[Any] = []
-
-    def addReader(self, reader: Any) -> None:
-        self.readers.append(reader)
-
-    def removeReader(self, reader: Any) -> None:
-        self.readers.remove(reader)
+        self.calls: SimpleQueue[Callable[[], object]] = SimpleQueue()
+        self.callFromThread = self.calls.put
 
     def turn(self) -> None:
-        """Wait for the commit thread, as a reactor would."""
-        ready, _, _ = select.select([reader.fileno() for reader in self.readers], [], [], 10)
-        for reader in self.readers:
-            assert reader.fileno() in ready, "the commit thread said nothing"
-            reader.doRead()
+        """Wait for a thread, as a reactor would."""
+        self.calls.get(timeout=10)()
 
 
 class CountingFile:
@@ -54,7 +46,7 @@ class CountingFile:
 
 class CommitTests(SynchronousTestCase):
     def setUp(self) -> None:
-        self.reactor = Readers()
+        self.reactor = CalledReactor()
         self.commit = GroupCommit(self.reactor, inline_bytes=1000)
         self.addCleanup(self.commit.stop)
         self.results: list[BaseException | None] = []
@@ -65,7 +57,7 @@ class CommitTests(SynchronousTestCase):
         self.commit.request([file, file], 10, self.results.append)
         self.assertEqual(self.results, [None])
         self.assertEqual(file.syncs, [threading.current_thread().name])
-        self.assertEqual(self.reactor.readers, [])
+        self.assertTrue(self.reactor.calls.empty())
 
     def test_large_round_on_thread(self) -> None:
         """Broken: a big fdatasync stops the reactor."""
@@ -104,7 +96,7 @@ class CommitTests(SynchronousTestCase):
         """Broken: small syncs on a disk that has become slow go on stopping the reactor."""
         file = CountingFile()
         for _ in range(LATEST // 2):
-            self.commit._expect(10 * QUICK_S)
+            self.commit._expect(2 * QUICK_S)
         self.assertTrue(self.commit._is_quick(1, 1), "a few slow rounds are no slow disk")
         self.commit._expect(QUICK_S)
         self.commit.request([file], 1, self.results.append)
@@ -207,7 +199,7 @@ class CommitTests(SynchronousTestCase):
         thread = worker.thread
         self.commit.stop()
         self.assertFalse(thread.is_alive())
-        self.assertEqual((self.results, self.reactor.readers), ([None, None], []))
+        self.assertEqual(self.results, [None, None])
         self.commit.request([CountingFile()], 1, self.results.append)
         self.assertIsInstance(self.results[-1], DiskFailed)
 

@@ -15,7 +15,7 @@ from nebula.broker.disk.system import FileCalls
 from nebula.broker.node import NebulaNode
 from nebula.broker.settings import NodeSettings
 from nebula.model import StartRefused
-from tests.broker.disk.test_commit import Readers
+from tests.broker.disk.test_commit import CalledReactor
 from tests.simulator.clock import SimulatedClock
 from tests.simulator.cluster.files import SimulatedFiles
 from tests.simulator.cluster.machine import Machine
@@ -74,7 +74,7 @@ class DataDirectoryTests(SynchronousTestCase):
     def test_nobody_else_may_look(self) -> None:
         """If this failed, other users of the machine could list the names of topics."""
         path = self.mktemp()
-        data = DataDirectory(path, 0, Readers(), self.fail)
+        data = DataDirectory(path, 0, CalledReactor(), self.fail)
         self.addCleanup(data.release)
         self.addCleanup(data.stop)
         self.assertEqual(stat.S_IMODE(os.stat(path).st_mode), 0o700)

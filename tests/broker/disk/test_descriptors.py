@@ -15,7 +15,7 @@ from nebula.broker.disk.descriptors import LEAST, Descriptors, chosen, derived
 from nebula.broker.disk.files import RealDisk, RealFile
 from nebula.model import StartRefused
 from nebula.storage.disk import PARKED, Directory
-from tests.broker.disk.test_commit import CountingFile, Readers
+from tests.broker.disk.test_commit import CalledReactor, CountingFile
 
 MANY = 3 * LEAST
 
@@ -95,7 +95,7 @@ class DescriptorTests(SynchronousTestCase):
 
     def test_under_a_sync_round(self) -> None:
         """Broken: a file is closed while its partition's acknowledgement waits for its fdatasync, which fails or syncs another."""
-        reactor, gate = Readers(), threading.Event()
+        reactor, gate = CalledReactor(), threading.Event()
         self.addCleanup(gate.set)
         inodes: list[int] = []
 
@@ -116,7 +116,7 @@ class DescriptorTests(SynchronousTestCase):
 
     def test_a_parked_file_needs_no_sync(self) -> None:
         """Broken: a round waits for a file that was synced when its descriptor was taken, or fails for want of one."""
-        group = GroupCommit(Readers())
+        group = GroupCommit(CalledReactor())
         self.addCleanup(group.stop)
         files, results = [self.open(number) for number in range(MANY)], list[BaseException | None]()
         for file in files:
@@ -129,7 +129,7 @@ class DescriptorTests(SynchronousTestCase):
     def test_a_round_that_may_duplicate_no_more(self) -> None:
         """Broken: a round over many files uses up all descriptors, and whatever is opened next ends the node."""
         synced: list[int] = []
-        group = GroupCommit(Readers(), sync=lambda fd: synced.append(os.fstat(fd).st_ino), duplicates=2)
+        group = GroupCommit(CalledReactor(), sync=lambda fd: synced.append(os.fstat(fd).st_ino), duplicates=2)
         self.addCleanup(group.stop)
         files, results = [self.open(number) for number in range(5)], list[BaseException | None]()
         before = len(os.listdir("/proc/self/fd"))
@@ -147,7 +147,7 @@ class DescriptorTests(SynchronousTestCase):
         def none_left(fd: int) -> int:
             raise OSError(errno.EMFILE, "too many open files")
 
-        group = GroupCommit(Readers())
+        group = GroupCommit(CalledReactor())
         self.addCleanup(group.stop)
         file, results = self.open(0), list[BaseException | None]()
         self.patch(os, "dup", none_left)
@@ -209,7 +209,7 @@ class DescriptorTests(SynchronousTestCase):
 
     def test_no_descriptor_is_left_for_a_sync_round(self) -> None:
         """If this failed, a node whose first large sync round came when connections had taken all descriptors would end."""
-        reactor, results = Readers(), list[BaseException | None]()
+        reactor, results = CalledReactor(), list[BaseException | None]()
         group = GroupCommit(reactor, inline_bytes=0)
         self.addCleanup(group.stop)
         self.use_up()
@@ -219,7 +219,7 @@ class DescriptorTests(SynchronousTestCase):
 
     def test_no_descriptor_is_left_for_a_directory(self) -> None:
         """Broken: where connections have taken all descriptors, a new segment ends the node, though nothing of it failed to sync."""
-        reactor, results = Readers(), list[BaseException | None]()
+        reactor, results = CalledReactor(), list[BaseException | None]()
         group = GroupCommit(reactor)
         self.addCleanup(group.stop)
         opened, tries = os.open, [5]

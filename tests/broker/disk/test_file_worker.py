@@ -8,12 +8,12 @@ from functools import partial
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.disk.commit import FileWorker
-from tests.broker.disk.test_commit import Readers
+from tests.broker.disk.test_commit import CalledReactor
 
 
 class ThreadTests(SynchronousTestCase):
     def setUp(self) -> None:
-        self.reactor = Readers()
+        self.reactor = CalledReactor()
         self.failures: list[BaseException] = []
         self.thread = FileWorker(self.reactor, self.failures.append)
         self.addCleanup(self.thread.stop)
@@ -86,4 +86,5 @@ class ThreadTests(SynchronousTestCase):
         self.thread.stop()
         self.assertEqual(self.seen, ["worked"])
         self.thread.submit(lambda: self.seen.append("late"), self.seen.append).withdraw()
-        self.assertEqual(self.reactor.readers, [])
+        self.reactor.turn()
+        self.assertEqual((self.seen, vars(self.thread._thread)["thread"]), (["worked"], None))

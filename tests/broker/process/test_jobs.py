@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from queue import SimpleQueue
 from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.process.jobs import Job, JobThread
+from tests.broker.disk.test_commit import CalledReactor
 
 
 class JobThreadTests(SynchronousTestCase):
@@ -15,10 +15,9 @@ class JobThreadTests(SynchronousTestCase):
 
     def test_results_and_errors_come_back(self) -> None:
         """If this failed, a job's error would end the thread, and nothing would ever be cleaned again."""
-        calls: SimpleQueue[tuple[Any, Any]] = SimpleQueue()
-
+        reactor = CalledReactor()
         rests: list[float] = []
-        thread = JobThread(lambda call, *args: calls.put((call, args)), rests.append)
+        thread = JobThread(reactor, rests.append)
 
         def good() -> Job[int]:
             yield
@@ -33,8 +32,7 @@ class JobThreadTests(SynchronousTestCase):
         thread.run(bad(), lambda result, error: seen.append((result, str(error))))
         thread.run(good(), lambda result, error: seen.append((result, error)))
         for _ in range(2):
-            call, args = calls.get()
-            call(*args)
+            reactor.turn()
         thread.stop()
         thread.run(good(), lambda result, error: seen.append("late"))
         self.assertEqual(seen, [(None, "by this test"), (7, None)])

@@ -28,7 +28,7 @@ class Ended(BaseException):
 
 
 class SimulatedThread(Generic[W]):
-    """A `nebula.broker.process.worker.Worker`."""
+    """A `nebula.broker.process.jobs.Worker`."""
 
     def __init__(self, process: Process, run: Callable[[W], object], over: Callable[[W], object]) -> None:
         self._process = process
