@@ -237,11 +237,13 @@ def fill(system: KafkaSpeaking, size: int) -> int:
 def _producer(system: KafkaSpeaking, seconds: float) -> Figures:
     """Kafka's own producer, with its defaults. Java starts for seconds before the first record: what idle nodes need then is taken off."""
     count = int(10_000 * seconds)
+    config = system.folder / "producer.properties"
+    config.write_text("\n".join(system.properties))
     brokers = ",".join("%s:%d" % broker for broker in system.brokers)
     command = [
         "java", "-Xmx512M", "-cp", str(jars() / "*"), "org.apache.kafka.tools.ProducerPerformance", "--topic", MANY,
         "--num-records", str(count), "--record-size", str(RECORD), "--throughput", "-1", "--bootstrap-server", brokers,
-        "--print-metrics", *(("--command-property", *system.properties) if system.properties else ()),
+        "--print-metrics", "--command-config", str(config),
     ]  # fmt: skip
     idle = cpu_s(system.pids)
     time.sleep(IDLE_S)

@@ -17,6 +17,8 @@ from nebula import kernel
 class TLSProtocol(TLSMemoryBIOProtocol):
     """One connection. Its certificate may depend on the address that the other side has connected to."""
 
+    transport: Any
+
     def makeConnection(self, transport: Any) -> None:
         self.transport = transport
         super().makeConnection(transport)

@@ -69,7 +69,11 @@ class Worker(Generic[W]):
         while (work := self._given.get()) is not None:
             self._run(work)
             self._finished.put(work)
-            self._reactor.callFromThread(lambda: self.thread and self.collect())
+            self._reactor.callFromThread(self._hand_back)
+
+    def _hand_back(self) -> None:
+        if self.thread is not None:
+            self.collect()
 
 
 @dataclass(slots=True)

@@ -200,6 +200,7 @@ class Lanes:
         if not (replica.caching or chain.is_handed_out):
             return  # a sync of this one file would not cover all that is written
         room, fed, lead = chain.segment_bytes - segment.size, dict[int, Progress](), raft.lead
+        peers: list[tuple[int, ...]] | None
         if lead is not None:
             rules, peers = self._leads(replica, lead), self._followers(replica, lead, fed)
             room = min(room, lead.most - lead.uncommitted)
