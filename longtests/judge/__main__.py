@@ -71,7 +71,10 @@ def _drawn(chosen: argparse.Namespace) -> Iterator[tuple[str, Program]]:
 async def _sit(both: Brokers, chosen: argparse.Namespace) -> bool:
     """Judge, and say what came of it. True if nothing differs."""
 
-    def found(name: str, program: Program, finding: Finding) -> None:
+    def found(name: str, program: Program | None, finding: Finding) -> None:
+        if program is None:
+            print(f"# {name} differs at its step {finding.at + 1}, and is being shrunk: {finding.kind}", flush=True)
+            return
         print(f"\n# {name}: {finding.kind}\n{written(program)}{finding}", flush=True)
         if chosen.keep:
             (KEPT / f"{chosen.keep}.txt").write_text(

@@ -168,9 +168,9 @@ class Court:
         return (whole, finding) if careful else await self.shrunk(whole, finding, True)  # chance has misled it
 
     async def judge_all(
-        self, programs: Iterable[tuple[str, Program]], found: Callable[[str, Program, Finding], None]
+        self, programs: Iterable[tuple[str, Program]], found: Callable[[str, Program | None, Finding], None]
     ) -> None:
-        """Judge programs with names, and tell `found` the first of each kind of difference, shrunk."""
+        """Judge programs with names, and tell `found` the first of each kind of difference: at once, and shrunk."""
         kinds, left = self.differing, _alone_together(programs)
 
         async def work() -> None:
@@ -178,6 +178,7 @@ class Court:
                 if finding := await self.judge(program, lambda first: first.kind in kinds):
                     kinds[finding.kind] += 1
                     if kinds[finding.kind] == 1:
+                        found(name, None, finding)
                         found(name, *await self.shrunk(program, finding))
 
         async with asyncio.TaskGroup() as workers:

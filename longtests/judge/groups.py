@@ -159,6 +159,9 @@ async def _turn(stage: Stage, member: Member) -> bool:
         code = (await stage.call("Heartbeat", 4, member.named(stage)))["error_code"] if member.told else None
         if code in (None, errors.REBALANCE_IN_PROGRESS):
             member.joining = asyncio.create_task(_join_classic(stage, member))
+            member.joining.add_done_callback(
+                lambda task: task.cancelled() or task.exception()
+            )  # a play may end before it
         else:
             member.error = code
         return code == 0
@@ -199,7 +202,7 @@ async def _assigned_all(stage: Stage, group: str) -> bool:
 
 
 @step
-async def rest(stage: Stage, group: str = "g", seconds: float = 3.0) -> Any:
+async def rest(stage: Stage, group: str = "g", seconds: float = 5.0) -> Any:
     """All members go on until nothing changes any more."""
     began = _members(stage, group)
     async for _ in stage.tries(seconds):
@@ -265,17 +268,12 @@ async def join(
         if member and not member.error and not static:
             await leave(stage, who, group, for_good=True)
         await _hurry(stage, group, kind)
-        before, fresh = member, _new_member(stage, who, group, kind, topics, static and kind != "share", assignor)
-        await _turn(stage, fresh)
-        if fresh.joining and before and not before.error:
-            await asyncio.wait([fresh.joining], timeout=0.05)
+        before, member = member, _new_member(stage, who, group, kind, topics, static and kind != "share", assignor)
         if before and not before.error:  # it goes on until it hears that it was replaced
-            stage.members[group, f"{who} before"] = before
-            before.who = f"{who} before"
-            stage.aliases[before.id] = before.who
-        if fresh.error:
-            return {"error": error_name(fresh.error)}
-    return await rest(stage, group)
+            before.who = stage.aliases[before.id] = f"{who} before {len(stage.members)}"
+            stage.members[group, before.who] = before
+    seen = await rest(stage, group)
+    return {"error": error_name(member.error)} if member.error else seen
 
 
 @step

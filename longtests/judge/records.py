@@ -223,7 +223,11 @@ async def find_offset(
         "timeout_ms": 30_000,
     }
     (row,) = (await stage.call("ListOffsets", v, body))["topics"][0]["partitions"]
-    return {**stage.plain(row), "timestamp": stage.time(row["timestamp"])}
+    seen = {**stage.plain(row), "timestamp": stage.time(row["timestamp"])}
+    if seen["timestamp"] == "the broker's":
+        found = (await read(stage, topic, partition, row["offset"], most=1))["records"]
+        seen["is an end"] = any(each[:2] in ([row["offset"], "commit"], [row["offset"], "abort"]) for each in found)
+    return seen
 
 
 @step

@@ -14,7 +14,7 @@ from longtests.judge.clients import CLIENTS
 from longtests.judge.court import NEBULA, Brokers, court, kept
 from longtests.judge.programs import Program, parsed, program_of, written
 from longtests.judge.stage import STEPS
-from longtests.judge.verdicts import EXCUSES, first_difference
+from longtests.judge.verdicts import EXCUSES, Finding, first_difference
 from nebula.ports import HostPort
 from nebula.testing.processes import ProcessCluster
 from nebula.wire.differences import DIFFERENCES
@@ -32,11 +32,13 @@ def _both() -> Brokers:
 def _findings(programs: Iterable[tuple[str, Program]], nebula: HostPort | None = None) -> list[str]:
     found: list[str] = []
 
+    def note(name: str, shrunk: Program | None, finding: Finding) -> None:
+        if shrunk:
+            found.append(f"# {name}\n{written(shrunk)}{finding}")
+
     async def sit() -> None:
         async with court(_both().kafka.address, nebula or _both().nebula.client_address("n1")) as judging:
-            await judging.judge_all(
-                programs, lambda name, program, finding: found.append(f"# {name}\n{written(program)}{finding}")
-            )
+            await judging.judge_all(programs, note)
 
     asyncio.run(sit())
     return found

@@ -13,7 +13,7 @@ from longtests.judge.programs import Program, Step
 class Finding(NamedTuple):
     """One value that two plays saw differently."""
 
-    at: int
+    before: Program
     step: Step
     path: str
     """Where it is in what the step saw."""
@@ -21,6 +21,10 @@ class Finding(NamedTuple):
     nebula: Any
     whole: tuple[Any, Any]
     """All that the step saw, with Kafka and with Nebula."""
+
+    @property
+    def at(self) -> int:
+        return len(self.before)
 
     @property
     def kind(self) -> str:
@@ -65,6 +69,7 @@ def _number(value: Any) -> float:
 
 OTHER_BOUNDS: dict[str, Callable[[Any], bool]] = {
     "compression.gzip.level": lambda value: _number(value) == 0,
+    "leader.replication.throttled.replicas": lambda value: ":" not in str(value) and value not in ("*", "", None),
     "max.message.bytes": lambda value: 64 << 20 < _number(value) < 1 << 31,
     "retention.bytes": lambda value: _number(value) < -1,
     "segment.bytes": lambda value: 1024 <= _number(value) < 1 << 20,
@@ -75,30 +80,61 @@ OTHER_BOUNDS: dict[str, Callable[[Any], bool]] = {
 
 
 def _other_bounds(f: Finding) -> bool:
-    if f.step.name == "set_quota":  # half a byte a second
-        return f.nebula is None and f.step.get("value") == 0.5
+    if f.step.name == "set_quota":  # half a byte a second; or a quota that does not exist is removed
+        return f.step.get("value") == 0.5 if f.nebula is None else f.step.get("value") is None and f.kafka is None
     configs = f.step.arguments.get("configs", {})
     return any(OTHER_BOUNDS[name](value) for name, value in configs.items() if name in OTHER_BOUNDS)
 
 
 def _two_mistakes(f: Finding) -> bool:
-    """Both refuse, and one of them for the topic's sake alone."""
-    both = f.path.endswith(".error") and f.kafka and f.nebula
-    wrong = f.step.name in ("create", "configure") or f.step.get("acks") == 2
-    return both and wrong and {f.kafka, f.nebula} & {"UNKNOWN_TOPIC_OR_PARTITION", "TOPIC_ALREADY_EXISTS"}
+    """Both refuse, and one of them for a mistake that the request has for certain."""
+    certain = {"INVALID_REQUIRED_ACKS"} if f.step.get("acks") == 2 else set()
+    if f.step.name in ("create", "configure"):
+        certain = {"UNKNOWN_TOPIC_OR_PARTITION", "TOPIC_ALREADY_EXISTS"}
+    return bool(f.path.endswith(".error") and f.kafka and f.nebula and {f.kafka, f.nebula} & certain)
+
+
+def _start_as_written(f: Finding) -> bool:
+    """Kafka tells where a queue began when it last wrote that down, and before the first time nothing."""
+    if f.step.name != "describe_queue":
+        return False
+    if f.path.endswith(".lag"):
+        return f.kafka == -1 or (f.kafka > f.nebula and any(each.name == "delete_records" for each in f.before))
+    return f.path.endswith(".start_offset") and f.kafka < f.nebula
+
+
+def _own_assignor(f: Finding) -> bool:
+    """A static member has come back with another assignor, and has replaced itself."""
+    return (
+        f.step.name == "join" and f.kafka == "INCONSISTENT_GROUP_PROTOCOL" and "FENCED_INSTANCE_ID" in str(f.whole[1])
+    )
+
+
+def _holds_offsets(f: Finding) -> bool:
+    """A group is to be deleted that has offsets of a transaction."""
+    inside = any(each.name == "commit" and each.get("inside") for each in f.before)
+    return (
+        f.step.name == "delete_group"
+        and f.nebula == "NON_EMPTY_GROUP"
+        and f.kafka in (None, "GROUP_ID_NOT_FOUND")
+        and inside
+    )
 
 
 def _feature_stays(f: Finding) -> bool:
-    """Nebula says that it stays. Or it is one of Kafka's own build, which has another level than Nebula names."""
-    refused = (
-        f.nebula == "INVALID_UPDATE_VERSION" and f.kafka is None and (f.step.get("down") or f.step.get("level") == 0)
+    """Nebula refuses to lower it. Or it is the level of Kafka's own quorum, which is 0 where the voters are fixed, as the judge's are."""
+    if f.step.name != "set_feature":
+        return False
+    name, level = f.step.get("name"), f.step.get("level")
+    lowers = level < (2 if name == "transaction.version" else 1)
+    return (f.kafka is None and f.nebula == "INVALID_UPDATE_VERSION" and lowers) or (
+        name == "kraft.version" and f.nebula is None and level == 1
     )
-    return f.step.name == "set_feature" and (refused or f.step.get("name") == "kraft.version")
 
 
 def _other_portion(f: Finding) -> bool:
     """Both give the same records first. Nebula stops sooner at records that have failed; or both have given as many as were wished."""
-    if not f.path.endswith(".offset, deliveries"):
+    if not (f.path.endswith(".offset, deliveries") and isinstance(f.kafka, list) and isinstance(f.nebula, list)):
         return False
     fewer = min(f.kafka, f.nebula, key=len)
     enough = not f.step.get("strict") and len(fewer) >= f.step.get("most")
@@ -109,12 +145,16 @@ def _other_portion(f: Finding) -> bool:
 EXCUSES = (
     Excuse("configs", _other_bounds, parts=True),
     Excuse("features", _feature_stays),
-    Excuse("malformed requests", lambda f: f.kafka == "UNKNOWN_SERVER_ERROR" and f.nebula is not None),
+    Excuse("groups", _holds_offsets, parts=True),
+    Excuse("groups", _own_assignor, parts=True),
+    Excuse("malformed requests", lambda f: f.kafka == "UNKNOWN_SERVER_ERROR" and "error" in str(f.whole[1])),
     Excuse("malformed requests", _two_mistakes),
     Excuse("queues", _other_portion, parts=True),
-    Excuse("queues", lambda f: f.step.name == "describe_queue" and f.kafka == -1 and f.path.endswith((".start_offset", ".lag"))),
+    Excuse("queues", _start_as_written),
+    Excuse("times", lambda f: f.step.name == "find_offset" and f.path and f.whole[0].get("is an end")),
     Excuse("times", lambda f: f.step.get("longer") not in (None, -1) and f.nebula == []),
     Excuse("times", lambda f: f.path.endswith(".stamped") and f.step.get("slip") and f.kafka),
+    Excuse("zstd", lambda f: f.step.name == "read" and f.step.get("v") < 10 and "UNSUPPORTED_COMPRESSION_TYPE" in (f.kafka, f.nebula)),
 )  # fmt: skip
 
 
@@ -124,7 +164,7 @@ def first_difference(
     """The first that no row explains. `excused` counts the others, by their rows."""
     for at, (step, theirs, ours) in enumerate(zip(program, kafka, nebula, strict=False)):
         for unequal in _unequal(theirs, ours):
-            finding = Finding(at, step, *unequal, (theirs, ours))
+            finding = Finding(program[:at], step, *unequal, (theirs, ours))
             excuse = next((each for each in EXCUSES if each.covers(finding)), None)
             if excuse is None:
                 return finding

@@ -97,12 +97,20 @@ DIFFERENCES = (
     ),
     Difference(
         "queues", "ShareFetch DescribeShareGroupOffsets",
-        "the start is told after a first answer", "at once; an answer may hold fewer records that failed, or the rest of a batch",
+        "the start is told as last written", "as it is; an answer may hold fewer records that failed, or the rest of a batch",
         "the last try is always alone",
     ),
     Difference(
-        "times", "Produce ListTransactions",
-        "a repeated batch has an append time, and an idle id a duration", "they have none", "neither is true",
+        "times", "Produce ListOffsets ListTransactions",
+        "also of a transaction's end, a repeated batch, an idle id", "only of records and open transactions", "the others mislead",
+    ),
+    Difference(
+        "groups", "DeleteGroups JoinGroup",
+        "can be deleted inside a transaction; a static member must keep an assignor", "cannot; it need only agree with the others",
+        "the group would come back; its old self is gone",
+    ),
+    Difference(
+        "zstd", "Fetch", "kept from old clients by the topic's config", "by the batch", "they cannot read it",
     ),
     Difference(
         "a new group of our own client", "", "begins at `latest`", "at `earliest`", "no record is skipped silently",

@@ -112,12 +112,15 @@ def _as_heartbeat(group: ConsumerGroup, ask: JoinRequest, member_id: str) -> Con
 
 
 def _known(group: ConsumerGroup, member_id: str, instance_id: str | None, generation: int | None) -> ConsumerMember:
-    """The classic member. :raises GroupError: it is unknown, fenced, or of another generation."""
+    """The classic member, or without a generation any: operators remove members so.
+
+    :raises GroupError: it is unknown, fenced, or of another generation.
+    """
     static = group.roster.of_instance(instance_id)
     if static is not None and member_id and static.member_id != member_id:
         raise GroupError(errors.FENCED_INSTANCE_ID)
     member = group.members.get(member_id) if member_id else static
-    if member is None or member.classic is None:
+    if member is None or (member.classic is None and generation is not None):
         raise GroupError(errors.UNKNOWN_MEMBER_ID)
     if generation not in (None, member.epoch):
         raise GroupError(errors.ILLEGAL_GENERATION)

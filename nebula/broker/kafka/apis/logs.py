@@ -147,7 +147,7 @@ class LogApi:
             if topic is not None and name in COORDINATED:
                 raise CallRefused(errors.INVALID_TOPIC_EXCEPTION)
             replica = self.partitions.leader(topic, part["partition_index"])
-            if topic is None or "delete" not in effective(topic.configs, "cleanup.policy").split(","):
+            if topic is None or effective(topic.configs, "cleanup.policy") == "compact":
                 raise CallRefused(errors.POLICY_VIOLATION)
             if not replica.serving:
                 raise NotLeading("its high watermark may not be known here yet")
