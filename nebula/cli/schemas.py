@@ -41,7 +41,7 @@ COMMANDS = {
     "delete": (AT + "delete", "Delete a subject, or one of its versions."),
 }
 ALIASES = {"ls": "list", "add": "register", "create": "register", "get": "show", "describe": "show", "rm": "delete"}
-PATIENCE_S, PAGE = 30.0, 1000
+PATIENCE_S, PAGE = 30.0, 200
 AskRegistry = Callable[..., Any]
 """Takes the method, the path, and the body if there is one."""
 

@@ -1,16 +1,19 @@
 """The process in which a node has schemas parsed and values decoded. What strangers send may take any time and memory there, or crash.
 
 A line of standard input is a task and its arguments as JSON. A line of standard output has its result, or a refusal's number and text.
+Its argument is an empty folder for the files of protoc.
 """
 
 from __future__ import annotations
 
 import base64
 import json
+import os
 import resource
 import select
 import signal
 import sys
+import tempfile
 from collections.abc import Callable
 from contextlib import suppress
 from hashlib import sha256
@@ -55,16 +58,20 @@ def do(task: str, *arguments: Any) -> Any:
 
 def serve(do: Callable[..., Any], memory: int, task_s: float, idle_s: float | None) -> None:
     """Do tasks until the input ends, or one of the limits is reached."""
-    with suppress(ValueError):  # it has a lower limit already
+    tempfile.tempdir = folder = sys.argv[1]
+    with suppress(ValueError):  # it may not, or has a lower limit already
+        resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
         resource.setrlimit(resource.RLIMIT_DATA, (memory, memory))
-    resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
-    while select.select([sys.stdin], [], [], idle_s)[0] and (line := sys.stdin.buffer.readline()):
-        signal.setitimer(signal.ITIMER_PROF, task_s)
-        try:
-            answer = {"result": do(*json.loads(line))}
-        except RegistryRefusal as refused:
-            answer = {"number": refused.number, "text": str(refused)}
-        print(json.dumps(answer), flush=True)
+    try:
+        while select.select([sys.stdin], [], [], idle_s)[0] and (line := sys.stdin.buffer.readline()):
+            signal.setitimer(signal.ITIMER_PROF, task_s)
+            try:
+                answer = {"result": do(*json.loads(line))}
+            except RegistryRefusal as refused:
+                answer = {"number": refused.number, "text": str(refused)}
+            print(json.dumps(answer), flush=True)
+    finally:
+        os.rmdir(folder)  # a node that was killed cannot
 
 
 if __name__ == "__main__":

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from itertools import islice
 from typing import Any, NamedTuple, Protocol, TypeVar
 
 from nebula.schemas import KINDS, RegistryRefusal, SchemaText, compact_json, read_json
@@ -30,8 +31,10 @@ MODES = ("READWRITE", "READONLY", "READONLY_OVERRIDE", "IMPORT")
 CONFIGS = {"compatibility": str, "normalize": bool, "alias": str, "compatibilityGroup": str}
 USUAL: Mapping[str, dict[str, Any]] = {"CONFIG": {"compatibilityLevel": "BACKWARD"}, "MODE": {"mode": "READWRITE"}}
 LONGEST_BODY, LONGEST_RECORD, LONGEST_SUBJECT = 2 << 20, 1_000_000, 500
-MOST_LETTERS, MOST_SUBJECTS = 128 << 20, 200_000
+MOST_BYTES, MOST_SUBJECTS = 128 << 20, 50_000
 """Of all schemas, and subjects with those that have only a config: each node has them in memory."""
+MOST_LISTED = 32 << 20
+"""Bytes of schemas in one answer, which is made in one turn."""
 HIGHEST = (1 << 31) - 1
 ROUTES = {
     "GET schemas": "schemas", "GET schemas/types": "types", "GET schemas/ids/*": "by_id", "GET schemas/guids/*": "by_guid",
@@ -114,7 +117,7 @@ class RegistryCall:
 
     def _page(self, rows: Iterable[T], most: int = HIGHEST) -> list[T]:
         offset, limit = (_number(self._asked(name)) or 0 for name in ("offset", "limit"))
-        return list(rows)[offset : offset + min(limit or most, most)]
+        return list(islice(rows, offset, offset + min(limit or most, most)))
 
     def _body(self) -> dict[str, Any]:
         try:
@@ -238,7 +241,12 @@ class RegistryCall:
         found = (
             each for subject in self._prefixed("") for each in self._shown(self._store.versions(subject, True))[first:]
         )
-        return [each.value() for each in self._page(found, 1000)]
+        page = self._page(found, 1000)
+        if sum(each.size for each in page) > MOST_LISTED:
+            raise RegistryRefusal(
+                42209, "These schemas are too large for one answer: ask for fewer, with offset and limit"
+            )
+        return [each.value() for each in page]
 
     async def _by_id(self, said: str) -> Any:
         found = self._named(_number(said), said)[0]
@@ -394,7 +402,7 @@ class RegistryCall:
             raise RegistryRefusal(42205, f"Overwrite new schema with id {new.id} is not permitted.")
         if store.subjects.get(new.subject, {}).get(new.version, new).id != new.id:
             raise RegistryRefusal(42205, f"Version {new.version} of subject {new.subject} is another schema.")
-        if store.size > MOST_LETTERS:
+        if store.size > MOST_BYTES:
             raise RegistryRefusal(42205, "The registry is full. Delete subjects with permanent=true.")
         if context != DEFAULT and ("CONTEXT", context) not in store.settings:
             self.records.append(store.record("CONTEXT", context, {"tenant": "default", "context": context}))

@@ -53,6 +53,11 @@ class SchemaVersion(NamedTuple):
     def kind(self) -> str:
         return str(self.content.get("schemaType", "AVRO"))
 
+    @property
+    def size(self) -> int:
+        """About how many bytes of memory it takes."""
+        return 2000 + sum(len(each) if isinstance(each, str) else 10 * len(str(each)) for each in self.content.values())
+
     def value(self) -> dict[str, Any]:
         """As its record has it."""
         head = {"subject": self.subject, "version": self.version, "id": self.id, "guid": self.guid}
@@ -102,7 +107,7 @@ class SchemaStore:
         self.last_ids: dict[str, int] = {}
         """The highest that each context ever had."""
         self.size = 0
-        """Letters of all versions."""
+        """About how much memory all versions take."""
         self._places: dict[tuple[str, int | str], dict[tuple[str, int], None]] = {}
         """Subjects and versions, by context and id, and by context and guid."""
         self._keys: dict[tuple[str, str, int], bytes] = {}
@@ -154,7 +159,7 @@ class SchemaStore:
         context = context_of(new.subject)[0]
         self.subjects.setdefault(new.subject, {})[new.version] = new
         self.last_ids[context] = max(self.last_ids.get(context, 0), new.id)
-        self.size += len(new.content["schema"])
+        self.size += new.size
         for name in (new.id, new.guid):
             self._places.setdefault((context, name), {})[new.subject, new.version] = None
 
@@ -162,7 +167,7 @@ class SchemaStore:
         old = self.subjects.get(subject, {}).pop(version, None)
         if old is None:
             return
-        self.size -= len(old.content["schema"])
+        self.size -= old.size
         if not self.subjects[subject]:
             del self.subjects[subject]
         for key in ((context_of(subject)[0], name) for name in (old.id, old.guid)):

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import json
+import sys
 from datetime import UTC, datetime
 from types import SimpleNamespace
 from typing import Any
+from unittest import mock
 from uuid import UUID
 
 from hypothesis import given, settings
@@ -170,6 +172,16 @@ class KindTests(SynchronousTestCase):
             refused = self.assertRaises(RegistryRefusal, parsed, SchemaText(kind, text))
             self.assertEqual((refused.number, refused.status), (42201, 422))
             self.assertIn(said, str(refused))
+
+    def test_without_the_extra(self) -> None:
+        """If this failed, a plain installation would not say what it lacks."""
+        with mock.patch.dict(sys.modules, {"fastavro": None}):
+            sys.modules.pop("nebula.schemas.avro_schemas", None)
+            refused = self.assertRaises(RegistryRefusal, parsed, SchemaText("AVRO", ' "int"'))
+        self.assertEqual(
+            (refused.status, str(refused)),
+            (501, "AVRO schemas need the package fastavro: pip install 'nebula[schemas]'"),
+        )
 
     def test_avro_as_java_writes_it(self) -> None:
         """If this failed, a schema would get a second id for another spelling, or another guid than in Confluent's registry."""

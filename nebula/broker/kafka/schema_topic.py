@@ -114,6 +114,9 @@ class SchemaTopic:
                     if not sure or self._clock.seconds() - began > PATIENCE_S:
                         break
                     await pause(self._clock, AGAIN_S)
+                except Exception:  # or nobody would ever be answered again
+                    self.log.failure("{topic} cannot be followed", topic=SCHEMAS_TOPIC)
+                    break
             for each in waiting:
                 each.callback(reached)
         self._following = False

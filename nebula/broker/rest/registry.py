@@ -104,8 +104,9 @@ class TaskProcess:
                 prefix="nebula-schemas-", dir="/dev/shm" if os.access("/dev/shm", os.W_OK) else None
             )
             self._process = subprocess.Popen(
-                [sys.executable, "-P", "-m", self._module], stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL,
-                env={**os.environ, "PYTHONPATH": os.pathsep.join(sys.path), "TMPDIR": self._folder.name}, start_new_session=True,
+                [sys.executable, "-P", "-m", self._module, self._folder.name],
+                stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL,
+                env={**os.environ, "PYTHONPATH": os.pathsep.join(sys.path)}, start_new_session=True,
             )  # fmt: skip
         except OSError as error:
             raise RegistryRefusal(50301, f"A process to parse this cannot be started: {error}") from error
@@ -231,6 +232,7 @@ class SchemaRegistry:
                     await self._topics.create(
                         self._topics.plan(SCHEMAS_TOPIC, 1, configs={"cleanup.policy": "compact"})
                     )
+                    until = self._clock.seconds() + CHANGE_S  # parsing may have taken all the time
             leader = self._schemas.leader
             if leader is not None:
                 try:
