@@ -651,7 +651,7 @@ static PyMethodDef functions[] = {
     FUNCTION(columns), FUNCTION(json_lines),
     FUNCTION(follow), FUNCTION(remember), FUNCTION(take),
     FUNCTION(new_lanes), FUNCTION(lend), FUNCTION(recall), FUNCTION(tell), FUNCTION(watch), FUNCTION(set_free), FUNCTION(publishes),
-    FUNCTION(release), FUNCTION(play),
+    FUNCTION(allow), FUNCTION(release), FUNCTION(play),
 #ifdef HAS_WAIT
     FUNCTION(wait_for_python), FUNCTION(use_tls),
 #endif

@@ -82,7 +82,7 @@ typedef struct {
     PyObject *grants, *who, *asks;           /* a client may publish to these partitions if its requests name `who`; it `asks` for more */
     Array answers, owed, out;
     uint8_t head[5];
-    int64_t taken; double heard;
+    int64_t taken, allowance; double heard;  /* publishes; bytes of batches that its quota has room for */
     void *tls[3];                            /* for `wait.c` */
 } Stream;
 
@@ -306,7 +306,9 @@ static int is_everyday(Lanes *all, Stream *stream, Frame frame) {
     int everyday = known && read_rows(&frame, stream->grants, run_of_group, all, request, &missing);
     if (!known || (missing && !all->without_lane)) stream->asks = PyBytes_FromStringAndSize((const char *)request->who, request->who_size);
     clear(&missing);
-    for (const Row *row = request->row; everyday && row < request->row + request->rows; row++) everyday = row->size <= row->run->room;
+    int64_t left = stream->allowance;
+    for (const Row *row = request->row; everyday && row < request->row + request->rows; row++)
+        everyday = row->size <= row->run->room && (left -= row->size) >= 0;
     return everyday;
 }
 
@@ -320,7 +322,7 @@ static int take_publish(Lanes *all, Stream *stream, const uint8_t *frame, int64_
         stamp(row, (uint8_t *)row->batch);
         PUSH(lane->parts, Part, {row->batch, (size_t)row->size});
         lane->run.room -= row->size, lane->taken += (size_t)row->size, all->turn_bytes += (size_t)row->size, lane->owed++;
-        touch(all, lane);
+        stream->allowance -= row->size, touch(all, lane);
         Owed *owed = (Owed *)extend(&stream->owed, sizeof(Owed));
         *owed = (Owed){lane, lane->run.offset, all->now, 0, request->version, {0}};
         memcpy(owed->header, row->batch, HEADER_SIZE);
@@ -647,7 +649,7 @@ CALL(watch) {
     if (n[0] < 0 || n[0] >> 30 || stream_of(all, n[0])) return PyErr_Format(PyExc_ValueError, "watch(): a descriptor that is none, or known");
     while (COUNT(all->streams, Stream *) <= (size_t)n[0]) PUSH(all->streams, Stream *, {NULL});
     Stream *stream = ((Stream **)all->streams.bytes)[n[0]] = zeros(sizeof(Stream));
-    stream->number = (int)n[0], stream->kind = (int)n[1], stream->sender = (int)n[2];
+    stream->number = (int)n[0], stream->kind = (int)n[1], stream->sender = (int)n[2], stream->allowance = INT64_MAX;
     for (int i = 0; i < 3; i++) stream->tls[i] = (void *)(intptr_t)n[3 + i];
     Py_IncRef(stream->grants = args[7]), Py_IncRef(stream->who = args[8]);
     feed(all, stream, begun, (size_t)size);
@@ -660,6 +662,15 @@ CALL(set_free) {
     Lanes *all = arguments(args, given, 3, n, 2);
     Stream *stream = all ? stream_of(all, n[0]) : NULL;
     if (stream) stream->free = n[1] != 0, all->due |= stream->owed.size > 0;
+    return all ? or_none(NULL) : NULL;
+}
+
+/* allow(lanes, descriptor, bytes): a client may publish no more than this before it goes back to Python. */
+CALL(allow) {
+    int64_t n[2];
+    Lanes *all = arguments(args, given, 3, n, 2);
+    Stream *stream = all ? stream_of(all, n[0]) : NULL;
+    if (stream) stream->allowance = n[1];
     return all ? or_none(NULL) : NULL;
 }
 
@@ -688,7 +699,7 @@ CALL(release) {
     }
     if (stream->owed.size) EACH(Stream *, each, all->owing) if (*each == stream) { *each = end_[-1], all->owing.size -= sizeof stream; break; }
     PyObject *rest = PyBytes_FromStringAndSize(stream->buffer ? (char *)stream->buffer + stream->at : "", (Py_ssize_t)(stream->have - stream->at));
-    PyObject *made = Py_BuildValue("(NNLN)", rest, rows, (long long)stream->taken, or_none(stream->asks));
+    PyObject *made = Py_BuildValue("(NNLLN)", rest, rows, (long long)stream->taken, (long long)stream->allowance, or_none(stream->asks));
     stream->asks = NULL, free_stream(all, stream);
     if (PyErr_Occurred()) clear(&made);
     return made;

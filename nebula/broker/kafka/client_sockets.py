@@ -6,6 +6,7 @@ In front of any other request the client comes back, and Python answers that. It
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from functools import partial
 from time import perf_counter
 from typing import TYPE_CHECKING
@@ -14,8 +15,8 @@ from nebula import wire
 from nebula.broker.kafka.answer_slots import AnsweredConnection, RunAnswers
 from nebula.broker.process.clock import Clock
 from nebula.broker.process.reactor import at_turn_end
-from nebula.broker.replicas.lanes import CLIENT, Lanes, Owed, Released
-from nebula.model import DecodeError, Position
+from nebula.broker.replicas.lanes import CLIENT, NEVER, Lanes, Owed, Released
+from nebula.model import Position
 
 if TYPE_CHECKING:
     from nebula.broker.kafka.produce_runs import ProduceRuns
@@ -65,10 +66,15 @@ class ClientSockets:
     def _lend(self, lanes: Lanes, connection: AnsweredConnection) -> None:
         writable = connection.writable
         grants = writable.granted(lanes.rules, writable.who)
-        number = lanes.watch(connection, CLIENT, partial(self._back, lanes, connection), 0, grants, writable.who)
+        allowance = self._runs.allowance(connection) if self._runs is not None else None
+        nbytes, give_back = allowance or (NEVER, lambda _left: None)
+        back = partial(self._back, lanes, connection, give_back)
+        number = lanes.watch(connection, CLIENT, back, 0, grants, writable.who) if nbytes else -1
         if number >= 0:
+            lanes.allow(number, nbytes)
             self._lent[connection] = number, 0
         else:
+            give_back(nbytes)
             writable.passed = MOST_PASSED
 
     def look(self) -> None:
@@ -82,8 +88,11 @@ class ClientSockets:
             elif now - connection.asked >= SILENT_S:
                 connection.recall()
 
-    def _back(self, lanes: Lanes, connection: AnsweredConnection, released: Released) -> None:
-        """Python owes the client what the kernel did."""
+    def _back(
+        self, lanes: Lanes, connection: AnsweredConnection, give_back: Callable[[int], None], released: Released
+    ) -> None:
+        """Python owes the client what the kernel did. `give_back` gets what is left of its quota's advance."""
+        give_back(released.allowance)
         if released.publishes > self._lent.pop(connection)[1]:
             connection.asked = perf_counter()
         if not connection.open:
@@ -117,6 +126,6 @@ class ClientSockets:
         """Grant the topics of the request at the head of `rest`. False if one of them has to stay in Python."""
         try:
             request = wire.decode_request(memoryview(rest)[4 : 4 + int.from_bytes(rest[:4], "big")])
-        except DecodeError:
+            return self._runs is not None and self._runs.grant(lanes, connection, who, request)
+        except Exception:  # the request's own way meets the same error, and ends this connection alone
             return False
-        return self._runs is not None and self._runs.grant(lanes, connection, who, request)

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 from nebula import wire
 from nebula.broker.control.view import ClusterView
 from nebula.broker.kafka.answer_slots import AnsweredConnection, RunAnswers
+from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.quotas import ClientQuotas
 from nebula.broker.kafka.rights import Authorizer
 from nebula.broker.replicas.lanes import Grants, Lanes
@@ -39,7 +40,18 @@ OpenTopics = dict[bytes, "Runs"]
 class Writable:
     """The topics that a connection has published to lately, for as long as nothing can have changed that."""
 
-    __slots__ = ("_allowed", "_granted_at", "_grants", "_rules", "_turn", "passed", "patience", "topics", "who")
+    __slots__ = (
+        "_allowed",
+        "_granted_at",
+        "_grants",
+        "_rules",
+        "_turn",
+        "caller",
+        "passed",
+        "patience",
+        "topics",
+        "who",
+    )
 
     def __init__(self) -> None:
         self.topics: OpenTopics = {}
@@ -49,6 +61,8 @@ class Writable:
         self._grants: Grants = {}
         self._granted_at: object = None
         self.who = b""
+        self.caller: Caller | None = None
+        """Who has the grants."""
         self.passed = self.patience = 0
         """Publishes until the connection is lent again, and how many that were the last time (`client_sockets.py`)."""
 
@@ -100,6 +114,11 @@ class ProduceRuns:
         """Is nothing everyday now? With quotas, each publish is charged by itself."""
         return self._quotas.on
 
+    def allowance(self, connection: AnsweredConnection) -> tuple[int, Callable[[int], None]] | None:
+        """See `ClientQuotas.allowance`."""
+        caller = connection.writable.caller
+        return self._quotas.allowance(caller) if caller is not None and self._cluster.state.access.quotas.rows else None
+
     def is_guarded(self) -> bool:
         """Are rights checked? That may begin while the node runs."""
         return self._rights.guarded
@@ -124,13 +143,12 @@ class ProduceRuns:
     def grant(self, lanes: Lanes, connection: AnsweredConnection, who: bytes, request: wire.Request) -> bool:
         """Let lanes take what the client publishes as in this request. False: Python has to look at that."""
         caller, transaction = connection.caller(request.client_id), request.body["transactional_id"]
-        if self._quotas.limits_publishes(caller):
-            return False
         if transaction is not None and not self._rights.may(
             caller, Operation.WRITE, Resource.TRANSACTIONAL_ID, transaction
         ):
             return False
         grants, known = connection.writable.granted(lanes.rules, who), True
+        connection.writable.caller = caller
         for data in request.body["topic_data"]:
             name, topic_id = data.get("name", ""), data.get("topic_id", b"")
             topic = self._cluster.topic(name, topic_id)

@@ -12,6 +12,7 @@ Rules:
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from time import perf_counter
 from typing import TYPE_CHECKING, Any, Protocol
 
@@ -31,6 +32,8 @@ WINDOWS = 11
 """Of a second each. The newest is not over yet."""
 LONGEST_S = 60.0
 """Seconds that a connection is not read at most. Whatever is left then counts for the next request."""
+ADVANCE_S = 0.25
+"""Seconds of its quota that a client gets at a time for lanes."""
 STRICT = {"CreateTopics": 6, "DeleteTopics": 5, "CreatePartitions": 3}
 """Changes of partitions, and the first versions whose clients know the error for too many of them. Older ones are made to wait."""
 PRODUCE = wire.NUMBERS["Produce"]
@@ -59,6 +62,11 @@ class Meter:
         self._windows[second] = self._windows.get(second, 0.0) + amount
         while next(iter(self._windows)) <= second - WINDOWS:
             del self._windows[next(iter(self._windows))]
+
+    def give_back(self, at: float, amount: float) -> None:
+        """So much of what was counted `at` that time was not used."""
+        if int(at) in self._windows:
+            self._windows[int(at)] -= amount
 
     def wait(self, limit: float, now: float) -> float:
         """Seconds until no more than `limit` a second were had."""
@@ -132,9 +140,20 @@ class ClientQuotas:
         user = caller.principal.partition(":")[2]
         return self._cluster.state.access.quotas.find(key, user, caller.client_id or "")
 
-    def limits_publishes(self, caller: Caller) -> bool:
-        """Has the client a quota that its publishes count for?"""
-        return any(self._found(key, caller) is not None for key in (PRODUCED, TIME))
+    def allowance(self, caller: Caller) -> tuple[int, Callable[[int], None]] | None:
+        """Bytes that a lane may take of a client, and what gets those that it has left; None: any number.
+
+        They count in advance, so there are some only while half of the quota is unused. Lanes cannot count time.
+        """
+        found, now = self._found(PRODUCED, caller), self._clock.seconds()
+        if self._found(TIME, caller) is not None:
+            return 0, lambda _left: None
+        if found is None:
+            return None
+        meter = self._meters.setdefault((PRODUCED, found[1]), Meter())
+        nbytes = 0 if meter.wait(found[0] / 2, now) else int(min(found[0] * ADVANCE_S, 1 << 60))
+        meter.add(nbytes, now)
+        return nbytes, partial(meter.give_back, now)
 
     def _count(self, key: str, amount: float, caller: Caller) -> None:
         found = self._found(key, caller)

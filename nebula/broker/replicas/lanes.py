@@ -88,6 +88,8 @@ class Released(NamedTuple):
     owed: list[Any]
     """The fields of an `Owed` for each batch."""
     publishes: int
+    allowance: int
+    """Bytes that were left of it."""
     asks: bytes | None
     """The client id and the transactional id of the first request in `rest`, if that lacks a grant."""
 
@@ -318,6 +320,10 @@ class Lanes:
         """Does the kernel read this descriptor?"""
         return number in self._lent and self._lent[number][0] not in self._outlets
 
+    def allow(self, number: int, nbytes: int) -> None:
+        """The kernel takes no more bytes of a client's batches than these."""
+        self._c.allow(self._all, number, nbytes)
+
     def publishes(self, number: int) -> int:
         """How many the kernel has taken of a client since it was lent."""
         return int(self._c.publishes(self._all, number))
@@ -417,7 +423,8 @@ class Lanes:
         if error is not None:
             self._drain.disk_failed(error)
         for loan, row in moved:
-            self._drain.guard(loan.replica, self._go_on, loan, row)
+            with self.log.failuresHandled("somebody who waited for a commit has failed"):
+                self._drain.guard(loan.replica, self._go_on, loan, row)
         for what, _, connection, data in found:
             if what == FRAME:
                 connection.passed_on(data)

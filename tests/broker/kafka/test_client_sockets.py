@@ -18,7 +18,7 @@ from nebula.broker.network.transport import GatherTransport, listen_tcp
 from nebula.broker.process.epoll import TurnReactor
 from nebula.broker.replicas.lanes import Lanes
 from nebula.broker.replicas.replicas import Replicas
-from nebula.cluster.access.quotas import PRODUCED, AlterQuotas
+from nebula.cluster.access.quotas import PRODUCED, TIME, AlterQuotas
 from nebula.cluster.commands import SetConfigs
 from nebula.model import Position
 from nebula.raft.messages import Vote
@@ -322,19 +322,32 @@ class ClientSocketsTests(SynchronousTestCase):
         self.leader.submit(AlterQuotas((("client-id", "not c"),), ((PRODUCED, 1.0),)))
         self.leader.broker.quotas.look()
         self.assertEqual([self.publish(client) for _ in range(5)][-1], (0, True), "the quota is another client's")
-        self.leader.submit(AlterQuotas((("client-id", "c"),), ((PRODUCED, 1e9),)))
+        self.leader.submit(AlterQuotas((("client-id", "c"),), ((TIME, 1e9),)))
         (other,) = self.lanes.clients
         self.turn()
         self.assertNotIn(other, self.lanes.clients)
         self.assertEqual({self.publish(client) for _ in range(5)}, {(0, False)})
-        self.leader.submit(AlterQuotas((("client-id", "c"),), ((PRODUCED, None),)))
-        self.assertEqual([self.publish(client) for _ in range(12)][-1], (0, True))
+        self.leader.submit(AlterQuotas((("client-id", "c"),), ((TIME, None),)))
+        self.assertEqual([self.publish(client) for _ in range(70)][-1], (0, True))
         connection.gate = cast(Any, object())
         self.turn()
         self.assertFalse(self.lanes.clients)
         connection.gate = None
         self.patch(type(self.leader.broker.rights), "guarded", True)
         self.assertEqual({self.publish(client) for _ in range(5)}, {(errors.TOPIC_AUTHORIZATION_FAILED, False)})
+
+    def test_bytes_count_for_a_quota(self) -> None:
+        """If this failed, lanes would let a client publish more than its quota, or hold one up that stays below it."""
+        self.leader.submit(AlterQuotas((("client-id", "c"),), ((PRODUCED, 1000.0),)))
+        self.leader.broker.quotas.look()
+        (client,) = self.connect(1)
+        (connection,) = self.leader.server.connections
+        published = 2
+        while not connection.paused and published < 1000:
+            self.publish(client)
+            published += 1
+        self.assertEqual(published, 10_000 // len(batch(bytes(10))) + 1)
+        self.assertGreater(self.lanes.answered, published // 4)
 
     def test_configs(self) -> None:
         """If this failed, a lane would take what its topic refuses, or compacted topics would go the slow way."""
