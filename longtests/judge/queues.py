@@ -53,8 +53,10 @@ async def take(
         return {"error": error_name(worker.error)}
     worker.queue = worker.queue or Session(topic)
     wishes = {"max_records": most, "batch_size": most, "share_acquire_mode": int(strict), "min_bytes": 1}
-    for _ in range(2):  # Kafka may spend the first request on loading the partition's state
-        failed, part = await _send(stage, worker, "ShareFetch", max_wait_ms=500 if stage.careful else 40, **wishes)
+    for _ in range(
+        1 if worker.queue.epoch else 2
+    ):  # Kafka may spend the first request on loading the partition's state
+        failed, part = await _send(stage, worker, "ShareFetch", max_wait_ms=2000 if stage.careful else 500, **wishes)
         if failed or part.get("acquired_records"):
             break
     rows = part.get("acquired_records", ())

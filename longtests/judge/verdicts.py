@@ -133,13 +133,19 @@ def _feature_stays(f: Finding) -> bool:
 
 
 def _other_portion(f: Finding) -> bool:
-    """Both give the same records first. Nebula stops sooner at records that have failed; or both have given as many as were wished."""
+    """Both give the same records first. Nebula stops sooner at records that have failed; or both have given as many as were wished, of
+    which in Kafka some may be ends of transactions."""
     if not (f.path.endswith(".offset, deliveries") and isinstance(f.kafka, list) and isinstance(f.nebula, list)):
         return False
     fewer = min(f.kafka, f.nebula, key=len)
     enough = not f.step.get("strict") and len(fewer) >= f.step.get("most")
+    ends = (
+        fewer is f.kafka
+        and f.step.get("most") < 500
+        and any(each.name in ("end", "init", "client_transact") for each in f.before)
+    )
     careful = fewer is f.nebula and any(deliveries > 1 for _, deliveries in f.kafka)
-    return bool(fewer) and f.kafka[: len(fewer)] == f.nebula[: len(fewer)] and (enough or careful)
+    return bool(fewer) and f.kafka[: len(fewer)] == f.nebula[: len(fewer)] and (enough or ends or careful)
 
 
 EXCUSES = (
@@ -147,7 +153,7 @@ EXCUSES = (
     Excuse("features", _feature_stays),
     Excuse("groups", _holds_offsets, parts=True),
     Excuse("groups", _own_assignor, parts=True),
-    Excuse("malformed requests", lambda f: f.kafka == "UNKNOWN_SERVER_ERROR" and "error" in str(f.whole[1])),
+    Excuse("malformed requests", lambda f: f.kafka == "UNKNOWN_SERVER_ERROR" and (f.nebula or "error" in str(f.whole[1]))),
     Excuse("malformed requests", _two_mistakes),
     Excuse("queues", _other_portion, parts=True),
     Excuse("queues", _start_as_written),

@@ -97,8 +97,8 @@ DIFFERENCES = (
     ),
     Difference(
         "queues", "ShareFetch DescribeShareGroupOffsets",
-        "the start is told as last written", "as it is; an answer may hold fewer records that failed, or the rest of a batch",
-        "the last try is always alone",
+        "the start is told as last written", "as it is; answers are cut at other records",
+        "only records count, and a last try goes alone",
     ),
     Difference(
         "times", "Produce ListOffsets ListTransactions",
