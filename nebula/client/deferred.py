@@ -125,7 +125,7 @@ class Client(
     """A client of a Nebula or Kafka cluster for Twisted. Use it in the reactor's thread only.
 
     It has the methods of `NebulaClient`. All but `transaction` and `dead_letters` return Deferreds, which fail with
-    `nebula.errors.ClientError`s. Cancelling one withdraws a record that was not sent yet; any other request may still be carried out.
+    a `nebula.errors.ClientError`. Cancelling one withdraws a record that was not sent yet; any other request may still be carried out.
 
     Records published in one reactor turn are sent together. While `buffer_bytes` are used up, `publish` and `publish_many` fail with
     `BufferFull` unless they have a `timeout`, and the record of `publish_later` waits in its turn: wait for `room` if you publish very
