@@ -11,8 +11,7 @@ from nebula.client.core.admin import BROKER, TOPIC, Config
 from nebula.client.core.apis import ALTER_SHARE_OFFSETS, DESCRIBE_SHARE_OFFSETS, PRODUCE
 from nebula.client.core.commits import CommittedOffset, CoordinatorForOutsiders, commit
 from nebula.client.core.loop import Loop
-from nebula.client.core.offsets import EARLIEST, LATEST, list_offsets
-from nebula.client.core.stored_batches import COMMITTED, Fetched, fetch_batches
+from nebula.client.core.offsets import COMMITTED, EARLIEST, LATEST, Fetched, fetch_batches, list_offsets
 from nebula.errors.client import ClientError
 from nebula.model import Offset, TopicPartition
 from nebula.wire.errors import NONE

@@ -12,8 +12,7 @@ import pyarrow as pa
 
 from nebula.client.checked_calls import at_once
 from nebula.client.core.building import AbortedBatches
-from nebula.client.core.offsets import offsets_at
-from nebula.client.core.stored_batches import COMMITTED, Fetched, fetch_batches
+from nebula.client.core.offsets import COMMITTED, Fetched, fetch_batches, offsets_at
 from nebula.errors.client import ClientError, CorruptRecords, InvalidArgument, NotAuthorised, OffsetOutOfRange
 from nebula.errors.words import counted
 from nebula.model import Offset, TopicPartition
