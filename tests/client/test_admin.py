@@ -9,7 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula import wire
 from nebula.client.core.apis import CREATE_PARTITIONS, CREATE_TOPICS, DELETE_GROUPS, DELETE_TOPICS, FIND_COORDINATOR
 from nebula.client.core.offsets import ends
-from nebula.errors.client import InvalidGroup, NoSuchTopic, TopicExists
+from nebula.errors.client import InvalidGroup, NoSuchTopic, TopicExists, UnsupportedByBroker
 from nebula.model import TopicPartition
 from nebula.wire import errors
 from tests.client.world import FakeLink, World
@@ -73,6 +73,20 @@ class DoubtTests(SynchronousTestCase):
             admin, deadline = world.core.admin, world.loop.now + 30
             call = admin.delete("t", deadline) if api_key == DELETE_TOPICS else admin.create("t", deadline)
             self.assertRaises(expected, world.call, call)
+
+    def test_a_coordinator_that_is_refused(self) -> None:
+        """If this failed, who has not finished an upgrade would not hear the broker's own words of it."""
+        world = World()
+        row = {
+            "error_code": errors.UNSUPPORTED_VERSION,
+            "error_message": "Finish the upgrade",
+            "node_id": -1,
+            "host": "",
+            "port": -1,
+        }
+        world.answers[FIND_COORDINATOR] = lambda _request: {"coordinators": [row], **row}
+        with self.assertRaisesRegex(UnsupportedByBroker, "group 'g': Finish the upgrade"):
+            world.call(world.core.groups.describe("g", world.core.deadline(None)))
 
     def test_a_group_deleted_after_all(self) -> None:
         """If this failed, deleting a group while its coordinator's node is restarted would fail with "no such group"."""

@@ -173,7 +173,7 @@ class SlipTests(SynchronousTestCase):
             except ConnectionRefused:
                 lines = traceback.format_exc().splitlines()
         self.assertIn("client.topics()", lines[2])
-        self.assertLess(len(lines), 8, lines)
+        self.assertEqual(sum(line.startswith("  File ") for line in lines), 2, lines)
 
     def test_import_from_nebula(self) -> None:
         """Broken: `from nebula import NebulaClient` would fail, or make every start of the command line slower."""

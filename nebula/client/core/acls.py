@@ -119,8 +119,7 @@ class AclCalls:
                     raise from_kafka(row["error_code"], f"{what}: {row.get('error_message') or ''}")
             return answer
 
-        made: dict[str, Any] = await self._cluster.retried(what, ask, deadline)
-        return made
+        return await self._cluster.retried(what, ask, deadline)
 
 
 def _filter(wanted: AclFilter) -> dict[str, Any]:

@@ -21,6 +21,7 @@ from nebula.client.core.apis import (
     DESCRIBE_USERS,
     LIST_REASSIGNMENTS,
     UNREGISTER_BROKER,
+    by_topic,
 )
 from nebula.client.core.cluster import Cluster, KnownTopic, NotRetried
 from nebula.client.core.connection import Connection
@@ -324,8 +325,7 @@ class TopicCalls:
             return row
 
         try:
-            found: dict[str, Any] = await cluster.retried(what, ask, deadline)
-            return found
+            return await cluster.retried(what, ask, deadline)
         except NotRetried as refused:
             raise refused.error from None
 
@@ -365,12 +365,8 @@ async def reassign(cluster: Cluster, wanted: Mapping[TopicPartition, Sequence[in
 
     :raises ClientError: one of them cannot be moved so. The others may have been accepted.
     """
-    topics: dict[str, list[dict[str, Any]]] = {}
-    for place, nodes in wanted.items():
-        topics.setdefault(place.topic, []).append(
-            {"partition_index": place.partition, "replicas": None if nodes is None else list(nodes)}
-        )
-    body = {"timeout_ms": 30_000, "topics": [{"name": name, "partitions": rows} for name, rows in topics.items()]}
+    rows = ((at, {"partition_index": at.partition, "replicas": ids and list(ids)}) for at, ids in wanted.items())
+    body = {"timeout_ms": 30_000, "topics": by_topic(rows)}
 
     async def ask() -> None:
         answer = (await cluster.any_node(ALTER_REASSIGNMENTS, body, deadline)).body
@@ -397,8 +393,7 @@ async def reassignments(cluster: Cluster, deadline: float) -> dict[TopicPartitio
             for row in topic["partitions"]
         }  # fmt: skip
 
-    found: dict[TopicPartition, Moving] = await cluster.retried("asking for moves", ask, deadline)
-    return found
+    return await cluster.retried("asking for moves", ask, deadline)
 
 
 async def unregister(cluster: Cluster, node: int, deadline: float) -> None:
@@ -462,10 +457,7 @@ async def _ask(
     cluster: Cluster, connection: Connection | None, places: list[TopicPartition], deadline: float
 ) -> dict[TopicPartition, Quorum]:
     """Send one request; without a connection, to any node."""
-    topics: dict[str, list[dict[str, int]]] = {}
-    for place in places:
-        topics.setdefault(place.topic, []).append({"partition_index": place.partition})
-    body = {"topics": [{"topic_name": name, "partitions": rows} for name, rows in topics.items()]}
+    body = {"topics": by_topic(((place, {"partition_index": place.partition}) for place in places), "topic_name")}
     if connection is None:
         answer = await cluster.any_node(DESCRIBE_QUORUM, body, deadline)
     else:
@@ -512,8 +504,7 @@ async def quotas(cluster: Cluster, deadline: float) -> list[Quota]:
             for row in answer["entries"] or ()
         ]
 
-    found: list[Quota] = await cluster.retried(what, ask, deadline)
-    return found
+    return await cluster.retried(what, ask, deadline)
 
 
 async def alter_quota(

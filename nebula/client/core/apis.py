@@ -1,5 +1,12 @@
 """The requests that this client makes, and the highest version of each that it speaks."""
 
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any
+
+from nebula.model import TopicPartition
+
 PRODUCE, FETCH, LIST_OFFSETS, METADATA = 0, 1, 2, 3
 OFFSET_COMMIT, OFFSET_FETCH, FIND_COORDINATOR = 8, 9, 10
 JOIN_GROUP, HEARTBEAT, LEAVE_GROUP, SYNC_GROUP = 11, 12, 13, 14
@@ -20,61 +27,16 @@ ALTER_REASSIGNMENTS, LIST_REASSIGNMENTS, UNREGISTER_BROKER = 45, 46, 64
 DESCRIBE_SHARE_OFFSETS, ALTER_SHARE_OFFSETS = 90, 91
 
 HIGHEST = {
-    PRODUCE: 11,
-    FETCH: 12,
-    LIST_OFFSETS: 6,
-    METADATA: 12,
-    OFFSET_COMMIT: 9,
-    OFFSET_FETCH: 7,
-    FIND_COORDINATOR: 3,
-    JOIN_GROUP: 7,
-    HEARTBEAT: 4,
-    LEAVE_GROUP: 4,
-    SYNC_GROUP: 5,
-    DESCRIBE_GROUPS: 5,
-    LIST_GROUPS: 5,
-    GROUP_HEARTBEAT: 1,
-    DESCRIBE_COORDINATED: 1,
-    SHARE_HEARTBEAT: 1,
-    DESCRIBE_SHARE: 1,
-    SHARE_FETCH: 2,
-    SHARE_ACKNOWLEDGE: 2,
-    STREAMS_HEARTBEAT: 0,
-    DESCRIBE_STREAMS: 0,
-    CREATE_TOPICS: 6,
-    DELETE_TOPICS: 5,
-    DELETE_RECORDS: 2,
-    INIT_PRODUCER_ID: 4,
-    DESCRIBE_CONFIGS: 4,
-    CREATE_PARTITIONS: 3,
-    DELETE_GROUPS: 2,
-    ADD_PARTITIONS_TO_TXN: 3,
-    ADD_OFFSETS_TO_TXN: 3,
-    END_TXN: 3,
-    WRITE_TXN_MARKERS: 1,
-    TXN_OFFSET_COMMIT: 3,
-    DESCRIBE_PRODUCERS: 0,
-    DESCRIBE_TRANSACTIONS: 0,
-    LIST_TRANSACTIONS: 0,
-    DESCRIBE_ACLS: 3,
-    CREATE_ACLS: 3,
-    DELETE_ACLS: 3,
-    ALTER_CONFIGS: 1,
-    OFFSET_DELETE: 0,
-    DESCRIBE_QUOTAS: 1,
-    ALTER_QUOTAS: 1,
-    DESCRIBE_SHARE_OFFSETS: 1,
-    ALTER_SHARE_OFFSETS: 0,
-    DESCRIBE_QUORUM: 2,
-    DESCRIBE_CLUSTER: 2,
-    ALTER_REASSIGNMENTS: 0,
-    LIST_REASSIGNMENTS: 0,
-    UNREGISTER_BROKER: 0,
-    SASL_HANDSHAKE: 1,
-    SASL_AUTHENTICATE: 2,
-    DESCRIBE_USERS: 0,
-    ALTER_USERS: 0,
-}
+    PRODUCE: 11, FETCH: 12, LIST_OFFSETS: 6, METADATA: 12, OFFSET_COMMIT: 9, OFFSET_FETCH: 7, FIND_COORDINATOR: 3, JOIN_GROUP: 7,
+    HEARTBEAT: 4, LEAVE_GROUP: 4, SYNC_GROUP: 5, DESCRIBE_GROUPS: 5, LIST_GROUPS: 5, GROUP_HEARTBEAT: 1, DESCRIBE_COORDINATED: 1,
+    SHARE_HEARTBEAT: 1, DESCRIBE_SHARE: 1, SHARE_FETCH: 2, SHARE_ACKNOWLEDGE: 2, STREAMS_HEARTBEAT: 0, DESCRIBE_STREAMS: 0,
+    CREATE_TOPICS: 6, DELETE_TOPICS: 5, DELETE_RECORDS: 2, INIT_PRODUCER_ID: 4, DESCRIBE_CONFIGS: 4, CREATE_PARTITIONS: 3,
+    DELETE_GROUPS: 2, ADD_PARTITIONS_TO_TXN: 3, ADD_OFFSETS_TO_TXN: 3, END_TXN: 3, WRITE_TXN_MARKERS: 1, TXN_OFFSET_COMMIT: 3,
+    DESCRIBE_PRODUCERS: 0, DESCRIBE_TRANSACTIONS: 0, LIST_TRANSACTIONS: 0, DESCRIBE_ACLS: 3, CREATE_ACLS: 3, DELETE_ACLS: 3,
+    ALTER_CONFIGS: 1, OFFSET_DELETE: 0, DESCRIBE_QUOTAS: 1, ALTER_QUOTAS: 1, DESCRIBE_SHARE_OFFSETS: 1, ALTER_SHARE_OFFSETS: 0,
+    DESCRIBE_QUORUM: 2, DESCRIBE_CLUSTER: 2, ALTER_REASSIGNMENTS: 0, LIST_REASSIGNMENTS: 0, UNREGISTER_BROKER: 0, SASL_HANDSHAKE: 1,
+    SASL_AUTHENTICATE: 2, DESCRIBE_USERS: 0, ALTER_USERS: 0,
+}  # fmt: skip
 """Chosen so that topics are named, not numbered (Fetch below 13), and a request is for one group (OffsetFetch below 8, FindCoordinator
 below 4). Those of transactions are the ones that all brokers have which can fence a producer (KIP-360)."""
 
@@ -90,3 +52,18 @@ CONTROLLED = frozenset(
     }
 )
 """Calls that only the controller carries out. Nebula's nodes pass them on, and so do Kafka's since KRaft; others answer NOT_CONTROLLER."""
+
+
+def by_topic(
+    rows: Iterable[tuple[TopicPartition, Any]], name: str = "name", partitions: str = "partitions"
+) -> list[dict[str, Any]]:
+    """A row for each partition, grouped as requests want them. `name` and `partitions` are what a request calls these fields."""
+    topics: dict[str, list[Any]] = {}
+    for place, row in rows:
+        topics.setdefault(place.topic, []).append(row)
+    return [{name: topic, partitions: each} for topic, each in topics.items()]
+
+
+def numbers_by_topic(places: Iterable[TopicPartition], partitions: str) -> list[dict[str, Any]]:
+    """The same where a partition is only its number."""
+    return by_topic(((place, place.partition) for place in places), partitions=partitions)

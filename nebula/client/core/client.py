@@ -240,8 +240,7 @@ class Core:
                 raise ControllerUnavailable(f"{self.cluster.where()} names no controller right now")
             return Node(known.controller, *known.nodes[known.controller])
 
-        found: Node = await self.cluster.retried("finding the cluster's leader", ask, deadline)
-        return found
+        return await self.cluster.retried("finding the cluster's leader", ask, deadline)
 
     async def leader(self, topic: str, partition: int, deadline: float) -> Node:
         """The present leader of a partition; asks the cluster. :raises NoSuchTopic: there is no such partition."""

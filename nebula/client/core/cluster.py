@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from typing import Any, TypeVar
@@ -248,7 +248,7 @@ class Cluster:
         """The timeout of one request in a call with `deadline`."""
         return max(0.001, min(self.settings.request_timeout, deadline - self.loop.now))
 
-    async def retried(self, what: str, attempt: Callable[[], Any], deadline: float) -> Any:
+    async def retried(self, what: str, attempt: Callable[[], Awaitable[T]], deadline: float) -> T:
         """Repeat `attempt()` until it succeeds, fails for good, or the deadline is over. `what` names it in the error.
 
         :raises TimedOut: no attempt succeeded in time; the last error is in the message and is the cause.
@@ -391,10 +391,12 @@ class Cluster:
         except NotRetried as gone:
             raise gone.error from None
 
-    async def leader_call(self, place: TopicPartition, attempt: Callable[[Connection], Any], deadline: float) -> Any:
+    async def leader_call(
+        self, place: TopicPartition, attempt: Callable[[Connection], Awaitable[T]], deadline: float
+    ) -> T:
         """Call `attempt` with a connection to the partition's leader, with retries. After a failure the leader is looked up again."""
 
-        async def once() -> Any:
+        async def once() -> T:
             leader = await self.leader(place, deadline)
             try:
                 return await attempt(self.node(leader))

@@ -5,7 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Any, NamedTuple
 
-from nebula.client.core.apis import FIND_COORDINATOR, OFFSET_COMMIT, OFFSET_FETCH, TXN_OFFSET_COMMIT
+from nebula.client.core.apis import (
+    FIND_COORDINATOR,
+    OFFSET_COMMIT,
+    OFFSET_FETCH,
+    TXN_OFFSET_COMMIT,
+    by_topic,
+    numbers_by_topic,
+)
 from nebula.client.core.cluster import Cluster
 from nebula.client.core.connection import Connection
 from nebula.client.core.network import Address
@@ -104,12 +111,7 @@ async def fetch_committed(
 
     :param stable: wait for transactions that are about to commit others (KIP-447): whoever reads on needs that, whoever looks does not.
     """
-    topics: dict[str, list[int]] | None = None
-    if places is not None:
-        topics = {}
-        for place in places:
-            topics.setdefault(place.topic, []).append(place.partition)
-    rows = None if topics is None else [{"name": name, "partition_indexes": each} for name, each in topics.items()]
+    rows = None if places is None else numbers_by_topic(places, "partition_indexes")
     body = {"group_id": coordinator.group, "topics": rows, "require_stable": stable}
 
     async def ask() -> dict[TopicPartition, CommittedOffset]:
@@ -123,10 +125,7 @@ async def fetch_committed(
                 found[place] = CommittedOffset(row["committed_offset"], row["metadata"] or "")
         return found
 
-    result: dict[TopicPartition, CommittedOffset] = await coordinator.cluster.retried(
-        "reading committed offsets", ask, deadline
-    )
-    return result
+    return await coordinator.cluster.retried("reading committed offsets", ask, deadline)
 
 
 async def commit(
@@ -142,17 +141,17 @@ async def commit(
 
     :param producer: they count with its open transaction: `transactional_id`, `producer_id` and `producer_epoch`.
     """
-    topics: dict[str, list[dict[str, Any]]] = {}
-    for place, (offset, metadata) in offsets.items():
-        row = {"partition_index": place.partition, "committed_offset": offset, "committed_metadata": metadata}
-        topics.setdefault(place.topic, []).append(row)
+    rows = (
+        (place, {"partition_index": place.partition, "committed_offset": offset, "committed_metadata": metadata})
+        for place, (offset, metadata) in offsets.items()
+    )
     body = {
         **(producer or {}),
         "group_id": coordinator.group,
         "generation_id_or_member_epoch" if producer is None else "generation_id": generation,
         "member_id": member,
         "group_instance_id": instance,
-        "topics": [{"name": name, "partitions": rows} for name, rows in topics.items()],
+        "topics": by_topic(rows),
     }
     api_key = OFFSET_COMMIT if producer is None else TXN_OFFSET_COMMIT
     answer = await coordinator.call("commit", api_key, body, coordinator.cluster.timeout(deadline))

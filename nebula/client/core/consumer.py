@@ -10,7 +10,7 @@ from nebula.client.core.building import Message
 from nebula.client.core.cluster import Cluster, pause
 from nebula.client.core.connection import Connection, NodeAnswer
 from nebula.client.core.loop import Alarm, Loop, Promise
-from nebula.client.core.offsets import EARLIEST, LATEST, list_offsets, offsets_at
+from nebula.client.core.offsets import EARLIEST, LATEST, fetch_body, list_offsets, offsets_at
 from nebula.client.core.outage import NOTICE_S, Outage
 from nebula.client.core.positions import ReadPosition
 from nebula.client.core.starts import Start, time_hint
@@ -380,26 +380,10 @@ class Fetcher:
             self.pump_soon()
 
     def _ask(self, connection: Connection, positions: list[ReadPosition]) -> Any:
-        topics: dict[str, list[dict[str, Any]]] = {}
-        for each in positions:
-            topics.setdefault(each.place.topic, []).append(
-                {
-                    "partition": each.place.partition,
-                    "fetch_offset": each.fetch_at,
-                    "partition_max_bytes": self._settings.partition_fetch_bytes,
-                }
-            )
-        body = {
-            "max_wait_ms": int(self._settings.fetch_max_wait * 1000),
-            "min_bytes": 1,
-            "max_bytes": self._settings.fetch_max_bytes,
-            "isolation_level": self._isolation,
-            "session_epoch": -1,
-            "rack_id": self._nearby.rack_for(each.place for each in positions),
-            "topics": [{"topic": name, "partitions": rows} for name, rows in topics.items()],
-            "forgotten_topics_data": [],
-        }
-        return connection.call(FETCH, body, self._settings.fetch_max_wait + self._settings.request_timeout)
+        settings, wanted = self._settings, {each.place: each.fetch_at for each in positions}
+        body = fetch_body(wanted, settings.partition_fetch_bytes, settings.fetch_max_bytes, self._isolation)
+        body |= {"max_wait_ms": int(settings.fetch_max_wait * 1000), "rack_id": self._nearby.rack_for(wanted)}
+        return connection.call(FETCH, body, settings.fetch_max_wait + settings.request_timeout)
 
     # What came.
 

@@ -22,6 +22,7 @@ from nebula.client.core.apis import (
     OFFSET_DELETE,
     SHARE_HEARTBEAT,
     STREAMS_HEARTBEAT,
+    by_topic,
 )
 from nebula.client.core.cluster import Cluster
 from nebula.client.core.commits import CommittedOffset, CoordinatorForOutsiders, commit, fetch_committed
@@ -306,10 +307,8 @@ class GroupCalls:
     async def set_offsets(self, name: str, offsets: Mapping[TopicPartition, int], deadline: float) -> None:
         """Commit offsets for a group without members. :raises GroupNotEmpty: it has members."""
         if await self._is_shared(name, deadline):
-            topics: dict[str, list[dict[str, int]]] = {}
-            for place, offset in offsets.items():
-                topics.setdefault(place.topic, []).append({"partition_index": place.partition, "start_offset": offset})
-            rows = [{"topic_name": topic, "partitions": each} for topic, each in topics.items()]
+            starts = ((at, {"partition_index": at.partition, "start_offset": offset}) for at, offset in offsets.items())
+            rows = by_topic(starts, "topic_name")
             answer = await self._ask(name, ALTER_SHARE_OFFSETS, {"group_id": name, "topics": rows}, None, deadline)
             for row in (row for topic in answer["responses"] for row in topic["partitions"] if row["error_code"]):
                 raise from_kafka(row["error_code"], f"group {name!r}: {row['error_message'] or 'refused'}")
@@ -338,10 +337,7 @@ class GroupCalls:
 
     async def delete_offsets(self, name: str, places: Sequence[TopicPartition], deadline: float) -> None:
         """Delete committed offsets. :raises GroupNotEmpty: the group's members read the topic."""
-        topics: dict[str, list[dict[str, int]]] = {}
-        for place in places:
-            topics.setdefault(place.topic, []).append({"partition_index": place.partition})
-        rows = [{"name": topic, "partitions": each} for topic, each in topics.items()]
+        rows = by_topic((place, {"partition_index": place.partition}) for place in places)
         answer = await self._ask(name, OFFSET_DELETE, {"group_id": name, "topics": rows}, None, deadline)
         for topic in answer["topics"]:
             for row in topic["partitions"]:

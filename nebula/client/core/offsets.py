@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
-from nebula.client.core.apis import FETCH, LIST_OFFSETS
+from nebula.client.core.apis import FETCH, LIST_OFFSETS, by_topic
 from nebula.client.core.building import read
 from nebula.client.core.cluster import Cluster
 from nebula.client.core.connection import Connection
@@ -114,25 +114,17 @@ async def _before_the_last(
 
     :param patience: seconds for each request.
     """
-
-    async def fetch(connection: Connection) -> dict[str, Any]:
-        body = fetch_body({place: at}, cluster.settings.partition_fetch_bytes, isolation)
-        answer = (await connection.call(FETCH, body, cluster.settings.request_timeout)).body
-        row: dict[str, Any] = answer if answer.get("error_code") else answer["responses"][0]["partitions"][0]
-        if row["error_code"]:
-            raise cluster.refusal(row["error_code"], f"fetching from {place}", "READ", "TOPIC", place.topic)
-        return row
-
+    size = cluster.settings.partition_fetch_bytes
     end, step = held.stop, count
     while end > held.start:
         at = begin = max(held.start, end - step)
         found: list[int] = []
         while at < end:
             try:
-                row = await cluster.leader_call(place, fetch, cluster.loop.now + patience)
-                data = row["records"] or memoryview(b"")
-                size, after = whole(data)
-                records = read(data[:size], at, place, row.get("aborted_transactions") or ())
+                body = fetch_body({place: at}, size, size, isolation)
+                data, aborted = await _fetched(cluster, place, body, cluster.loop.now + patience)
+                length, after = whole(data)
+                records = read(data[:length], at, place, aborted)
             except OffsetOutOfRange:  # deleted meanwhile
                 return (await list_offsets(cluster, {place: EARLIEST}, cluster.loop.now + patience))[place][0]
             except InvalidBatch:  # whoever reads there hears of it
@@ -145,15 +137,12 @@ async def _before_the_last(
     return held.start
 
 
-def fetch_body(wanted: Mapping[TopicPartition, int], part: int, isolation: int = 0) -> dict[str, Any]:
-    """A fetch that does not wait, for at most `part` bytes from each of these offsets."""
-    topics: dict[str, list[dict[str, int]]] = {}
-    for place, offset in wanted.items():
-        row = {"partition": place.partition, "fetch_offset": offset, "partition_max_bytes": part}
-        topics.setdefault(place.topic, []).append(row)
+def fetch_body(wanted: Mapping[TopicPartition, int], part: int, most: int, isolation: int = 0) -> dict[str, Any]:
+    """A fetch that does not wait, for `part` bytes from each of these offsets, and `most` in all."""
+    rows = ((at, {"partition": at.partition, "fetch_offset": wanted[at], "partition_max_bytes": part}) for at in wanted)
     return {
-        "max_wait_ms": 0, "min_bytes": 0, "max_bytes": ANSWER, "isolation_level": isolation, "session_epoch": -1, "rack_id": "",
-        "topics": [{"topic": name, "partitions": rows} for name, rows in topics.items()], "forgotten_topics_data": [],
+        "max_wait_ms": 0, "min_bytes": 1, "max_bytes": most, "isolation_level": isolation, "session_epoch": -1, "rack_id": "",
+        "topics": by_topic(rows, "topic"), "forgotten_topics_data": [],
     }  # fmt: skip
 
 
@@ -196,14 +185,8 @@ async def _ask(
     found: dict[TopicPartition, OffsetAndTime],
 ) -> ClientError | None:
     """Send one request. Returns an error that a retry may cure; raises any other."""
-    topics: dict[str, list[dict[str, int]]] = {}
-    for place, timestamp in wanted.items():
-        topics.setdefault(place.topic, []).append({"partition_index": place.partition, "timestamp": timestamp})
-    body = {
-        "replica_id": -1,
-        "isolation_level": isolation,
-        "topics": [{"name": name, "partitions": rows} for name, rows in topics.items()],
-    }
+    rows = ((place, {"partition_index": place.partition, "timestamp": when}) for place, when in wanted.items())
+    body = {"replica_id": -1, "isolation_level": isolation, "topics": by_topic(rows)}
     try:
         answer: dict[str, Any] = (await cluster.node(leader).call(LIST_OFFSETS, body, cluster.timeout(deadline))).body
     except ClientError as failed:
@@ -253,7 +236,7 @@ async def timestamps(
         while left and budget > 0 and cluster.loop.now < deadline:
             try:
                 answer = (
-                    await cluster.node(leader).call(FETCH, fetch_body(left, PART), cluster.timeout(deadline))
+                    await cluster.node(leader).call(FETCH, fetch_body(left, PART, ANSWER), cluster.timeout(deadline))
                 ).body
             except ClientError:
                 break
@@ -307,12 +290,14 @@ async def fetch_batches(cluster: Cluster, place: TopicPartition, offset: Offset,
 
     :raises OffsetOutOfRange: the partition does not hold the offset. :raises ClientError: no batch came before the deadline.
     """
-    part = {"partition": place.partition, "fetch_offset": offset, "partition_max_bytes": size}
-    body = {
-        "max_wait_ms": 500, "min_bytes": 1, "max_bytes": size, "isolation_level": COMMITTED, "session_epoch": -1,
-        "rack_id": "", "topics": [{"topic": place.topic, "partitions": [part]}], "forgotten_topics_data": [],
-    }  # fmt: skip
+    body = fetch_body({place: offset}, size, size, COMMITTED) | {"max_wait_ms": 500}
+    while not (found := await _fetched(cluster, place, body, deadline)).data:  # a new leader, or a quota
+        if cluster.loop.now >= deadline:
+            raise TimedOut(f"{place} gives no records from offset {offset} on")
+    return found
 
+
+async def _fetched(cluster: Cluster, place: TopicPartition, body: dict[str, Any], deadline: float) -> Fetched:
     async def ask(connection: Connection) -> Fetched:
         answer = (await connection.call(FETCH, body, cluster.settings.request_timeout)).body
         for topic in answer["responses"]:
@@ -323,8 +308,4 @@ async def fetch_batches(cluster: Cluster, place: TopicPartition, offset: Offset,
                 return Fetched(row["records"], row.get("aborted_transactions") or [])
         return Fetched(memoryview(b""), [])
 
-    found: Fetched
-    while not (found := await cluster.leader_call(place, ask, deadline)).data:  # a new leader, or a quota
-        if cluster.loop.now >= deadline:
-            raise TimedOut(f"{place} gives no records from offset {offset} on")
-    return found
+    return await cluster.leader_call(place, ask, deadline)

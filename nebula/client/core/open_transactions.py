@@ -15,6 +15,7 @@ from nebula.client.core.apis import (
     INIT_PRODUCER_ID,
     LIST_TRANSACTIONS,
     WRITE_TXN_MARKERS,
+    numbers_by_topic,
 )
 from nebula.client.core.cluster import Cluster
 from nebula.client.core.transactions import TransactionalIdCoordinator
@@ -87,8 +88,7 @@ async def open_transactions(cluster: Cluster, deadline: float, topic: str | None
             ]
         return sorted(found, key=lambda each: each.since_ms)
 
-    found: list[OpenTransaction] = await cluster.retried("listing transactions", ask, deadline)
-    return found
+    return await cluster.retried("listing transactions", ask, deadline)
 
 
 def _leaders(cluster: Cluster, topic: str) -> list[int]:
@@ -113,10 +113,7 @@ async def _began(cluster: Cluster, led: dict[int, list[TopicPartition]], deadlin
         groups = [places[first : first + AT_ONCE] for first in range(0, len(places), AT_ONCE)]
         while groups:
             asked = groups.pop()
-            topics: dict[str, list[int]] = {}
-            for place in asked:
-                topics.setdefault(place.topic, []).append(place.partition)
-            rows = [{"name": name, "partition_indexes": numbers} for name, numbers in topics.items()]
+            rows = numbers_by_topic(asked, "partition_indexes")
             answer = await cluster.node(leader).call(DESCRIBE_PRODUCERS, {"topics": rows}, cluster.timeout(deadline))
             for topic in answer.body["topics"]:
                 for row in topic["partitions"]:

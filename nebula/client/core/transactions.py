@@ -15,7 +15,13 @@ from collections.abc import Callable
 from enum import Enum, auto
 from typing import TYPE_CHECKING, Any, Protocol
 
-from nebula.client.core.apis import ADD_OFFSETS_TO_TXN, ADD_PARTITIONS_TO_TXN, END_TXN, INIT_PRODUCER_ID
+from nebula.client.core.apis import (
+    ADD_OFFSETS_TO_TXN,
+    ADD_PARTITIONS_TO_TXN,
+    END_TXN,
+    INIT_PRODUCER_ID,
+    numbers_by_topic,
+)
 from nebula.client.core.cluster import NotRetried, brief
 from nebula.client.core.commits import Coordinator, commit
 from nebula.errors.client import (
@@ -160,10 +166,7 @@ class ClientTransactions:
     async def _add(self) -> None:
         """Add the partitions that are wanted."""
         wanted, self._wanted = self._wanted, set()
-        places, topics = self._places, dict[str, list[int]]()
-        for place in sorted(wanted):
-            topics.setdefault(place.topic, []).append(place.partition)
-        rows = [{"name": name, "partitions": numbers} for name, numbers in topics.items()]
+        places, rows = self._places, numbers_by_topic(sorted(wanted), "partitions")
         body = {f"v3_and_below_{key}": value for key, value in {**self._who(), "topics": rows}.items()}
 
         async def once() -> None:
