@@ -27,7 +27,9 @@ def test_publish(nebula):
     assert record.json() == {"order": 7}
 
 def test_again(nebula):
+    import sys
     assert nebula.client().topics() == []
+    assert "@pytest_ar" not in vars(sys.modules["nebula.broker.node"]), "rewriting the server's asserts takes seconds"
 """
 
 
@@ -95,6 +97,9 @@ class BrokerTests(SynchronousTestCase):
         project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
         plugin = project["entry-points"]["pytest11"]["nebula"]
         with TemporaryDirectory() as folder:
+            Path(folder, "conftest.py").write_text(
+                "import pytest\npytest.register_assert_rewrite('nebula.broker')"
+            )  # as if installed
             Path(folder, "test_orders.py").write_text(SUITE)
             ran = subprocess.run(
                 [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "-p", plugin],
