@@ -198,7 +198,7 @@ class AlertTests(SynchronousTestCase):
         self.assertEqual(code, 10, said)
         for sentence in (
             "The clock of n2 is 10 days ahead of the others.", "The certificate of n3 for nebula.example.org ends in 3 days",
-            "The disk of n1 (95%) fills up.", "The topic copy takes no records", "The group billing stands still, for nobody reads",
+            "The disk of n1 (95%) fills up.", "The topic copy takes no records", "The group billing stands still, and nobody reads",
             "readers of committed records wait in bills-0 at offset 0", "n3 answered nobody for 0.", "observer.Observer.alive",
         ):  # fmt: skip
             self.assertIn(sentence, said)

@@ -17,7 +17,7 @@ NODES_DOWN = {"chaos": {"n1": "away"}, "dying": {"n1": "silent"}, "broken": {"n1
 """Scenes in which nodes are not heard from the beginning."""
 UNREAD = {
     "kind": "group", "about": "search-index", "status": "warn", "todo": "Start its consumers.",
-    "text": "The group search-index stands still, for nobody reads for it: 220,400 records unread, the oldest 3 hours old.",
+    "text": "The group search-index stands still, and nobody reads for it: 220,400 records unread, the oldest 3 hours old.",
 }  # fmt: skip
 OPEN = {
     "transaction": "bills-1", "producer": 7, "state": "Ongoing", "open_s": 41.0, "timeout_s": 60.0, "holds_up": ["orders-3"],

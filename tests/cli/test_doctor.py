@@ -149,5 +149,5 @@ class DoctorTests(Live):
         for name in ("copy", "copy-0"):
             said = (await self.ran("explain", name)).out
             self.assertEqual(("restore" in said, "well" in said), (True, False), said)
-        await self.good(*ran.out.partition("as it is: nebula ")[2].splitlines()[0].split())
+        await self.good(*ran.out.partition("delete the topic: `nebula ")[2].partition("`")[0].split())
         await self.until("Everything works.", "doctor")

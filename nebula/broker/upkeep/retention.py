@@ -9,7 +9,7 @@ from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from nebula.broker.process.clock import DatedClock, pause
+from nebula.broker.process.clock import NodeClock, pause
 from nebula.broker.process.turns import Pace, Turns
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas
@@ -40,7 +40,7 @@ class RetentionRounds:
 
     def __init__(
         self, every_s: float, state: Callable[[], ClusterState], replicas: Replicas, cleaner: Cleaner,
-        clock: DatedClock, consumed: Callable[[Question], Awaitable[GroupNeeds]],
+        clock: NodeClock, consumed: Callable[[Question], Awaitable[GroupNeeds]],
     ) -> None:  # fmt: skip
         """`consumed` asks the groups' coordinators."""
         self._every_s = every_s
@@ -90,11 +90,12 @@ class RetentionRounds:
 
     def _one(self, place: TopicPartition, replica: Replica, policy: RetentionConfig, consumed: GroupNeeds) -> None:
         log, now_ms = replica.log, self._clock.wall_ms() - self._clock.doubt_ms()
-        pieces = pieces_of(replica)
+        slow_ms = max(0, self._clock.wall_ms() - int(self._clock.wall_s() * 1000))
+        pieces = pieces_of(replica, slow_ms=slow_ms)
         high = replica.high_watermark
         if wants_roll(pieces[-1], log.ages.active_ms(), log.log_start, high, now_ms, policy):
             if replica.roll():
-                pieces = pieces_of(replica)
+                pieces = pieces_of(replica, slow_ms=slow_ms)
         if replica.serving:
             start = new_start(pieces, high, now_ms, policy, consumed.needs(policy.idle_ms, place))
             if start > replica.log_start:
@@ -102,8 +103,17 @@ class RetentionRounds:
         self._cleaner.move(replica)
 
 
-def pieces_of(replica: Replica, rows: Sequence[Segment] | None = None) -> list[SegmentSummary]:
-    """The log's segments as retention and compaction see them. `rows` begin with the log's first segment; without them, all are taken."""
-    log = replica.log
-    rows = log.rows() if rows is None else rows
-    return [SegmentSummary(s.base.offset, s.end.offset, s.size, log.ages.newest_ms(n)) for n, s in enumerate(rows)]
+def pieces_of(replica: Replica, rows: Sequence[Segment] | None = None, slow_ms: int = 0) -> list[SegmentSummary]:
+    """The log's segments as retention and compaction see them. `rows` begin with the log's first segment; without them, all are taken.
+
+    :param slow_ms: by how much this machine's clock is behind. Records without a time are as old as their file, by that clock.
+    """
+    pieces = []
+    for number, row in enumerate(replica.log.rows() if rows is None else rows):
+        newest_ms = replica.log.ages.newest_ms(number)
+        pieces.append(
+            SegmentSummary(
+                row.base.offset, row.end.offset, row.size, newest_ms + slow_ms * (row.newest_ms < 0 <= newest_ms)
+            )
+        )
+    return pieces

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from twisted.logger import Logger
 
-from nebula.broker.process.clock import DatedClock
+from nebula.broker.process.clock import NodeClock
 from nebula.broker.process.counters import Sample
 from nebula.broker.process.jobs import JobRunner
 from nebula.broker.replicas.host import ReplicaHost
@@ -26,7 +26,7 @@ class Upkeep:
     """`look` is to be called about once a second."""
 
     def __init__(
-        self, host: ReplicaHost, jobs: JobRunner, clock: DatedClock, *, every_s: float,
+        self, host: ReplicaHost, jobs: JobRunner, clock: NodeClock, *, every_s: float,
         state: Callable[[], ClusterState], consumed: Callable[[Question], Awaitable[GroupNeeds]],
     ) -> None:  # fmt: skip
         """`every_s`: between two rounds of retention. `state`: what the controller has decided. `consumed` asks the coordinators of

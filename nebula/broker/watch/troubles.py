@@ -188,7 +188,7 @@ class Troubles:
             if topic.own.get("nebula.restoring") == "true":
                 todo = (
                     "Wait if `nebula backup restore` still runs; else type it again. "
-                    f"To open the topic as it is: nebula topic alter {name} --unset nebula.restoring"
+                    f"To give it up, delete the topic: `nebula topic delete {name} --yes`."
                 )
                 yield _trouble(
                     "restore", name, f"The topic {name} takes no records until its restore is finished.", todo
@@ -219,8 +219,10 @@ class Troubles:
         for shard in self._groups.shards():
             for name in sorted(lags.keys() & shard.groups.keys()):
                 if said := unread(shard.groups[name], lags[name], now_ms):
-                    todo = f"Start its consumers. If it is not needed any more: nebula group delete {quote(name)} --yes"
-                    yield _trouble("group", name, f"The group {name} stands still, for {said}.", todo)
+                    todo = (
+                        f"Start its consumers. If it is not needed any more: `nebula group delete {quote(name)} --yes`."
+                    )
+                    yield _trouble("group", name, f"The group {name} stands still, and {said}.", todo)
 
     def _standing(self) -> Iterator[Trouble]:
         worst = max(self.turns.lately(), key=lambda turn: turn.seconds, default=None)

@@ -62,7 +62,7 @@ async function find(text, nodes, signal) {
   ];
   if (named.length) return named;
   const { page, parts: [here] } = route();
-  const largest = (await get(api("/api/topics", { sort: "-records", rows: 5 }), signal)).rows.map((row) => row.topic);
+  const largest = (await get(api("/api/topics", { sort: "-records", rows: 3 }), signal)).rows.map((row) => row.topic);
   return [...new Set([...(page === "topics" && here ? [here] : []), ...largest])].flatMap((topic) =>
     ["key", "value"].map((part) => ({ name: `Search ${part}s of ${topic}`, kind: "records", href: to(["topics", topic], { [part]: text }) })));
 }

@@ -96,7 +96,7 @@ function Group({ name, writes }) {
 /** @type {import("./ui.js").Column[]} */
 const TRANSACTIONS = [
   { key: "transaction", name: "Transaction", show: (row) => html`<b style="overflow-wrap:anywhere">${row.transaction}</b>` },
-  { key: "state", name: "State", show: (row) => html`<${State} is=${row.state} />` },
+  { key: "state", name: "State", show: (row) => html`<${State} is=${row.open_s > (row.timeout_s ?? Infinity) ? "warn" : row.state}>${row.state}</${State}>` },
   { key: "open_s", name: "Open for", num: span },
   { key: "timeout_s", name: "Aborted after", num: span, wide: true },
   { key: "holds_up", name: "Readers wait in", sorts: false, show: (row) => row.holds_up.join(", ") },

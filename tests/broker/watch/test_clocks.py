@@ -10,6 +10,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.watch.clocks import EVERY_S, ClusterClock
 from nebula.levels import FIRST, FOURTH, THIRD
+from nebula.records.batch import read_header
+from nebula.records.record import build_batch
 from tests.simulator.cluster.machine import EPOCH_S
 from tests.simulator.cluster.scene import Scene
 
@@ -110,6 +112,17 @@ class WholeNodeTests(SynchronousTestCase):
                     [f"The clock of {leader.name} is {said} the others."],
                 )
             self.assertEqual(scene.leader("orders").high_watermark, 15)
+
+    def test_records_without_a_time(self) -> None:
+        """If this failed, a leader whose clock is behind would take new records for old, by the time of their file."""
+        with Scene() as scene:
+            scene.do(scene.admin.create_topic("logs", 1, 3, {"retention.ms": str(7 * DAY * 1000)}))
+            scene.wait("a node leads", lambda: scene.leader("logs") and scene.leader("logs").serving)
+            replica, batch = scene.leader("logs"), build_batch([(None, b"v", (), -1)])
+            scene.members[replica.leader.node].machine.wrong_by = -10 * DAY
+            replica.append(batch, read_header(batch))
+            scene.run_for(4)
+            self.assertEqual((replica.log_start, replica.high_watermark), (0, 1))
 
     def test_no_majority(self) -> None:
         """If this failed, the one of two nodes whose clock is ahead would delete by it, or records would stay once both agree."""
