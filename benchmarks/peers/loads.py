@@ -236,7 +236,7 @@ def fill(system: KafkaSpeaking, size: int) -> int:
 
 def _producer(system: KafkaSpeaking, seconds: float) -> Figures:
     """Kafka's own producer, with its defaults. Java starts for seconds before the first record: what idle nodes need then is taken off."""
-    count = int(10_000 * seconds)
+    count = int(system.records_a_second * seconds)
     config = system.folder / "producer.properties"
     config.write_text("\n".join(system.properties))
     brokers = ",".join("%s:%d" % broker for broker in system.brokers)

@@ -202,6 +202,8 @@ class KafkaSpeaking(PeerSystem):
     """Of the topics, with fsync and without it."""
     brokers: list[HostPort]
 
+    records_a_second = 10_000
+    """What Kafka's producer is given for each second of a measurement. A run that is too short measures how Java starts."""
     properties: tuple[str, ...] = ()
     """What Kafka's producer needs to get in. The other generators know no TLS and no logins."""
 
@@ -257,6 +259,7 @@ class NebulaServers(KafkaSpeaking):
     workers = 1
     """Nodes on each of three machines."""
     secured, lanes = False, True
+    records_a_second = 40_000
 
     @classmethod
     def version(cls, folder: Path) -> str:

@@ -153,8 +153,8 @@ def publish() -> Picture:
     picture.box(22, 50, 84, 56, "producer", kind="plain")
     steps = (
         ("1 read the request", "broker/kafka/server.py"),
-        ("2 check the batch", "broker/kafka/produce_runs.py"),
-        ("3 give it an offset", "broker/replicas/open_runs.py"),
+        ("2 check the batch", "broker/kafka/client_sockets.py"),
+        ("3 give it an offset", "broker/replicas/appends.py"),
     )
     for number, (words, module) in enumerate(steps):
         x = 138 + 204 * number
@@ -174,7 +174,7 @@ def publish() -> Picture:
     picture.arrow((284, 284), (150, 284), (150, 372))
     steps = (
         ("6 commit", "raft/leader.py"),
-        ("7 fill in the answer", "broker/replicas/waiters.py"),
+        ("7 fill in the answer", "broker/replicas/appends.py"),
         ("8 answer in order", "broker/kafka/server.py"),
     )
     for number, (words, module) in enumerate(steps):

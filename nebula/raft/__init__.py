@@ -6,7 +6,7 @@ nothing else: it knows no topic, no file, no socket, no clock. The code around i
 `persisted`, `ballot_persisted`, `installed` and `applied` (what the shell has done). Outputs are collected in a `Ready`,
 which the broker's drain asks for once per reactor turn. So a whole cluster runs in one process, from one seed, without
 waiting for anything (`tests.simulator.partition.world`). Acknowledgements, and appends that just continue a log, need no
-`Ready` (`broker/replicas/straight_lane.py`).
+`Ready` (`broker/replicas/replica.py`).
 
 The paper is Ongaro and Ousterhout, "In Search of an Understandable Consensus Algorithm" (2014, extended version), cited
 as §; what it leaves out is in Ongaro's dissertation (2014), cited by that word. Read `node.py` after this, then

@@ -12,8 +12,8 @@ from nebula.broker.coordinators.consumer_groups import GroupShard
 from nebula.broker.coordinators.shard import Shard
 from nebula.broker.coordinators.transaction_coordinators import MarkerSender, TransactionCoordinators
 from nebula.broker.disk.commit import GroupCommit
-from nebula.broker.kafka.answer_slots import RunAnswers
 from nebula.broker.kafka.apis.fetch import FetchAttempts, Sessions
+from nebula.broker.kafka.client_sockets import RunAnswers
 from nebula.broker.kafka.login.scram import ScramExchange
 from nebula.broker.kafka.partition_servers import PartitionServers
 from nebula.broker.kafka.server import ClientProtocol
@@ -26,10 +26,9 @@ from nebula.broker.replicas.drain import Drain
 from nebula.broker.replicas.host import DoubtedLeaders
 from nebula.broker.replicas.lanes import Lanes
 from nebula.broker.replicas.presence import Presence
-from nebula.broker.replicas.replica import Replica
+from nebula.broker.replicas.replica import Replica, StraightLane
 from nebula.broker.replicas.replica_producers import ReplicaProducers
 from nebula.broker.replicas.replicas import Replicas
-from nebula.broker.replicas.straight_lane import StraightLane
 from nebula.cluster import cleaning
 from nebula.cluster.access import acls
 from nebula.cluster.groups.classic.group import Group

@@ -16,7 +16,7 @@ from nebula.broker.console.tables import BadQuestion
 from nebula.broker.control.view import ClusterView
 from nebula.broker.kafka.calls import Calls
 from nebula.broker.kafka.connection import Caller
-from nebula.broker.network.peer_link import PeerGone
+from nebula.broker.network.peers import PeerGone
 from nebula.broker.process.clock import Clock, pause, within
 from nebula.errors.registry import BY_KAFKA
 from nebula.model import NodeName, NotLeading

@@ -5,8 +5,8 @@ that it uses, and gets a `Caller` (who asks). It raises what is wrong, and `refu
 
 - `host`: puts this wing and the coordinators together.
 - `server`: client connections and the order of their answers. `connection`: what the others must know of one. `connection_limits`: how many
-  there may be, their memory, and when they end. `answer_slots`: the answers that one owes. `client_sockets`: those that publish are lent
-  to the lanes. `produce_runs`: everyday publishes, all that were read of a connection at once.
+  there may be, their memory, and when they end. `client_sockets`: everyday publishes, in lanes or in Python, and the answers that a
+  connection is owed.
 - `login`: who a client is. `rights`: what it may do, and the gate that asks. `quotas`: how much it has had, and how long it has to wait.
 - `rows`: the lists in requests, each row by itself, and long ones in slices.
 - `reference`: the manual's tables of calls and rights.

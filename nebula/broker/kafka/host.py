@@ -42,12 +42,12 @@ from nebula.broker.kafka.apis.topics import PlacementApi, TopicApi
 from nebula.broker.kafka.apis.transactions import TransactionApi
 from nebula.broker.kafka.apis.users import TokenApi, UserApi
 from nebula.broker.kafka.calls import CALLS, Calls
+from nebula.broker.kafka.client_sockets import ProduceRuns
 from nebula.broker.kafka.connection_limits import IdleClients
 from nebula.broker.kafka.login.logins import Checks, Logins
 from nebula.broker.kafka.login.tokens import TokenKeys
 from nebula.broker.kafka.partition_servers import FollowerReads, PartitionServers
 from nebula.broker.kafka.pattern_topics import PatternTopics
-from nebula.broker.kafka.produce_runs import ProduceRuns
 from nebula.broker.kafka.publish import DeadLetters, InProcessPublisher
 from nebula.broker.kafka.quotas import ClientQuotas
 from nebula.broker.kafka.rights import Authorizer

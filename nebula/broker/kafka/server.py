@@ -25,11 +25,9 @@ from twisted.python.failure import Failure
 from nebula import wire
 from nebula.broker.disk.descriptors import connections
 from nebula.broker.disk.system import allowed
-from nebula.broker.kafka.answer_slots import AnswerSlot
-from nebula.broker.kafka.client_sockets import ClientSockets
+from nebula.broker.kafka.client_sockets import AnswerSlot, ClientSockets, ProduceRuns, Writable
 from nebula.broker.kafka.connection import ANONYMOUS, Caller, ConnectionLogin, RefusedBatches
 from nebula.broker.kafka.connection_limits import UNTAKEN_MS, WAITS, ConnectionLimits, RequestMemory, limit_silence
-from nebula.broker.kafka.produce_runs import ProduceRuns, Writable
 from nebula.broker.kafka.refusals import NO_HTTP, CloseConnection
 from nebula.broker.network.transport import HIGH_WATER, FramedProtocol
 from nebula.broker.process.clock import Clock
@@ -77,7 +75,7 @@ class ClientProtocol(FramedProtocol):
         self.refused = RefusedBatches()
         self.software = ""
         self.writable = Writable()
-        """What it may publish to, as far as that was asked (`produce_runs.py`)."""
+        """What it may publish to, as far as that was asked (`client_sockets.py`)."""
         self.owed = 0
         """Answers; a slot in the row may have many."""
         self.most_owed = MAX_OWED

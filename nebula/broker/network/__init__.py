@@ -4,7 +4,7 @@ This wing carries messages and decides nothing about them.
 
 - `listeners`: every address that this node listens on.
 - `transport`: frames over TCP without a copy. `host_names`: nodes that are known by name.
-- `peers`: the links between nodes. `peer_link`: one lane to one of them. `peer_protocol`: one connection, and `tls` over it.
+- `peers`: the links between nodes. `tls`: TLS over a connection.
 - `peer_frames`: the JSON that they carry. `peer_calls`: the table of calls that this node answers to others.
 - `tls_or_plain`: a port that takes connections with TLS, and some without.
 - `changeover`: the nodes of an open cluster were given a secret, and use it step by step.

@@ -11,29 +11,37 @@ cluster is closed on. A node that joins with a token has no certificate yet: it 
 
 from __future__ import annotations
 
+import json
 import time
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from itertools import count
-from typing import Any
+from socket import IPPROTO_TCP, TCP_USER_TIMEOUT
+from typing import Any, cast
 
 from twisted.internet.defer import Deferred, maybeDeferred
-from twisted.internet.protocol import Factory
+from twisted.internet.error import ConnectionRefusedError
+from twisted.internet.interfaces import IHandshakeListener
+from twisted.internet.protocol import ClientFactory, Factory
 from twisted.logger import Logger
 from twisted.python.failure import Failure
+from zope.interface import implementer
 
+from nebula.addresses import plain_if_address
 from nebula.broker.network.duplicate_names import GreetedConnection, find_twin
-from nebula.broker.network.peer_frames import LENGTH, MessageEncoder
-from nebula.broker.network.peer_link import PeerGone, PeerLink
-from nebula.broker.network.peer_protocol import PeerProtocol, StepReplica
-from nebula.broker.network.tls import TLSFactory
+from nebula.broker.network.peer_frames import ANSWER, CALL, HELLO, INVITATION, LENGTH, PORTS, MessageEncoder, body_of
+from nebula.broker.network.tls import TLSFactory, TLSProtocol, why_no_handshake
 from nebula.broker.network.tls_or_plain import TLSOrPlain
+from nebula.broker.network.transport import FramedProtocol, connect_tcp
 from nebula.broker.replicas.environment import Hello
-from nebula.broker.replicas.lanes import Lanes
+from nebula.broker.replicas.lanes import INLET, Lanes
 from nebula.broker.trust.node_trust import NodeTrust
 from nebula.broker.trust.stage import SecurityStage
 from nebula.gossip.member import UNSPECIFIED
-from nebula.model import GroupID, NebulaError, NodeName, Voter
+from nebula.levels import FIRST, level_of
+from nebula.model import Buffer, DecodeError, GroupID, NebulaError, NodeName, Voter
 from nebula.ports import Ports
+from nebula.raft import codec
 from nebula.raft.messages import Append, Install
 
 BEAT = LENGTH.pack(1) + b"B"
@@ -353,3 +361,420 @@ def _number(hello: Hello) -> int:
     """Earlier versions say none."""
     said = hello.get("said", 0)
     return said if isinstance(said, int) else 0
+
+
+MAX_FRAME = 256 << 20
+"""A group-0 install may carry a snapshot; everything else is a few MiB."""
+UNACKNOWLEDGED_MS = 10_000
+"""How long a peer's system may leave our bytes unacknowledged: heartbeats flow always, so a host that is gone shows."""
+MAX_HELLO = 256 << 10
+"""Bytes of a frame before the hello, and of the hello: the names of a thousand nodes."""
+AT_ONCE = 16 << 20
+"""Bytes that a node's frame may get before it came: one turn's appends of many partitions, which are not to be copied."""
+HELLO_S = 10.0
+"""Seconds that whoever connects has for the handshake of TLS and the hello."""
+
+
+StepReplica = Callable[[Voter, GroupID, Any], None]
+"""Takes a message of Raft: from whom, and for which group."""
+RAFT = 0x52
+"""The type of a frame with messages of Raft."""
+
+
+@implementer(IHandshakeListener)
+class PeerProtocol(FramedProtocol):
+    """One connection between two nodes. Over TLS neither side says or believes anything before it knows the other.
+
+    One connection between two nodes, either side.
+    """
+
+    max_frame = MAX_HELLO
+    log = Logger()
+
+    def __init__(self, peers: Peers, link: PeerLink | None, step: StepReplica | None = None) -> None:
+        """`step` takes Raft's messages. They come only by connections that the other side has made."""
+        super().__init__()
+        self._step = step
+        self.peers = peers
+        self.link = link
+        """Set on the dialling side."""
+        self.remote: Hello | None = None
+        self.level = FIRST
+        """The highest level that the other side knows (`nebula.levels`)."""
+        self._sender: Voter | None = None
+        """The same as Raft's messages need it."""
+        self.open = False
+        self._deadline: Any = None
+
+    def connectionMade(self) -> None:
+        super().connectionMade()
+        self.open = True
+        with suppress(OSError, AttributeError):  # no socket, or gone already: shows elsewhere
+            self.transport.socket.setsockopt(IPPROTO_TCP, TCP_USER_TIMEOUT, UNACKNOWLEDGED_MS)
+        self._deadline = self.peers.reactor.callLater(HELLO_S, self._silent)
+        if not self.is_encrypted:
+            self._greet()
+
+    @property
+    def is_encrypted(self) -> bool:
+        """Is it by TLS?"""
+        return isinstance(self.transport, TLSProtocol)
+
+    def handshakeCompleted(self) -> None:
+        """TLS: the other side's certificate is by our authority. Before this there was nobody to speak to."""
+        self._greet()
+
+    def _greet(self) -> None:
+        if self.link is not None:
+            self.send_json(b"H", self.peers.hello())
+
+    def _silent(self) -> None:
+        """It said no hello in time."""
+        self.transport.abortConnection()
+
+    def send_json(self, kind: bytes, body: Any) -> None:
+        data = kind + json.dumps(body).encode()
+        self.send([LENGTH.pack(len(data)) + data])
+
+    def frame_received(self, frame: memoryview) -> None:
+        """Whoever speaks another language is told of in one line, and its connection ends."""
+        try:
+            if frame[0] == RAFT and self._sender is not None and self._step is not None:
+                self._raft(frame, self._sender, self._step)
+            else:
+                self._take(frame)
+        except DecodeError as error:
+            self.frame_error(error)
+        if self.take_back is None and self._step is not None and self.peers.lanes is not None:
+            self.peers.lanes.offer(self, self._lend)
+
+    def _lend(self) -> None:
+        lanes = self.peers.lanes
+        if lanes is not None and self._sender is not None:
+            lanes.watch(self, INLET, sender=lanes.number(self._sender))
+
+    def _take(self, frame: memoryview) -> None:
+        kind = frame[0] if len(frame) else 0
+        if self.remote is not None:
+            self.peers.heard[self.remote["node"]] = self.peers.seconds()
+        if kind == 0x48:
+            self._hello(cast(Hello, body_of(frame, HELLO)))
+        elif kind == 0x4A and self.remote is None and self.link is None and self.is_encrypted:
+            self.send_json(b"J", self.peers.invited(body_of(frame, INVITATION)))
+            self.transport.loseConnection()
+        elif self.remote is None:
+            raise DecodeError("it spoke before its hello; this port is for Raft between nodes")
+        elif kind == 0x51:
+            self.peers.call_received(self, body_of(frame, CALL))
+        elif kind == 0x42:
+            return  # it lives, that is all
+        elif kind == 0x41 and self.link is not None:
+            self.link.answered(body_of(frame, ANSWER))
+        else:
+            raise DecodeError(f"unknown peer frame {kind}")
+
+    def _hello(self, hello: Hello) -> None:
+        self.recall()
+        if hello["port"] not in PORTS or hello.get("raft", 1) not in PORTS:
+            raise DecodeError("its hello names no port that there is")
+        if not self.is_believed(hello["node"]):
+            raise DecodeError(f"it calls itself {hello['node']!r}, and its certificate names another node")
+        if hello["host"] in UNSPECIFIED:  # it listens everywhere: it is where it speaks from
+            hello["host"] = plain_if_address(self.transport.getPeer().host)
+        if not self.peers.accepts(hello, self.link.name if self.link is not None else None):
+            if self.link is None:
+                self.send_json(b"H", self.peers.hello())  # so that the other side can say why, too
+            self.transport.loseConnection()
+            return
+        if self._is_refused(hello):
+            self.transport.loseConnection()
+            return
+        if self.link is not None and hello["node"] != self.link.name:
+            self._is_another(self.link, hello)
+            return
+        self.remote = hello = self.peers.newest(hello)
+        self.level = level_of(hello)
+        self._sender = Voter(hello["node"], hello["incarnation"])
+        self._over(self._deadline)
+        self._frames.max, self._frames.most = MAX_FRAME, AT_ONCE
+        if self.link is None:
+            self.send_json(b"H", self.peers.hello())
+        else:
+            self.link.greeted(self, hello)
+            if self.peers.trust is not None:
+                self.peers.trust.lost.discard(self.link.name)
+        self.peers.met(hello, self.link is not None)
+
+    def _is_another(self, link: PeerLink, hello: Hello) -> None:
+        """Addresses have changed, or `--peers` has mixed them up: another node is where we looked for `link.name`. Both are met again
+        under their own names."""
+        text = "{node} answers at {peer}, where {name} was looked for"
+        self.warnings.warn(self.log, "another", text, node=hello["node"], peer=self._peer(), name=link.name)
+        self.transport.loseConnection()
+        link.wrong_node()
+        self.peers.met(hello)
+
+    def _is_refused(self, hello: Hello) -> bool:
+        """Is the link cut, or one of the two ends a second process under the name of a node that is there? (`duplicate_names.py`)"""
+        peers = self.peers
+        if hello["node"] in peers.apart:
+            return True
+        if self.link is not None and "twin" in hello:
+            peers.on_refused(str(hello["twin"]), hello["node"])
+            return True
+        twin = peers.twin_of(hello)
+        if twin is None:
+            return False
+        if self.link is None:
+            self.send_json(b"H", {**peers.hello(), "twin": f"{twin['host']}:{twin.get('raft', twin['port'])}"})
+        else:
+            peers.try_elsewhere(self.link.name)
+        return True
+
+    def is_believed(self, node: NodeName) -> bool:
+        """Has the other side proved to be `node`? It need not in an open cluster, and in one that is being secured."""
+        trust = self.peers.trust
+        if trust is None or not self.is_encrypted:
+            return trust is None or trust.stage < SecurityStage.CLOSED
+        return trust.believes(self.transport.getHandle(), node)
+
+    def judge_again(self) -> None:
+        """Secrets have changed: is the other side still believed?"""
+        if self.remote is not None and not self.is_believed(self.remote["node"]):
+            self.log.info("{node} has no secret that counts: its connection is closed", node=self.remote["node"])
+            self.transport.abortConnection()
+
+    def _raft(self, frame: memoryview, sender: Voter, step: StepReplica) -> None:
+        """Raft's messages of one turn of the other node."""
+        self.peers.heard[sender.node] = self.peers.seconds()
+        at, size = 1, len(frame)
+        while at < size:
+            length = LENGTH.unpack_from(frame, at)[0] if size - at >= 4 else size
+            if length > size - at - 4:
+                raise DecodeError("a Raft message longer than its frame")
+            group, message = codec.decode(frame[at + 4 : at + 4 + length], self.level)
+            step(sender, group, message)
+            at += 4 + length
+
+    def connectionLost(self, reason: Any = None) -> None:
+        super().connectionLost(reason)
+        self.open = False
+        self._over(self._deadline)
+        if self.remote is None:
+            self._complain(why_no_handshake(reason))
+        self.peers.accepted.pop(self, None)
+        if self.link is not None:
+            self.link.lost(self)
+
+    def _complain(self, why: str) -> None:
+        if why:
+            there = f"{self.link.name} at " if self.link is not None else ""
+            if self.link is not None and self.peers.trust is not None:
+                self.peers.trust.lost.add(self.link.name)
+            text = "NEB-2202 no trust between this node and {there}{peer}: {why}. Do both have the same secret_file?"
+            self.warnings.warn(self.log, "trust", text, there=there, peer=self._peer(), why=why)
+
+    def _over(self, timer: Any) -> None:
+        if timer is not None and timer.active():
+            timer.cancel()
+
+
+MAX_CALLS = 1000
+"""Calls in flight to one peer; more means it does not answer, and waiting longer helps nobody."""
+CALL_BYTES = 16 << 20
+"""Bytes of all calls in flight to one peer: publishes may be passed on this way, and heartbeats stand in the same queue. A single larger
+call may go."""
+CALL_S = 10.0
+"""Seconds a call waits: several elections. A peer that hangs keeps its connections open, and would be waited for for ever."""
+MISTAKEN_S = 1.0
+"""Seconds before a node is looked for again after another one answered in its place."""
+GUEST_TRIES = 60
+"""Dials in vain, half a minute of them, after which such a node is forgotten."""
+BULK_LIMIT = 64 << 20
+"""Bytes queued on one link before messages are dropped; Raft sends them again."""
+
+
+class PeerGone(NebulaError):
+    """The peer's connection closed before it answered."""
+
+    code = "NEB-2201"
+
+
+class PeerLink(ClientFactory):
+    """One lane to one other node. It dials, dials again, queues one turn's messages, and waits for the answers to calls.
+
+    One outgoing lane to one peer: dials, dials again, and queues one turn's messages.
+    """
+
+    noisy = False
+    log = Logger()
+
+    def __init__(self, peers: Peers, name: NodeName, lane: str) -> None:
+        self.peers = peers
+        self.name = name
+        self.lane = lane
+        self.protocol_now: PeerProtocol | None = None
+        self.remote: Hello | None = None
+        self.outbox: list[Buffer] = []
+        self.size = 0
+        self._calls: dict[int, tuple[Deferred[Any], int]] = {}
+        """Those in flight, and their bytes."""
+        self._asked = 0
+        """Bytes of all of them."""
+        self._serial = 0
+        self._delay = 0.05
+        self._tries = 0
+        """Dials since the last hello."""
+        self._retry: Any = None
+        self._connector: Any = None
+        self._was_up = False
+        self.up_at = 0.0
+        """When the last connection was greeted, in the reactor's seconds."""
+        self._greeted = False
+        """Did the present connection, or the last one, get as far as a hello?"""
+        self.refused = False  # its machine did not refuse the last dial
+        self.stopped = False
+        self._plain = False
+        """Is the next connection to be one without TLS? Only in a cluster that is being secured, where some nodes have no secret yet."""
+        self._refused_tls = False
+        """The node says that it has a secret, and there was no trust."""
+
+    def dial(self) -> None:
+        self._retry = None
+        if not self.stopped:
+            self._tries += 1
+            host, port = self.peers.address_of(self.name)
+            trust = self.peers.trust
+            plain = trust is None or (self._plain and trust.stage < SecurityStage.CLOSED)
+            factory = (
+                self if plain or trust is None else TLSFactory(trust.towards(self.name), True, self, self.peers.reactor)
+            )
+            self._connector = connect_tcp(self.peers.reactor, host, port, factory, 5.0)
+
+    def buildProtocol(self, addr: object) -> PeerProtocol:
+        return PeerProtocol(self.peers, self)
+
+    def clientConnectionFailed(self, connector: object, reason: Failure) -> None:
+        self.refused = bool(reason.check(ConnectionRefusedError))
+        if self._was_up and self.refused:
+            # The process was there, its connections fell, and its port refuses: the best evidence there is that it died.
+            self._was_up = False
+            if self.lane == "control":
+                self.log.info("{name} closed its connections and refuses new ones: taken for dead", name=self.name)
+                self.peers.on_dead(self.name)
+        if self.lane == "control":
+            self.peers.try_elsewhere(self.name)
+        self._again()
+
+    def clientConnectionLost(self, connector: object, reason: Failure) -> None:
+        self.refused = False
+        if self._greeted:  # else nobody we know is there: as for a refused connection
+            self._greeted, self._delay, self._plain = False, 0.02, False
+        else:
+            self._plain = not self._plain
+        self._again()
+
+    def _again(self) -> None:
+        if self._tries >= GUEST_TRIES and not self.stopped and not self.peers.is_member(self.name):
+            self.peers.forget(self.name)
+        if not self.stopped and self._retry is None:
+            self._retry = self.peers.reactor.callLater(self._delay, self.dial)
+            self._delay = min(self._delay * 1.6, 0.5)
+
+    def hurry(self) -> None:
+        """The node has spoken: if it is to be dialled again, it need not be waited for."""
+        if self._retry is not None:
+            self._retry.cancel()
+            self.dial()
+
+    def wrong_node(self) -> None:
+        """Another node has the address: dial again after a while, and elsewhere if there was word of that."""
+        self._delay = MISTAKEN_S
+        self.peers.try_elsewhere(self.name)
+
+    def greeted(self, protocol: PeerProtocol, hello: Hello) -> None:
+        if self.protocol_now is not protocol:
+            self.up_at = self.peers.reactor.seconds()
+        self._tries = 0
+        self.protocol_now, self.remote, self._delay, self._was_up, self._greeted = protocol, hello, 0.05, True, True
+        self._prefer_tls(protocol, hello)
+
+    def _prefer_tls(self, protocol: PeerProtocol, hello: Hello) -> None:
+        """A node without a secret was restarted with one while it was dialled: dial it again, once."""
+        if protocol.is_encrypted:
+            self._refused_tls = False
+        elif self.peers.trust is not None and hello.get("secured") and not self._refused_tls:
+            self._refused_tls = True
+            protocol.transport.loseConnection()
+
+    def lost(self, protocol: PeerProtocol) -> None:
+        if self.protocol_now is protocol:
+            self.protocol_now = None
+            calls, self._calls, self._asked = self._calls, {}, 0
+            for call, _size in calls.values():
+                call.errback(PeerGone(f"{self.name} closed the connection before it answered"))
+
+    def queue(self, chunks: list[Buffer], size: int) -> None:
+        """Add one Raft message of `size` bytes, its length included, to this turn's frame."""
+        if self.protocol_now is None or self.protocol_now.pending_bytes + self.size > BULK_LIMIT:
+            return  # Raft repeats what is lost; a queue for a peer that does not take it would only grow
+        if not self.outbox:
+            self.peers.sending.append(self)
+        self.outbox += chunks
+        self.size += size
+
+    def flush(self) -> None:
+        outbox, size, self.outbox, self.size = self.outbox, self.size, [], 0
+        if outbox and self.protocol_now is not None:
+            self.protocol_now.send([LENGTH.pack(size + 1) + b"R", *outbox])
+
+    def call(self, method: str, params: Any) -> Deferred[Any]:
+        """Ask the peer; fails with PeerGone when it is not there, goes away, or does not answer what it was asked already."""
+        waiter: Deferred[Any] = Deferred()
+        if self.protocol_now is None:
+            waiter.errback(PeerGone(f"{self.name} is not connected"))
+            return waiter
+        self._serial += 1
+        frame = b"Q" + json.dumps({"id": self._serial, "method": method, "params": params}).encode()
+        queued = max(self._asked, self.protocol_now.pending_bytes)
+        if len(self._calls) >= MAX_CALLS or (queued and queued + len(frame) > CALL_BYTES):
+            waiter.errback(PeerGone(f"{self.name} has not answered {len(self._calls)} earlier calls"))
+            return waiter
+        self._calls[self._serial] = waiter, len(frame)
+        self._asked += len(frame)
+        timer = self.peers.reactor.callLater(CALL_S, self._overdue, self._serial)
+        self.protocol_now.send([LENGTH.pack(len(frame)) + frame])
+
+        def over(outcome: Any) -> Any:
+            if timer.active():
+                timer.cancel()
+            return outcome
+
+        return waiter.addBoth(over)
+
+    def _overdue(self, serial: int) -> None:
+        call = self._over(serial)
+        if call is not None:
+            call.errback(PeerGone(f"{self.name} did not answer within {CALL_S:.0f} s"))
+
+    def _over(self, serial: int) -> Deferred[Any] | None:
+        """Take a call out of those in flight. Returned is the Deferred that waits for its answer, if there still is one."""
+        call, size = self._calls.pop(serial, (None, 0))
+        self._asked -= size
+        return call
+
+    def answered(self, answer: dict[str, Any]) -> None:
+        call = self._over(answer["id"])
+        if call is None:
+            return
+        if "error" in answer:
+            call.errback(PeerGone(answer["error"]))
+        else:
+            call.callback(answer.get("result"))
+
+    def stop(self) -> None:
+        self.stopped = True
+        if self._retry is not None:
+            self._retry.cancel()
+        if self._connector is not None:
+            self._connector.disconnect()

@@ -3,11 +3,9 @@
 Begin with `replica`, then read the contract at the top of `drain`: once per turn of the reactor the drain carries out what Raft asks
 of all replicas, in an order that must not change.
 
-- `replica`: one replica of one Raft group. `appends`, `open_runs`, `waiters`, `log_start_agreement`, `members` and `replica_producers` are
-  its parts.
+- `replica`: one replica of one Raft group, and its everyday events. `appends`, `members` and `replica_producers` are its parts.
 - `replicas`: all replicas of this node, and their files. `listener`: how other wings hear of replicas.
-- `drain`: the turn's work. `straight_lane`: everyday events, for which the drain need not look at all of a replica.
-- `lanes`: the same events in the kernel, while Python waits.
+- `drain`: the turn's work. `lanes`: everyday events in the kernel, while Python waits.
 - `dormancy`: thousands of idle groups that cost nothing, and how they find a new leader. `presence`: which nodes are there.
   `rounds`: looks at all replicas, some at a time.
 - `repair`: damaged replicas come back. `samples`: figures for metrics.

@@ -3,13 +3,17 @@
 from __future__ import annotations
 
 import math
-from typing import TYPE_CHECKING
+from bisect import bisect_right
+from collections import deque
+from collections.abc import Callable
+from operator import itemgetter
+from typing import TYPE_CHECKING, Protocol
 
 from twisted.internet.defer import Deferred
 
 from nebula.broker.replicas.drain import Drain
-from nebula.broker.replicas.open_runs import OpenRun, Runs
-from nebula.broker.replicas.waiters import CommitCallback, Waiters
+from nebula.cluster.admission import Admission
+from nebula.kernel.reference import Producers
 from nebula.model import DiskFull, InvariantBroken, NebulaError, NotLeading, Offset, Position
 from nebula.raft.leader import Leader
 from nebula.raft.quorum import majority
@@ -226,3 +230,130 @@ class Appends:
         self.strict.advance(min(commit, lead.durable(self._replica.min_durable)))
         if lead.reachable() < self._replica.min_durable:
             self.strict.drop(commit, ReplicasLost)
+
+
+Runs = dict[int, "OpenRun"]
+"""The open runs of one topic, by partition."""
+
+
+RUN_BYTES = 256 << 10
+"""With more than this a run is closed, and another one begins: an entry has to fit into a segment, and followers check it as a whole."""
+
+
+def times(admission: Admission, now_ms: int) -> tuple[int, int]:
+    """The oldest and the latest time that a record may have now, as numbers of 64 bits: the kernel takes no others."""
+    return max(now_ms - admission.before_ms, -(1 << 63)), min(now_ms + admission.after_ms, (1 << 63) - 1)
+
+
+class RunWaiter(Protocol):
+    """Somebody who waits for the commit of one or several runs."""
+
+    def committed(self) -> None:
+        """One of the runs is committed."""
+
+    def lost(self, run: OpenRun, error: Exception) -> None:
+        """Nobody knows whether `run` will be committed."""
+
+
+class OpenRun:
+    """The everyday batches that clients send a partition in one turn. They enter the log together, as one entry.
+
+    Rules:
+
+    1. A run is stamped for one place and one term. It enters the log only if the log still ends there in that term
+       (`Leader.append_run`).
+    2. Whatever else is appended to the partition, and whatever asks where its log ends, closes the run first.
+    3. A run ends with its turn: the drain closes it before it looks at the partition.
+    4. Each publish is answered once: when the run is committed, or when that cannot be known any more.
+
+    One run. The kernel adds batches to it (`nebula.kernel.reference.RunFields` describes the fields that it uses).
+    """
+
+    __slots__ = (
+        "_index", "_runs", "data", "entered", "grown", "latest_ms", "log_start", "most_bytes", "offset", "oldest_ms",
+        "producers", "room", "start", "term", "waiters",
+    )  # fmt: skip
+
+    def __init__(
+        self, runs: Runs, index: int, start: Position, log_start: Offset, admission: Admission, now_ms: int,
+        producers: Producers, room: int,
+    ) -> None:  # fmt: skip
+        self._runs, self._index = runs, index
+        runs[index] = self
+        self.start = start
+        self.data = bytearray()
+        self.term, self.offset = start
+        self.log_start = log_start
+        self.room = min(room, RUN_BYTES)
+        self.most_bytes = admission.max_bytes
+        self.oldest_ms, self.latest_ms = times(admission, now_ms)
+        self.producers = producers
+        self.grown = 0
+        self.entered = False
+        """Did it enter the log? Then its offsets are known, whatever comes of it."""
+        self.waiters: list[RunWaiter] = []
+
+    def close(self) -> bytearray:
+        """Take no more batches. Returns those that came, and forgets them: what is written need not be in memory."""
+        del self._runs[self._index]
+        data, self.data = self.data, bytearray()
+        return data
+
+    def done(self, _offset: Offset, error: Exception | None) -> None:
+        """Tell all who wait. This is a `CommitCallback`."""
+        for waiter in self.waiters:
+            if error is None:
+                waiter.committed()
+            else:
+                waiter.lost(self, error)
+
+
+CommitCallback = Callable[[Offset, Exception | None], None]
+"""Called once: with the offset, or with the error and whatever offset was meant."""
+
+
+class Waiters:
+    """The publishes that wait for their place in a log to be committed, in log order.
+
+    They need no bound of their own: each stands for a batch that Raft accepted, and Raft refuses batches once too many bytes are
+    uncommitted.
+
+    Calls that are made with an offset once a position is committed, and fail together when leadership is lost.
+
+    Plain calls and no Deferreds (hot path rule 3): there may be one per batch, and a Deferred costs more than its bookkeeping.
+    """
+
+    def __init__(self) -> None:
+        self.row: deque[tuple[Position, CommitCallback, Offset]] = deque()
+        """In order of positions. Nearly every publish waits for the log's newest end, and so joins at the back."""
+
+    def __len__(self) -> int:
+        return len(self.row)
+
+    def wait(self, end: Position, value: Offset, done: CommitCallback) -> None:
+        """Call `done(value, None)` when `end` is committed."""
+        row = self.row
+        if not row or end >= row[-1][0]:
+            row.append((end, done, value))
+        else:  # a retry, which waits for its original
+            row.insert(bisect_right(row, end, key=itemgetter(0)), (end, done, value))
+
+    def advance(self, commit: Position) -> None:
+        """Make the calls whose place is at or before `commit`, in log order."""
+        row = self.row
+        while row and row[0][0] <= commit:
+            _, done, value = row.popleft()
+            done(value, None)
+
+    def drop(self, place: Position, make_error: Callable[[], Exception]) -> None:
+        """Fail the calls whose place is at or before `place`, in log order."""
+        row = self.row
+        while row and row[0][0] <= place:
+            _, done, value = row.popleft()
+            done(value, make_error())
+
+    def fail(self, make_error: Callable[[], Exception] = NotLeading) -> None:
+        """Fail all calls: leadership is lost, and this node cannot say whether their batches will be committed."""
+        row, self.row = self.row, deque()
+        for _, done, value in row:
+            done(value, make_error())

@@ -8,7 +8,7 @@ The order is the contract of `RaftNode.ready()` (durability rule 2):
 4. one sync round covers all files written this turn; only when it is done do the partitions hear `persisted`, and only
    then do Raft's replies, votes and acknowledgements exist at all. A topic with write.caching hears it at once.
 
-Nearly all that happens to a partition under load goes a shorter way in the same order (`straight_lane.py`).
+Nearly all that happens to a partition under load goes a shorter way in the same order (`StraightLane`).
 
 A partition that is stopped (deleted, damaged, closed) wants nothing any more: neither its `Ready` nor the end of a sync round
 reaches it. Closing one, deleting its files and making a new one wait until the turn's work is done (`afterwards`), because a
@@ -24,12 +24,11 @@ from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any, Protocol
 
 from nebula.broker.disk.space import with_room
-from nebula.broker.replicas.environment import CONTROLLER, ReplicaEnvironment
+from nebula.broker.replicas.environment import CONTROLLER, ReplicaEnvironment, Syncer
 from nebula.model import GroupID, InvariantBroken, NebulaError, Position, Voter
 from nebula.storage import DamagedLog
 
 if TYPE_CHECKING:
-    from nebula.broker.replicas.environment import Syncer
     from nebula.broker.replicas.replica import Replica
 
 
@@ -96,7 +95,7 @@ class Drain:
         self.look(replica)
 
     def look(self, replica: Replica) -> None:
-        """Look at the end of this turn whether clients have sent `replica` something, and what is committed (`straight_lane.py`)."""
+        """Look at the end of this turn whether clients have sent `replica` something, and what is committed (`StraightLane`)."""
         self.dirty[replica.group] = replica
         self.recall(replica)
         self.soon()

@@ -18,9 +18,9 @@ from nebula import kernel
 from nebula.broker.disk.commit import GroupCommit
 from nebula.broker.disk.files import RealFile
 from nebula.broker.process.counters import Histogram
+from nebula.broker.replicas.appends import times
 from nebula.broker.replicas.drain import Drain
 from nebula.broker.replicas.environment import CONTROLLER
-from nebula.broker.replicas.open_runs import times
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import CROWD_BEAT, Replicas
 from nebula.model import GroupID, InvariantBroken, NodeName, Offset, Position, Term, Voter

@@ -17,13 +17,11 @@ from nebula.broker.process.counters import Traffic
 from nebula.broker.replicas.appends import Appends
 from nebula.broker.replicas.drain import Drain
 from nebula.broker.replicas.listener import ReplicaListener, StateMachine
-from nebula.broker.replicas.log_start_agreement import LogStartAgreement
 from nebula.broker.replicas.members import Members
 from nebula.broker.replicas.replica_producers import ReplicaProducers
-from nebula.broker.replicas.straight_lane import StraightLane
 from nebula.cluster.admission import NOTHING_KNOWN, Admission
 from nebula.cluster.topics import INTERNAL
-from nebula.model import Buffer, GroupID, NotLeading, Offset, Position, Term, TopicPartition, Voter
+from nebula.model import Buffer, GroupID, NebulaError, NotLeading, Offset, Position, Term, TopicPartition, Voter
 from nebula.raft import RaftNode
 from nebula.raft.messages import Append, AppendReply, HeartbeatReply
 from nebula.records.control import without_voters
@@ -50,7 +48,7 @@ class Replica:
         self._listener = listener or ReplicaListener()
         self._machine: StateMachine | None = None
         self.unusual = True
-        """Something else has happened than the events of `straight_lane.py`, or is waited for: the drain has to look at everything."""
+        """Something else has happened than the events of `StraightLane`, or is waited for: the drain has to look at everything."""
         self.lane = StraightLane(self, drain)
         self.members = Members(self)
         self.appends = Appends(self, drain)
@@ -549,3 +547,155 @@ class DamageReports:
             " watermark goes back from {before} to {now}. Records between them are lost on every replica.",
             name=self._replica.name, before=before, now=now,
         )  # fmt: skip
+
+
+class StraightLane:
+    """A replica's everyday events, without a `Ready` and all that the drain asks for it.
+
+    Under load nearly everything that happens to a partition is one of these:
+
+    1. A follower gets batches that continue its log. They are written at once, and synced with all else that the turn has written.
+    2. A sync round is over: a follower acknowledges, and a leader counts itself.
+    3. A leader hears that a follower has batches on disk, and answers clients.
+    4. At the end of a turn a leader proposes what clients have sent it.
+
+    Each method first looks whether this is all. Whatever else there is, goes by `Drain.mark` and `Replica.carry_out`, which alone
+    refuse, cut, wait for room, and report changes. The promises are the same: nothing is said of a batch before it is on disk
+    (durability rule 1).
+
+    The everyday events of one replica.
+    """
+
+    __slots__ = ("_drain", "_replica")
+
+    def __init__(self, replica: Replica, drain: Drain) -> None:
+        self._replica = replica
+        self._drain = drain
+
+    def follow(self, sender: Voter, message: Append) -> bool:
+        """Write an append that just continues the log. False: there is more to it."""
+        replica, drain = self._replica, self._drain
+        following = replica.raft.following
+        if replica.unusual or following is None or following.leader != sender or drain.stopped:
+            return False
+        entry = following.next_entry(message)
+        if entry is None:
+            return False
+        entries = (entry,)
+        try:
+            replica.log.append(entries)
+        except OSError as error:
+            if not is_full(error):
+                raise
+            return False  # there it is tried again, and waits for room
+        following.took(message)
+        replica.producers.wrote(entries)
+        drain.written(replica, entry.end, len(entry.data))
+        drain.look(replica)
+        return True
+
+    def acknowledged(self, sender: Voter, message: AppendReply) -> None:
+        """A follower says how much it has on disk."""
+        raft = self._replica.raft
+        lead = raft.lead
+        if lead is not None and message.term == raft.ballot.term:
+            lead.replied(sender, message)
+            self.counted()
+        elif message.term > raft.ballot.term:
+            raft.step(sender, message)
+            self._drain.mark(self._replica)
+
+    def counted(self) -> None:
+        """Raft has counted what is on a disk: acknowledge it as a follower, or answer clients at the end of the turn."""
+        replica, drain = self._replica, self._drain
+        raft = replica.raft
+        if replica.unusual or replica.deposed:
+            drain.mark(replica)
+        elif raft.lead is None:
+            for to, message in raft.answer():
+                drain.send(to, replica.group, message)
+        elif raft.busy:
+            drain.mark(replica)
+        elif raft.commit is not raft.applied_end:
+            drain.look(replica)
+
+    def carry_out(self) -> bool:
+        """Propose what clients have sent in this turn, and answer what is committed. False: there is more to do."""
+        replica, drain = self._replica, self._drain
+        raft = replica.raft
+        lead, tail = raft.lead, raft.tail
+        if replica.appends.run is not None or tail.entries:
+            if lead is None or drain.space.full:
+                return False
+            replica.appends.close_run()
+            if tail.entries:
+                lead.send()
+                for to, message in raft.answer():
+                    drain.send(to, replica.group, message)
+                replica.write(tail.take()[1], drain)
+                if tail.entries:
+                    return False  # the disk is full
+        if raft.commit is not raft.applied_end:
+            replica.advance(raft.commit)
+        return True
+
+
+MAX_WAITS = 1000
+"""DeleteRecords that wait for one partition's followers; each costs a connection its next answer already."""
+
+
+class TooManyWaits(NebulaError):
+    """So many calls wait for this partition's log to begin later that one more is refused."""
+
+    code = "NEB-2110"
+
+
+class LogStartAgreement:
+    """The replicas of a group agree where their logs begin, and calls wait until a majority has got there.
+
+    The furthest start that any replica has on disk is the goal of all (`RaftNode.start_goal`). A leader says its own start with its
+    heartbeats, a follower with its answers. So a start that a majority has survives the loss of any minority: a new leader hears of it
+    from the majority that confirms its leadership.
+
+    The calls that wait for one log's start to move.
+    """
+
+    def __init__(self) -> None:
+        self._waits: list[tuple[Offset, Deferred[Offset]]] = []
+
+    def wait(self, offset: Offset) -> Deferred[Offset]:
+        """Fires with the log's start once a majority's begins at `offset` or later; fails with NotLeading.
+
+        :raises TooManyWaits: (at once) try again later.
+        """
+        self._waits = [row for row in self._waits if not row[1].called]  # given up by their callers
+        if len(self._waits) >= MAX_WAITS:
+            raise TooManyWaits(f"{MAX_WAITS} calls wait for the start of this log")
+        done: Deferred[Offset] = Deferred()
+        self._waits.append((offset, done))
+        return done
+
+    @property
+    def waited_for(self) -> bool:
+        return bool(self._waits)
+
+    def advance(self, replica: Replica, listener: ReplicaListener) -> None:
+        """Once a drain: report a log that begins before the goal, and answer the calls that waited for a majority."""
+        raft = replica.raft
+        if raft.start_goal and raft.start_goal > replica.log.log_start and raft.start_goal <= raft.commit.offset:
+            listener.start_lags(replica)
+        if self._waits and raft.lead is not None:
+            agreed = raft.lead.agreed_start
+            over = [done for offset, done in self._waits if offset <= agreed]
+            self._waits = [row for row in self._waits if row[0] > agreed]
+            for done in over:
+                if not done.called:
+                    # Not `log_start`, which may be on its way to a later deletion that can still be lost.
+                    done.callback(agreed)
+
+    def fail(self) -> None:
+        """Fail all calls: leadership is lost, and the next leader knows where the log begins."""
+        waits, self._waits = self._waits, []
+        for _, done in waits:
+            if not done.called:
+                done.errback(NotLeading("the partition is led elsewhere now"))

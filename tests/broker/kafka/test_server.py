@@ -17,7 +17,7 @@ from twisted.internet.testing import StringTransport
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import wire
-from nebula.broker.kafka import answer_slots, connection_limits
+from nebula.broker.kafka import client_sockets, connection_limits
 from nebula.broker.kafka import server as clients
 from nebula.broker.kafka.server import NodeServer
 from nebula.broker.network.transport import KEEPALIVE, listen_tcp
@@ -99,7 +99,7 @@ class IdleTests(SynchronousTestCase):
 
     def setUp(self) -> None:
         self.now = 0.0
-        for module in (clients, answer_slots, connection_limits):
+        for module in (clients, client_sockets, connection_limits):
             self.patch(module, "perf_counter", lambda: self.now)
         self.clock = Clock()
         self.server = NodeServer(self.clock, lambda _request, _caller: Deferred(), lambda *_: False)

@@ -12,8 +12,7 @@ from twisted.internet.testing import MemoryReactorClock, StringTransport
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.network.duplicate_names import ALIVE_S, PATIENCE_S, PAUSE_S, DuplicateNames
-from nebula.broker.network.peer_protocol import PeerProtocol
-from nebula.broker.network.peers import Peers
+from nebula.broker.network.peers import PeerProtocol, Peers
 from nebula.broker.replicas.environment import Hello
 from nebula.model import StartRefused
 

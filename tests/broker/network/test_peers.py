@@ -15,9 +15,19 @@ from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.network.foreign_peers import START_S, TOLD_MOST, ForeignPeers
-from nebula.broker.network.peer_link import CALL_BYTES, CALL_S, GUEST_TRIES, MAX_CALLS, PeerGone
-from nebula.broker.network.peer_protocol import HELLO_S, PeerProtocol
-from nebula.broker.network.peers import MAX_GUESTS, MAX_NAMELESS, Peers, RaftServer
+from nebula.broker.network.peers import (
+    CALL_BYTES,
+    CALL_S,
+    GUEST_TRIES,
+    HELLO_S,
+    MAX_CALLS,
+    MAX_GUESTS,
+    MAX_NAMELESS,
+    PeerGone,
+    PeerProtocol,
+    Peers,
+    RaftServer,
+)
 from nebula.broker.process.limited_warnings import LimitedWarnings
 from nebula.broker.replicas.environment import Hello
 from nebula.model import StartRefused

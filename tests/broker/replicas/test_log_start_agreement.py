@@ -8,7 +8,7 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.replicas.listener import ReplicaListener
-from nebula.broker.replicas.log_start_agreement import LogStartAgreement
+from nebula.broker.replicas.replica import LogStartAgreement
 
 
 class LogStartAgreementTests(SynchronousTestCase):

@@ -8,7 +8,7 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import wire
-from nebula.broker.replicas import open_runs
+from nebula.broker.replicas import appends
 from nebula.model import Position
 from nebula.raft.messages import Append, Vote
 from nebula.records.batch import read_header
@@ -100,7 +100,7 @@ class OpenRunTests(SynchronousTestCase):
 
     def test_a_full_run(self) -> None:
         """If this failed, one busy turn would make an entry of any size."""
-        self.patch(open_runs, "RUN_BYTES", 500)
+        self.patch(appends, "RUN_BYTES", 500)
         for _ in range(20):
             self.leader.publish(bytes(batch()))
         self.leader.run()

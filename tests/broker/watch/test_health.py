@@ -9,7 +9,7 @@ from twisted.internet.defer import Deferred, fail, succeed
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.network.peer_link import PeerGone
+from nebula.broker.network.peers import PeerGone
 from nebula.broker.watch.health import GRACE_S, LOST_DISK, SHOWN, Health, ends
 from nebula.model import Position, TopicPartition, Voter
 from nebula.records.record import build_batch

@@ -25,7 +25,7 @@ from unittest import mock
 from twisted.logger import LogLevel, globalLogPublisher
 
 from nebula.broker.control.controller import Controller
-from nebula.broker.kafka import answer_slots, client_sockets, connection_limits, quotas, server
+from nebula.broker.kafka import client_sockets, connection_limits, quotas, server
 from nebula.broker.process.long_turns import LONG_S, STEP_S, Stack, doing, interrupt, stack_of
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.settings import NodeSettings
@@ -47,7 +47,7 @@ from tests.simulator.invariants import ClusterInvariants, SimulationFailed
 PORT = 5001
 REMEMBERED = 60
 """What happened last, as the text of a failure tells it."""
-MEASURING = answer_slots, client_sockets, connection_limits, quotas, server
+MEASURING = client_sockets, connection_limits, quotas, server
 """Modules that ask the machine how long a client's request takes. Here it takes no time."""
 EXPECTED = ("NEB-1301", "NEB-1303", "NEB-1304", "NEB-1306", "NEB-1308")
 """Errors that nodes log of disks that fail, rot or are full, and of descriptors that have run out."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from twisted.internet.defer import Deferred
 
 from nebula import wire
-from nebula.broker.replicas.open_runs import OpenRun, Runs
+from nebula.broker.replicas.appends import OpenRun, Runs
 from nebula.broker.replicas.replica import Replica
 from nebula.cluster.admission import Admission
 from nebula.kernel import take

@@ -24,18 +24,17 @@ from twisted.python.failure import Failure
 from nebula import wire
 from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.transaction_coordinators import AGAIN, TransactionCoordinators
-from nebula.broker.kafka.answer_slots import AnswerSlot
+from nebula.broker.kafka.client_sockets import AnswerSlot, ProduceRuns
 from nebula.broker.kafka.connection import Caller, NamedPartition, header_of
 from nebula.broker.kafka.partition_servers import PartitionServers
-from nebula.broker.kafka.produce_runs import ProduceRuns
 from nebula.broker.kafka.quotas import ClientQuotas
 from nebula.broker.kafka.refusals import CallRefused, CloseConnection, PublishOverdue, code_of, known_code
 from nebula.broker.kafka.schema_topic import SchemaTopic
 from nebula.broker.process.clock import Clock, Timer
 from nebula.broker.process.reactor import at_turn_end
+from nebula.broker.replicas.appends import CommitCallback
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas
-from nebula.broker.replicas.waiters import CommitCallback
 from nebula.cluster.admission import Admission, RecordsRefused, looks_at_records
 from nebula.cluster.producers import ProducerError
 from nebula.cluster.topics import INTERNAL, Topic
@@ -164,7 +163,7 @@ MOST_FILLERS = 4096
 
 @dataclass(eq=False, repr=False)
 class ProduceApi:
-    """Publishes that are no everyday ones (`produce_runs.py`)."""
+    """Publishes that are no everyday ones (`ProduceRuns`)."""
 
     cluster: ClusterView
     replicas: Replicas
