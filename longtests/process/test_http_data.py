@@ -6,6 +6,7 @@ import base64
 import io
 import json
 import random
+import signal
 from concurrent.futures import ThreadPoolExecutor
 from http.client import IncompleteRead
 
@@ -104,6 +105,19 @@ class HttpDataTests(SynchronousTestCase):
             self.assertEqual(endless.result().json["error_code"], 42209)
             self.assertIsInstance(shown.result().rows[0]["value"], str)
         self.assertEqual(self.port.register("after", FIRST).status, 200)
+
+    def test_leader_hangs(self) -> None:
+        """If this failed, a leader that stands still would keep producers from starting, or give an id again when it wakes."""
+        with ProcessCluster(3) as cluster:
+            NodePort(cluster, "n1").register("a", "int")
+            leader = cluster.leader_of("_schemas", 0)
+            other = NodePort(cluster, next(name for name in cluster.names if name != leader))
+            cluster.processes[leader].send_signal(signal.SIGSTOP)
+            try:
+                self.assertEqual(other.register("b", "long").json.get("id"), 2)
+            finally:
+                cluster.processes[leader].send_signal(signal.SIGCONT)
+            self.assertEqual(NodePort(cluster, leader).register("c", "string").json.get("id"), 3)
 
     def test_hostile_protobuf(self) -> None:
         """If this failed, a text or a descriptor would raise what nobody expects, or crash protoc."""

@@ -21,7 +21,7 @@ from hashlib import sha256
 from tempfile import TemporaryDirectory
 from typing import Any, NamedTuple
 
-from twisted.internet.defer import Deferred, DeferredLock
+from twisted.internet.defer import CancelledError, Deferred, DeferredLock
 
 from nebula.broker.control.creation import TopicCreation
 from nebula.broker.control.links import Links
@@ -29,11 +29,11 @@ from nebula.broker.control.view import ClusterView
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.rights import Authorizer
 from nebula.broker.kafka.schema_topic import AGAIN_S, SchemaTopic
-from nebula.broker.process.clock import DatedClock, pause
+from nebula.broker.process.clock import DatedClock, Timer, pause
 from nebula.broker.replicas.environment import ServeCall
 from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
 from nebula.cluster.configs import effective
-from nebula.model import NebulaError, NotLeading
+from nebula.model import NebulaError, NodeName, NotLeading
 from nebula.records.batch import RefusedBatch
 from nebula.records.record import HeaderPair, build_batch
 from nebula.schemas import RegistryRefusal, SchemaText
@@ -41,8 +41,8 @@ from nebula.schemas.api import RegistryCall, RegistryRequest
 from nebula.schemas.store import SCHEMAS_TOPIC, context_of
 from nebula.schemas.values import framing
 
-CHANGE_S = 8.0
-"""Seconds for which a change looks for a leader."""
+CHANGE_S, LOOK_S = 8.0, 0.2
+"""Seconds for which a change looks for a leader, and between two looks at whether the one that was asked still leads."""
 MOST_WAITING = 200
 """Requests at a time. Clients that are told 503 try again."""
 MOST_REMEMBERED = 16 << 20
@@ -237,9 +237,7 @@ class SchemaRegistry:
             if leader is not None:
                 try:
                     here = leader == self._cluster.me.node
-                    told = await (
-                        self._change_here(*said) if here else self._peers.call(leader, "schemas_change", said)
-                    )
+                    told = await (self._change_here(*said) if here else self._pass_on(leader, said))
                 except NebulaError as error:
                     if request.method == "DELETE":  # done twice, it might delete two latest versions
                         raise RegistryRefusal(50002, f"It is not known whether it was deleted: {error}") from error
@@ -251,6 +249,27 @@ class SchemaRegistry:
                 why = f"{NO_LEADER}: {told['again']}"
             await pause(self._clock, AGAIN_S)
         raise RegistryRefusal(50301, why)
+
+    async def _pass_on(self, leader: NodeName, said: list[Any]) -> Any:
+        """The leader's answer. :raises NebulaError: there is none. One that hangs is waited for only until another leads."""
+        asked = self._peers.call(leader, "schemas_change", said)
+        timer: Timer
+
+        def look() -> None:
+            nonlocal timer
+            if self._schemas.leader in (leader, None):
+                timer = self._clock.callLater(LOOK_S, look)
+            else:
+                asked.cancel()
+
+        timer = self._clock.callLater(LOOK_S, look)
+        try:
+            return await asked
+        except CancelledError:
+            raise NotLeading(f"{leader} has not answered, and leads no more") from None
+        finally:
+            if timer.active():
+                timer.cancel()
 
     async def _change_here(
         self, method: str, path: list[str], query: Any, body: str, principal: str, host: str
