@@ -24,6 +24,7 @@ from nebula.cluster.producers import ProducerState
 from nebula.cluster.state import ClusterState
 from nebula.model import NodeName, Offset, TopicPartition
 from nebula.storage.ended_transactions import EndedTransactions
+from nebula.storage.log import SLICE_SEGMENTS
 from nebula.storage.rewriting import CompactionPlan, KeyMap, RewrittenSegment, make_map, rewrite
 from nebula.storage.segment import Segment
 
@@ -106,12 +107,14 @@ class CompactionPass:
             log.compaction.discard(new)
             return self._next()
         sync = log.compaction.take_over(old, new)
+        self._run(_call(sync), lambda _none: self._retire(old[1:]))
 
-        def durable(_none: None) -> None:
-            log.compaction.retire([segment.base for segment in old[1:]])
-            self._next()
-
-        self._run(_call(sync), durable)
+    def _retire(self, old: Sequence[Segment]) -> None:
+        """Remove segments that were replaced, a few in each turn: where little was left of them, one has replaced thousands."""
+        self._replica.log.compaction.retire([segment.base for segment in old[:SLICE_SEGMENTS]])
+        if rest := old[SLICE_SEGMENTS:]:
+            return self._run(_call(lambda: None), lambda _none: self._retire(rest))
+        return self._next()
 
     def _end(self) -> None:
         if not self._replica.log.compaction.end(self._keys.end):

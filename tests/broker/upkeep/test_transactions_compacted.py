@@ -10,6 +10,7 @@ from nebula.client.core.building import read
 from nebula.cluster.cleaning import CompactionConfig
 from nebula.model import TopicPartition
 from nebula.records.record import build_batch
+from nebula.storage.log import SLICE_SEGMENTS
 from tests.broker.replicas.test_transactions import finish, record
 from tests.broker.upkeep.test_cleaner import Setting
 from tests.simulator.host import HostInHand
@@ -45,6 +46,19 @@ class PassTests(SynchronousTestCase):
         world.replica.save_soon(0)
         CompactionPass(world.cleaner, world.replica, judge(world.replica, 0, POLICY).segments, 1000, POLICY)
         world.settle()
+
+    def test_replaced_segments_go_a_few_at_a_time(self) -> None:
+        """If this failed, the end of a pass over 15 GB would stop the node for a second, or leave files behind."""
+        compaction, retired = self.world.replica.log.compaction, []
+        retire = compaction.retire
+        self.patch(compaction, "retire", lambda bases: (retired.append(len(bases)), retire(bases)))
+        for _ in range(400):
+            self.world.append(build_batch([(b"k", b"v" * 100, (), 0)]))
+        self.compact()
+        self.assertEqual(max(retired), SLICE_SEGMENTS)
+        self.assertGreater(retired.count(SLICE_SEGMENTS), 1)
+        files = self.world.replica.log._files
+        self.assertEqual(len(files.layout.leftovers(files.disk, ".log")), len(self.world.replica.log._chain.rows))
 
     def test_the_end_of_an_aborted_transaction(self) -> None:
         """If this failed, readers would be told of an aborted transaction whose end is gone, and leave out what its producer committed."""
