@@ -100,7 +100,9 @@ class LongTurns:
             self._stacks.append(stack_of(frame))
 
     def _over(self) -> None:
-        took, stacks = time.thread_time() - (self._began or 0.0) + STEP_S, self._stacks
+        if self._began is None:  # an interruption of the handler itself has asked for this call too
+            return
+        took, stacks = time.thread_time() - self._began + STEP_S, self._stacks
         self._stacks, self._began = [], None
         if took > LONG_S:
             self.count += 1

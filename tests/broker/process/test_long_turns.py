@@ -53,6 +53,14 @@ class LongTurnTests(SynchronousTestCase):
         cluster = SimpleNamespace(names=["n1"], log=lambda _name: "\n".join(lines))
         self.assertEqual([each.what for each in from_logs(cluster, False)], lines[:1])
 
+    def test_a_call_that_comes_twice(self) -> None:
+        """If this failed, a signal that interrupts its own handler would be taken for a turn as long as the node's life."""
+        compute(0.1)
+        self.turns.end()
+        self.calls *= 2
+        self.turn(compute, 0)
+        self.assertEqual(self.turns.count, 1)
+
     def test_others_are_not(self) -> None:
         """If this failed, a node would be blamed that is busy in short turns, or that waits for a processor."""
         for _ in range(30):
