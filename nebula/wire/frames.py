@@ -121,13 +121,14 @@ class FrameReader:
             self._view[:have] = self._rest
         return self._view[have:]
 
-    def filled(self, count: int) -> list[memoryview]:
+    def filled(self, count: int, behind: bool = False) -> list[memoryview]:
         """The frames that are complete after `count` bytes were written into `buffer()`.
 
+        :param behind: earlier frames are not carried out yet, so `early` gets none: they would overtake those.
         :raises DecodeError: a frame's length is negative, zero or above the bound.
         """
         if self._own is None:
-            return self._cut(len(self._rest) + count)
+            return self._cut(len(self._rest) + count, behind)
         self._got += count
         if self._got < len(self._own):
             return []
@@ -149,13 +150,13 @@ class FrameReader:
             room = self.buffer()
             count = min(len(room), len(view))
             room[:count] = view[:count]
-            frames += self.filled(count)
+            frames += self.filled(count, bool(frames))
             view = view[count:]
         return frames
 
-    def _cut(self, have: int) -> list[memoryview]:
+    def _cut(self, have: int, behind: bool) -> list[memoryview]:
         frames: list[memoryview] = []
-        at = self.early(self._block, have) if self.early is not None else 0
+        at = self.early(self._block, have) if self.early is not None and not behind else 0
         while have - at >= 4:
             size = LENGTH.unpack_from(self._block, at)[0]
             if not 0 < size <= self.max:

@@ -219,6 +219,8 @@ class RequestMemory:
 
     def admit(self, connection: KafkaConnection, size: int) -> bool:
         """May a request of `size` bytes begin? After False `connection.admitted` is called once it may."""
+        if connection in self._begun:  # the one before came with the same bytes, and is whole
+            self.let_go(connection)
         if self._line or not self._fits(size):
             self._line[connection] = size
             if self._timer is None:

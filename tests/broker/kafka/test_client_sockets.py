@@ -216,6 +216,16 @@ class ClientSocketsTests(SynchronousTestCase):
         self.assertEqual(places, sorted(places))
         self.assertEqual([client.answers() for client in clients[1:]], [client.asked for client in clients[1:]])
 
+    def test_much_comes_back_at_once(self) -> None:
+        """If this failed, publishes that a lane has read and not taken would overtake each other, or count as memory for ever."""
+        (client,) = self.connect(1)
+        (connection,) = self.leader.server.connections
+        connection.recall()
+        connection.returned(b"".join(client.request(17_000) for _ in range(10)))
+        self.commit()
+        self.assertEqual((client.answers(), client.offsets), (client.asked, sorted(client.offsets)))
+        self.assertEqual(self.leader.server.request_memory.bytes, 0)
+
     def test_a_request_behind_a_publish_that_waits(self) -> None:
         """If this failed, whoever asks for something while a publish waits would get the answers in the wrong order."""
         clients = self.connect(2)
