@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
 from importlib.resources import files
-from typing import IO, NamedTuple, cast
-from urllib.parse import urlsplit
+from typing import IO, cast
 
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IPushProducer, IReactorTime
@@ -16,7 +14,7 @@ from twisted.web.static import Data
 from zope.interface import implementer
 
 from nebula.http.api import CHALLENGE, queried, who
-from nebula.http.source import Query
+from nebula.http.source import AnswerCall, HttpCall, HttpReply
 from nebula.model import NebulaError
 
 PATHS = (b"topics", b"subjects", b"schemas", b"config", b"mode", b"compatibility", b"contexts", b"associations")
@@ -24,41 +22,6 @@ STALLED_S = 60.0
 """Seconds for which a client may read nothing of an answer before it loses its connection."""
 AT_ONCE = 256 << 10
 """Bytes that are handed to the socket between two looks at whether it is full."""
-
-
-class HttpCall(NamedTuple):
-    """A request."""
-
-    method: str
-    path: list[str]
-    query: Query
-    headers: Mapping[str, str]
-    """By their names in lower case."""
-    body: bytes
-    who: tuple[str, str]
-    """What the client says to log in, and its address."""
-
-    @property
-    def foreign(self) -> bool:
-        """Has a page of another site sent it? Browsers say so with every request that could change something, or be read."""
-        origin = self.headers.get("origin")
-        try:
-            return origin is not None and urlsplit(origin).netloc != self.headers.get("host")
-        except ValueError:
-            return True
-
-
-class HttpReply(NamedTuple):
-    """An answer."""
-
-    status: int
-    kind: str
-    body: bytes | AsyncGenerator[bytes, None]
-    """If its pieces end with an error, the connection is cut: so the client knows that it has not got everything."""
-    headers: Mapping[str, str] = {}
-
-
-AnswerCall = Callable[[HttpCall], Awaitable[HttpReply]]
 
 
 @implementer(IPushProducer)

@@ -25,8 +25,8 @@ from nebula.http.console import mount
 from nebula.http.downloads import encoded
 from nebula.http.events import Events
 from nebula.http.metrics import MetricsSnapshot, render
-from nebula.http.rest import AnswerCall, RestLeaf
-from nebula.http.source import NodeSource
+from nebula.http.rest import RestLeaf
+from nebula.http.source import AnswerCall, NodeSource
 from nebula.model import NebulaError
 
 MAX_CONNECTIONS = 128

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
-from typing import Annotated, Protocol, TypedDict
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Mapping
+from typing import Annotated, NamedTuple, Protocol, TypedDict
+from urllib.parse import urlsplit
 
 from twisted.internet.defer import Deferred
 
@@ -57,3 +58,39 @@ class NodeSource(Protocol):
 
     def listen(self, listener: Callable[[Event], None]) -> Callable[[], None]:
         """Every event from now on, until what this returns is called."""
+
+
+class HttpCall(NamedTuple):
+    """A request."""
+
+    method: str
+    path: list[str]
+    query: Query
+    headers: Mapping[str, str]
+    """By their names in lower case."""
+    body: bytes
+    who: tuple[str, str]
+    """What the client says to log in, and its address."""
+
+    @property
+    def foreign(self) -> bool:
+        """Has a page of another site sent it? Browsers say so with every request that could change something, or be read."""
+        origin = self.headers.get("origin")
+        try:
+            return origin is not None and urlsplit(origin).netloc != self.headers.get("host")
+        except ValueError:
+            return True
+
+
+class HttpReply(NamedTuple):
+    """An answer."""
+
+    status: int
+    kind: str
+    body: bytes | AsyncGenerator[bytes, None]
+    """If its pieces end with an error, the connection is cut: so the client knows that it has not got everything."""
+    headers: Mapping[str, str] = {}
+
+
+AnswerCall = Callable[[HttpCall], Awaitable[HttpReply]]
+"""Answers for the schema registry, and for records."""

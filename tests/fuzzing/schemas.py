@@ -6,7 +6,7 @@ import json
 from contextlib import suppress
 
 from nebula.broker.rest.records import posted_records
-from nebula.http.rest import HttpCall
+from nebula.http.source import HttpCall
 from nebula.schemas import SchemaText, parsed
 from nebula.schemas.__main__ import do
 from nebula.schemas.store import SchemaStore

@@ -32,7 +32,7 @@ from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
 from nebula.cluster.configs import effective
 from nebula.cluster.topics import BadTopicName, Topic, validate_name
 from nebula.errors.registry import BY_KAFKA
-from nebula.http.rest import HttpCall, HttpReply
+from nebula.http.source import HttpCall, HttpReply
 from nebula.model import NebulaError, NodeName, Offset
 from nebula.records.batch import HEADER_SIZE, walk
 from nebula.records.partitioner import partition_of

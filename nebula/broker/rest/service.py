@@ -16,7 +16,7 @@ from nebula.broker.process.jobs import Job, JobRunner
 from nebula.broker.replicas.environment import ServeCall
 from nebula.broker.rest.records import HttpRecords, RecordRequestRefused
 from nebula.broker.rest.registry import SchemaRegistry
-from nebula.http.rest import HttpCall, HttpReply
+from nebula.http.source import HttpCall, HttpReply
 from nebula.levels import FOURTH
 from nebula.model import NebulaError
 from nebula.schemas import RegistryRefusal
