@@ -137,22 +137,23 @@ class IOThread:
             cell.append(self.loop.promised(begin))
             cell[0].then(lambda _settled: done.release())
 
-        def stop() -> None:
+        def stop(gone: bool) -> None:
             for promise in cell:
-                give_up(promise)
+                if gone or not promise.done:
+                    give_up(promise)
 
         if self._stopping or not self.submit(start):
             raise ClientClosed()
         try:
             settled = done.acquire(timeout=max(0.0, timeout))
         except BaseException:  # Ctrl-C
-            self.submit(stop)
+            self.submit(stop, True)
             raise
         if settled:
             return cell[0].value()
         if not self._thread.is_alive():
             raise ClientClosed()
-        self.submit(stop)
+        self.submit(stop, False)
         if done.acquire(timeout=LAST_WORD) and not isinstance(cell[0].error, CancelledByCaller):
             return cell[0].value()
         raise GaveUp(f"no answer within {timeout:g} s")

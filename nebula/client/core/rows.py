@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 import opcode
 import sys
 from collections import namedtuple
@@ -70,6 +71,6 @@ def unpacked_as(count: int) -> Callable[[C], C]:
         kept = "__module__", "__doc__", "__annotations__", "__match_args__", "__firstlineno__", "_field_defaults"
         space = {name: getattr(kind, name) for name in kept if hasattr(kind, name)}
         items = namedtuple(kind.__name__, kind._fields[:count])  # type: ignore[misc]
-        return type(kind.__name__, (LongRow, items), {**space, "_kind": kind, "__wrapped__": kind})
+        return type(kind.__name__, (LongRow, items), {**space, "_kind": kind, "__signature__": inspect.signature(kind)})
 
     return cast(Callable[[C], C], shortened)
