@@ -194,7 +194,7 @@ def fetch() -> Picture:
     picture.box(546, 20, 192, 56, "3 stop at the commit", module="broker/replicas/replica.py")
     for x in (106, 310, 514):
         picture.arrow((x, 48), (x + 28, 48))
-    picture.box(546, 140, 192, 56, "4 read the segment", module="storage/reading.py", kind="disk")
+    picture.box(546, 140, 192, 56, "4 read the segment", module="storage/chain.py", kind="disk")
     picture.arrow((642, 76), (642, 136))
     picture.box(342, 140, 172, 56, "5 is it enough?", module="broker/kafka/apis/fetch.py")
     picture.arrow((546, 168), (518, 168))

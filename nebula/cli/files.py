@@ -11,8 +11,8 @@ from nebula.model import START, Buffer, DecodeError, InvalidBatch, NebulaError, 
 from nebula.records.batch import HEADER_SIZE, crc_ok, read_header
 from nebula.records.start import StartRecord
 from nebula.storage.checkpoint import Checkpoint
+from nebula.storage.durability import read_mark
 from nebula.storage.layout import LogLayout, NodeLayout, UnsafePath, is_cut, name_file, start_file
-from nebula.storage.marks import read_mark
 from nebula.storage.segment import FoundBatch, walk
 from nebula.storage.start import decode_start
 

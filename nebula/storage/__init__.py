@@ -18,7 +18,7 @@ The chain
 
 The checkpoint and the mark
     The checkpoint is a place that was both committed and synced here. Recovery need not read what lies before it. The mark
-    (`marks.py`) is where the last sync round is known to have ended. A batch that fails its checks before either of them has
+    (`durability.py`) is where the last sync round is known to have ended. A batch that fails its checks before either of them has
     rotted, because it was durable once. Behind both it may be a torn write, and recovery cuts the log there. A checksum alone
     cannot tell rot from a torn write (durability rule 4).
 
@@ -68,9 +68,9 @@ All files are used through a `Disk`. Nothing here knows a clock, a thread or a r
 """
 
 from nebula.storage.ballots import BallotJournal
+from nebula.storage.durability import SyncMarks
 from nebula.storage.layout import UnsafePath, partition_directory
 from nebula.storage.log import NebulaLog
-from nebula.storage.marks import SyncMarks
 from nebula.storage.memory import MemoryLog
 from nebula.storage.segment import DamagedLog
 from nebula.storage.spares import Spares

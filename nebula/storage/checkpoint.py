@@ -22,9 +22,8 @@ from crc32c import crc32c
 
 from nebula.model import DecodeError, GroupMembers, Position, Voter
 from nebula.storage.disk import Disk
-from nebula.storage.index import LastBatch
 from nebula.storage.layout import LogLayout
-from nebula.storage.segment import Segment
+from nebula.storage.segment import LastBatch, Segment
 
 OWN_ROWS = 64
 """Most rows in the checkpoint itself, 4 kB. With segments of 8 MiB a new list is due after half a GiB."""

@@ -1,9 +1,17 @@
-"""Durability: how much of a log is safe, on this disk and on a quorum."""
+"""Durability: how much of a log is safe, on this disk and on a quorum, and the marks by which the next start knows it."""
 
 from __future__ import annotations
 
-from nebula.model import Position
-from nebula.storage.marks import SyncMark
+import os
+import struct
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+
+from crc32c import crc32c
+
+from nebula.model import START, GroupID, Position
+from nebula.storage.background import Background
+from nebula.storage.disk import Disk, is_full
 
 
 class Durability:
@@ -43,3 +51,163 @@ class Durability:
         if self._mark is not None:
             self._mark.lower(place)
         self.persisted = min(self.persisted, place)
+
+
+_SLOT = struct.Struct(">IIqqq")
+"""CRC-32C of what follows it, the log's generation, group, term, offset."""
+MOST_GROUPS = 1 << 20
+"""Groups with a higher number have no mark, so that the file stays below 32 MiB. Numbers are not used again: this allows a million
+partitions over time."""
+
+
+def read_mark(pread: Callable[[int, int], bytes], group: GroupID) -> tuple[int, Position] | None:
+    """(generation, place) in a group's slot of the file that `pread(size, at)` reads; None if there is no mark."""
+    raw = pread(_SLOT.size, group * _SLOT.size) if 0 <= group < MOST_GROUPS else b""
+    if len(raw) < _SLOT.size:
+        return None
+    crc, generation, owner, term, offset = _SLOT.unpack(raw)
+    if crc != crc32c(raw[4:]) or owner != group or not generation:
+        return None
+    return generation, Position(term, offset)
+
+
+class SyncMarks:
+    """How far each log of a node is known to be synced. They are in one small file, which nobody waits for.
+
+    A log's mark is written at the first tick after the sync round. So after a crash it may be old, but never too high. It tells bit rot
+    from a torn tail (durability rule 4, scenario 6): a batch before the mark was whole on this disk once. Only a truncation lowers a
+    mark, and that is durable before the log is cut. A mark must not be written in the same sync round as its batch: it could survive a
+    power cut that tears the batch. If that happened on all nodes, none could be elected.
+
+    The file has slots of 32 bytes, one for each group at its number, so that none crosses the border of a sector. A torn slot counts as
+    no mark. The node syncs the file about once a second in the background. A start believes that what lies before a mark is durable, and
+    nothing else. If a log has no mark, not even its start file counts as durable.
+
+    A node's marks.
+    """
+
+    def __init__(self, disk: Disk, path: str) -> None:
+        new = not disk.exists(path)
+        self._file = disk.open(path, create=True)
+        if new:
+            disk.sync_dir(os.path.dirname(path))  # else a power cut may take all marks of the node's first life
+        self._unsynced = False
+        self._syncing = False
+        self._held: dict[GroupID, tuple[int, Position]] | None = None
+        """Marks that wait until their logs' new files are durable, if there are such (`held`)."""
+        self._moved: dict[GroupID, tuple[int, Position]] = {}
+        """Marks that have moved up and wait to be written: a busy log's moves with each sync round."""
+
+    @contextmanager
+    def held(self) -> Iterator[None]:
+        """Hold marks back while new files are made that become durable together. They are written at the end of the block.
+
+        If the block fails, the marks are dropped, so the next start knows that the files were never synced.
+        """
+        if self._held is not None:
+            yield  # the outer one does it
+            return
+        self._held = {}
+        try:
+            yield
+            held, self._held = self._held, None
+            for group, (generation, place) in held.items():
+                self.write(group, generation, place)
+        finally:
+            self._held = None
+
+    def of(self, group: GroupID) -> SyncMark:
+        """The mark of one log."""
+        return SyncMark(self, group)
+
+    def read(self, group: GroupID) -> tuple[int, Position] | None:
+        """(generation, place) in a group's slot."""
+        waiting = self._moved.get(group) if self._held is None else self._held.get(group) or self._moved.get(group)
+        if waiting is not None:
+            return waiting if waiting[0] else None
+        return read_mark(self._file.pread, group)
+
+    def move(self, group: GroupID, generation: int, place: Position) -> None:
+        """Write a group's slot soon."""
+        (self._moved if self._held is None else self._held)[group] = generation, place
+
+    def write(self, group: GroupID, generation: int, place: Position, *, sync: bool = False) -> None:
+        """Write a group's slot. Generation 0 empties it."""
+        if not 0 <= group < MOST_GROUPS:
+            return
+        if self._held is not None:
+            self._held[group] = generation, place
+            return
+        self._moved.pop(group, None)
+        body = _SLOT.pack(0, generation, group, *place)[4:]
+        try:
+            self._file.pwritev([crc32c(body).to_bytes(4, "big") + body], group * _SLOT.size)
+        except OSError as error:
+            if sync or not is_full(error):
+                raise
+            return  # the disk is full, and the log goes on without a mark
+        self._unsynced = True
+        if sync:
+            self._file.sync()
+
+    def sync_soon(self, background: Background) -> None:
+        """Sync the file in the background, if anything was written and no sync is under way."""
+        if not self._unsynced or self._syncing:
+            return
+        self._unsynced, self._syncing = False, True
+
+        def done(error: BaseException | None) -> None:
+            self._syncing = False
+            if error is not None:
+                raise error
+
+        background.submit(self._file.sync, done)
+
+    def write_moved(self) -> None:
+        """Write the marks that have moved up since the last call."""
+        for group, (generation, place) in list(self._moved.items()):
+            self.write(group, generation, place)
+
+    def close(self) -> None:
+        """Make the marks durable, and close the file: logs without a new checkpoint have nothing else to tell rot from a torn tail."""
+        with suppress(OSError):  # the disk has failed, and an old mark does no harm
+            self.write_moved()
+            self._file.sync()
+        self._file.close()
+
+
+class SyncMark:
+    """The mark of one log."""
+
+    def __init__(self, marks: SyncMarks, group: GroupID) -> None:
+        self._marks = marks
+        self._group = group
+        self._generation = 0
+        self._place: Position | None = None
+        self.had = START
+        """How far this log, or an earlier one in its place, is known to have come."""
+
+    def begin(self, generation: int) -> Position | None:
+        """Read the mark that an earlier run of the node left for this generation of the log."""
+        found = self._marks.read(self._group)
+        self._generation = generation
+        self.had = found[1] if found is not None else START
+        self._place = found[1] if found is not None and found[0] == generation else None
+        return self._place
+
+    def move(self, place: Position) -> None:
+        """The log is durable here up to `place`."""
+        if self._place != place:
+            self._place = place
+            self._marks.move(self._group, self._generation, place)
+
+    def lower(self, place: Position) -> None:
+        """The log will be cut at `place`, so lower the mark. Durable when this returns."""
+        if self._place is not None and self._place > place:
+            self._place = place
+            self._marks.write(self._group, self._generation, place, sync=True)
+
+    def clear(self) -> None:
+        """Remove the mark, because the log is new or deleted. Durable when this returns, or at the end of `SyncMarks.held`."""
+        if self._marks.read(self._group) is not None:
+            self._marks.write(self._group, 0, Position(0, 0), sync=True)

@@ -4,7 +4,7 @@
         lock                                        held by the process that runs on this directory
         identity.json                               node, incarnation, cluster id, and how the cluster was founded
         ballots                                     terms and votes of all groups; see `ballots.py`
-        marks                                       how far each log is known to be synced; see `marks.py`
+        marks                                       how far each log is known to be synced; see `durability.py`
         ballast                                     a few MiB that are given up when the disk is full
         events, events.old                          what happened on the node, for people; may be deleted
         spares/                                     files for coming segments; see `spares.py`

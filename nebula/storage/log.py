@@ -6,7 +6,7 @@ It is put together from parts. Each part owns its state, and no other changes it
     outline.py             what is known without the records: start, terms, memberships
     durability.py          how much of the log is on this disk, and how much on a quorum
     checkpoint_writer.py   how much the next start need not read
-    reading.py             reads for Raft and for clients
+    chain.py             reads for Raft and for clients
     log.py           moving the start, and deleting old segments
     log.py          replacing segments by smaller ones
 
@@ -34,20 +34,18 @@ from nebula.records.entries import Entry, Run
 from nebula.records.start import StartRecord
 from nebula.records.transaction_ends import TransactionEnd
 from nebula.storage.background import Background, ImmediateBackground, LogJobs
-from nebula.storage.chain import Chain
+from nebula.storage.chain import Chain, LogReader
 from nebula.storage.checkpoint_writer import CheckpointWriter
 from nebula.storage.cleaning import Cleaning, read_cleaning
 from nebula.storage.creation import create_log
 from nebula.storage.cut_off_segments import CutOffSegments
 from nebula.storage.disk import Disk, Syncable
-from nebula.storage.durability import Durability
+from nebula.storage.durability import Durability, SyncMark
 from nebula.storage.ended_transactions import EndedTransactions
 from nebula.storage.files import SegmentFiles
 from nebula.storage.layout import LogLayout
-from nebula.storage.marks import SyncMark
 from nebula.storage.outline import Outline, Outlined
 from nebula.storage.quarantine import encode_quarantine
-from nebula.storage.reading import LogReader
 from nebula.storage.recovery import Recovery
 from nebula.storage.rewriting import CompactionPlan, RewrittenSegment
 from nebula.storage.scrub import ScrubResult, scrub

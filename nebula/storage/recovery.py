@@ -30,12 +30,22 @@ from nebula.storage.cleaning import read_cleaning
 from nebula.storage.cut_off_segments import CutOffSegments
 from nebula.storage.disk import Disk, File
 from nebula.storage.files import SegmentFiles
-from nebula.storage.index import NO_BATCH, SparseIndex
-from nebula.storage.outline import Outline
+from nebula.storage.outline import Outline, Terms
 from nebula.storage.quarantine import RETURNED, SURVEYED, decode_quarantine, encode_quarantine
 from nebula.storage.sealed import Sealed
-from nebula.storage.segment import BLOCK, DamagedLog, FoundBatch, OpenSegment, Segment, newest_of, note, rebuild, walk
-from nebula.storage.terms import Terms
+from nebula.storage.segment import (
+    BLOCK,
+    NO_BATCH,
+    DamagedLog,
+    FoundBatch,
+    OpenSegment,
+    Segment,
+    SparseIndex,
+    newest_of,
+    note,
+    rebuild,
+    walk,
+)
 
 RecoverySteps = Generator[None, None, None]
 STEP_BYTES = 1 << 20

@@ -15,8 +15,7 @@ from nebula.storage.cleaning import Cleaning
 from nebula.storage.disk import File
 from nebula.storage.ended_transactions import EndedTransactions
 from nebula.storage.files import SegmentFiles
-from nebula.storage.index import NO_BATCH, SparseIndex
-from nebula.storage.segment import DamagedLog, FoundBatch, Segment, note, walk
+from nebula.storage.segment import NO_BATCH, DamagedLog, FoundBatch, Segment, SparseIndex, note, walk
 
 RewritingSteps = Generator[None, None, Any]
 MAP_BYTES = 64 << 20

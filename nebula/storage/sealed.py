@@ -10,8 +10,7 @@ from nebula.model import Position
 from nebula.storage.background import LogJobs
 from nebula.storage.disk import write_cache
 from nebula.storage.files import SegmentFiles
-from nebula.storage.index import SparseIndex
-from nebula.storage.segment import DamagedLog, OpenSegment, Segment, rebuild
+from nebula.storage.segment import DamagedLog, OpenSegment, Segment, SparseIndex, rebuild
 
 
 class Sealed:

@@ -43,17 +43,15 @@ from nebula.raft import runs
 from nebula.raft.election import LeaderElector
 from nebula.raft.follower import Follower
 from nebula.raft.leader import Leader
-from nebula.raft.node import RaftNode
-from nebula.raft.tail import Tail
+from nebula.raft.node import RaftNode, Tail
 from nebula.records import compaction
 from nebula.storage import rewriting
 from nebula.storage.ballots import BallotJournal
-from nebula.storage.chain import Chain
+from nebula.storage.chain import Chain, LogReader
 from nebula.storage.checkpoint_writer import CheckpointWriter
 from nebula.storage.durability import Durability
 from nebula.storage.ended_transactions import EndedTransactions
 from nebula.storage.log import Compaction, LogStart
-from nebula.storage.reading import LogReader
 from nebula.storage.recovery import Recovery
 from nebula.storage.rewriting import CompactionPlan
 from nebula.storage.spares import Spares

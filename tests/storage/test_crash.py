@@ -12,7 +12,7 @@ from nebula.records.batch import crc_ok
 from nebula.records.entries import Entry
 from nebula.records.start import StartRecord
 from nebula.storage import DamagedLog, NebulaLog
-from nebula.storage.index import EVERY
+from nebula.storage.segment import EVERY
 from tests.storage.world import (
     PATH,
     PowerCut,

@@ -13,7 +13,7 @@ from nebula.records.record import build_batch
 from nebula.records.start import StartRecord
 from nebula.storage import NebulaLog, Spares, SyncMarks
 from nebula.storage.background import Background, ErrorCallback, ImmediateBackground, Work
-from nebula.storage.marks import SyncMark
+from nebula.storage.durability import SyncMark
 from tests.simulator.disk import SimulatedDisk
 from tests.simulator.partition.background import SimulatedJob
 

@@ -30,7 +30,7 @@ from nebula.raft.runs import entries_of
 from nebula.records.batch import walk
 from nebula.records.entries import Run
 from nebula.storage.disk import is_full
-from nebula.storage.index import LastBatch
+from nebula.storage.segment import LastBatch
 
 CLIENT, INLET, OUTLET = range(3)
 """Kinds of connections. The kernel reads an inlet from another node, and writes an outlet to one."""

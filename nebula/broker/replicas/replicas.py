@@ -688,7 +688,7 @@ class ReplicaFiles:
             remove_log(self._disk, path)
 
     def to_repair(self, group: GroupID, name: str) -> tuple[str, tuple[int, Position] | None]:
-        """Where a damaged replica's log is, and its mark (see `storage.marks`)."""
+        """Where a damaged replica's log is, and its mark (see `storage.durability`)."""
         return self._layout.log(group, name), self._marks.read(group)
 
     @contextmanager

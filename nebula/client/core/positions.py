@@ -25,7 +25,7 @@ class Chunk(NamedTuple):
 def whole(data: memoryview) -> tuple[int, int]:
     """How many bytes the whole batches take, and the offset after them; (0, -1) if there is none. Brokers may cut off the last batch.
 
-    They end before a damaged batch. The next fetch begins with it, and then the broker notices: see `nebula.storage.reading`.
+    They end before a damaged batch. The next fetch begins with it, and then the broker notices: see `nebula.storage.chain`.
 
     :raises InvalidBatch: the first batch is damaged.
     """
