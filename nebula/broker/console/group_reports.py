@@ -49,18 +49,32 @@ class GroupReports:
         self._rows: list[PartitionLag] = []
         self._by_group: dict[str, list[PartitionLag]] = {}
         self._history: dict[str, deque[Point]] = {}
+        self._idle: dict[str, tuple[object, GroupReport]] = {}
+        """The rows of groups without members, and what they were made of. Of thousands of groups most are such, and stay as they are."""
 
     async def rows(self, pace: Pace) -> dict[str, GroupReport]:
         """A row for each group."""
         await self._lag.settled(PATIENCE_S)
         self.look()
         found: dict[str, GroupReport] = {}
+        idle: dict[str, tuple[object, GroupReport]] = {}
+        measured = self._rows
         for shard in self._coordinators.shards():
             for name, group in list(shard.groups.items()):
-                parts = self._parts(group)
-                found[name] = {**self._numbers(group), "members": len(group.members), "partitions": len(parts)}
-                if pace.spend(UNITS + PART_UNITS * len(parts)):
+                parts, known = self._parts(group), self._idle.get(name)
+                mark = group.state, group.generation, len(group.offsets), parts
+                if not group.members and known is not None and known[0] == mark:
+                    found[name], units = known[1], PART_UNITS
+                else:
+                    found[name], units = (
+                        {**self._numbers(group), "members": len(group.members), "partitions": len(parts)},
+                        UNITS,
+                    )
+                if not group.members:
+                    idle[name] = mark, found[name]
+                if pace.spend(units + PART_UNITS * len(parts)):
                     await pace.rest()
+        self._idle = idle if measured is self._rows else {}
         return found
 
     def look(self) -> None:
@@ -71,7 +85,7 @@ class GroupReports:
         rows = self._lag.rows()
         if rows is self._rows:
             return
-        self._rows, self._by_group, now = rows, {}, round(time.time(), 1)
+        self._rows, self._by_group, self._idle, now = rows, {}, {}, round(time.time(), 1)
         for row in rows:
             self._by_group.setdefault(row.group, []).append(row)
         self._history = {name: points for name, points in self._history.items() if now - points[-1][0] < KEPT_S}

@@ -39,6 +39,8 @@ from nebula.model import GroupID, NodeName, Offset, Term
 
 FRESH_S = 0.5
 """Seconds for which an account is given again: several consoles may ask, and a long one is given in parts."""
+PARTS_S = 2.0
+"""Seconds for the parts of a long account. If each part began with a new look, a busy node would never come to the last."""
 ROWS = 1000
 """Rows in one part. More would hold up both nodes for too long."""
 UNITS = 25
@@ -120,7 +122,9 @@ class NodeReporter:
 
     async def account(self, life: str, replicas: int, groups: int, event: int, beat: int) -> NodeAccount:
         """The news since these serial numbers of `life`."""
-        if self._reactor.seconds() - self._gathered >= FRESH_S:
+        left = self._replica_sheet.serial - replicas + self._group_sheet.serial - groups
+        under_way = life == self.life and left > ROWS
+        if self._reactor.seconds() - self._gathered >= (PARTS_S if under_way else FRESH_S):
             await self._gather()
         if life != self.life:
             replicas = groups = 0

@@ -21,6 +21,7 @@ from nebula.broker.coordinators.consumer_groups import Coordinators
 from nebula.broker.coordinators.share_states import ShareStates
 from nebula.broker.process.clock import DatedClock, within
 from nebula.broker.process.counters import Sample
+from nebula.broker.process.turns import Pace, Turns
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas
 from nebula.cluster.groups.share import ShareGroup
@@ -33,6 +34,8 @@ ROUND_S = 10.0
 """Seconds for which an answer is used: people watch lag over minutes."""
 MAX_PLACES = 10_000
 """(group, partition) pairs that are asked about in one round. If there are more, the log says so once, and the rest is left out."""
+ASKED = 500
+"""Pairs in one question. The leader reads a record for each."""
 
 LagQuestion = Sequence[tuple[str, int, Offset]]
 """Rows of (topic, partition, committed offset)."""
@@ -91,7 +94,7 @@ class LagWatch:
     def rows(self) -> list[PartitionLag]:
         """Return the latest answers. If they are old, a new round begins, and the next call has its answers."""
         now = self._clock.seconds()
-        if now - self._asked_at >= ROUND_S:
+        if now - self._asked_at >= ROUND_S and not self._going:
             self._asked_at, self._going = now, True
             Deferred.fromCoroutine(self._round()).addErrback(
                 lambda failure: self.log.failure("the lag of consumer groups could not be measured", failure)
@@ -124,16 +127,20 @@ class LagWatch:
     async def _round(self) -> None:
         rows: list[PartitionLag] = []
         keys = self._shared()
-        for leader, places in self._by_leader(await self._starts(keys)).items():
-            asks = [(topic, index, committed) for _, topic, index, committed in places]
-            try:
-                answers = await self._ask(leader, asks)
-            except NebulaError:
-                continue  # its partitions have no leader right now: they are left out, not said to be at the end
-            for (group, topic, index, committed), answer in zip(places, answers, strict=False):
-                if answer is not None:
-                    end, seconds, start = (*answer, 0)[:3]  # version 0.1.0 does not say the start
-                    rows.append(PartitionLag(group, topic, index, committed, int(end), float(seconds), int(start)))
+        pace = Pace(Turns(self._clock))
+        for leader, everywhere in (await self._by_leader(await self._starts(keys), pace)).items():
+            for first in range(0, len(everywhere), ASKED):
+                places = everywhere[first : first + ASKED]
+                if first:
+                    await pace.rest()
+                try:
+                    answers = await self._ask(leader, [place[1:] for place in places])
+                except NebulaError:
+                    break  # its partitions have no leader right now: they are left out, not said to be at the end
+                for (group, topic, index, committed), answer in zip(places, answers, strict=False):
+                    if answer is not None:
+                        end, seconds, start = (*answer, 0)[:3]  # version 0.1.0 does not say the start
+                        rows.append(PartitionLag(group, topic, index, committed, int(end), float(seconds), int(start)))
         self._rows = await self._without_settled(rows, keys)
 
     def _shared(self) -> dict[tuple[str, str, int], ShareKey]:
@@ -170,7 +177,7 @@ class LagWatch:
         }
         return [known.get(row[:3], row) for row in rows]
 
-    def _by_leader(self, shared: Iterable[GroupPlace]) -> dict[NodeName, list[GroupPlace]]:
+    async def _by_leader(self, shared: Iterable[GroupPlace], pace: Pace) -> dict[NodeName, list[GroupPlace]]:
         """For each leader to ask: where groups are in its partitions. `shared`: where share groups are."""
         found: dict[NodeName, list[GroupPlace]] = {}
         cluster, count = self._cluster, 0
@@ -183,6 +190,8 @@ class LagWatch:
                     found.setdefault(leader, []).append(place)
         for shard in self._coordinators.shards():
             for group in list(shard.groups.values()):
+                if pace.spend(1 if count >= MAX_PLACES else 2 * len(group.offsets)):
+                    await pace.rest()
                 if count >= MAX_PLACES:  # counted only: looking is what takes long
                     count += len(group.offsets)
                     continue

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator
+from itertools import groupby
+from operator import itemgetter
 
 from nebula.broker.process.counters import Sample
 from nebula.broker.replicas.listener import ReplicaListener
@@ -48,14 +50,14 @@ class ReplicaSamples(ReplicaListener):
                 yield "nebula_raft_match_lag", (name, node), lag
 
     def _traffic(self) -> Iterator[Sample]:
-        sums: dict[str, list[int]] = {}
-        for (topic, _index), replica in list(self._replicas.by_name.items()):
-            row = sums.setdefault(topic, [0] * 6)
-            for at, traffic in ((0, replica.produced), (3, replica.fetched)):
-                row[at] += traffic.requests
-                row[at + 1] += traffic.records
-                row[at + 2] += traffic.bytes
-        for topic, row in sorted(sums.items()):
+        by_name = dict(self._replicas.by_name)
+        for topic, places in groupby(sorted(by_name), key=itemgetter(0)):
+            row = [0] * 6
+            for replica in map(by_name.__getitem__, places):
+                for at, traffic in ((0, replica.produced), (3, replica.fetched)):
+                    row[at] += traffic.requests
+                    row[at + 1] += traffic.records
+                    row[at + 2] += traffic.bytes
             for at, way in ((0, "produce"), (3, "fetch")):
                 for number, what in enumerate(("requests", "records", "bytes")):
                     yield f"nebula_{way}_{what}", (topic,), row[at + number]

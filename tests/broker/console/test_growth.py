@@ -15,6 +15,7 @@ from nebula.broker.console.group_reports import GroupReports
 from nebula.broker.console.node_report import ROWS, VersionedRows
 from nebula.broker.console.search import Search, asked
 from nebula.broker.console.tables import near
+from nebula.broker.coordinators import lag
 from nebula.broker.coordinators.lag import PartitionLag
 from nebula.broker.process.turns import Pace
 from nebula.cluster.groups import Group, GroupSettings
@@ -36,8 +37,8 @@ class GrowthTests(SynchronousTestCase):
     def row(self, group: object, lags: list[PartitionLag]) -> Callable[[], None]:
         """What makes the row of a group."""
         shard = SimpleNamespace(groups={"g": group})
-        lag = SimpleNamespace(settled=lambda _seconds: succeed(None), rows=lambda: lags, measured_at=0.0)
-        reports = GroupReports(SimpleNamespace(shards=lambda: [shard], now=float), lag, int)
+        watch = SimpleNamespace(settled=lambda _seconds: succeed(None), rows=lambda: lags, measured_at=0.0)
+        reports = GroupReports(SimpleNamespace(shards=lambda: [shard], now=float), watch, int)
 
         def make() -> None:
             rows = self.successResultOf(reports.rows(Pace(SimpleNamespace(next=lambda: succeed(None)))))
@@ -114,6 +115,8 @@ class GrowthTests(SynchronousTestCase):
 
 
 class TurnTests(ConsoleCase):
+    settings = {"console": "write"}
+
     def longest(self, path: str, **query: str) -> int:
         """The most lines that a turn runs for an answer."""
         self.get(path, **query)
@@ -138,3 +141,17 @@ class TurnTests(ConsoleCase):
                 [self.longest("topics", rows="5"), self.longest("topics", sort="-records"), self.longest("map")]
             )
         self.assertEqual([many / few < CONSTANT for few, many in zip(*found, strict=True)], [True] * 3, found)
+
+    def test_lags_are_measured_in_slices(self) -> None:
+        """If this failed, each scrape would stop the coordinator of ten thousand groups for a quarter of a second."""
+        for number in range(4):
+            self.wait(
+                Deferred.fromCoroutine(
+                    self.console.act("group-reset", {"group": f"g{number}", "topic": "orders", "to": "latest"}, self.me)
+                )
+            )
+        self.patch(lag, "ASKED", 5)
+        with mock.patch.object(lag.LagWatch, "here", autospec=True, side_effect=lag.LagWatch.here) as here:
+            self.node.step_on(lag.ROUND_S)
+            self.assertEqual([row["partitions"] for row in self.get("groups")["rows"]], [3] * 4)
+        self.assertEqual([len(call.args[1]) for call in here.call_args_list], [5, 5, 2])

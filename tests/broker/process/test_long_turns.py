@@ -68,6 +68,15 @@ class LongTurnTests(SynchronousTestCase):
         self.turn(lambda seconds: (compute(0.015), time.sleep(seconds)), 0.1)
         self.assertEqual(self.turns.lately(), [])
 
+    def test_two_interruptions_at_once(self) -> None:
+        """If this failed, a turn would be said to have taken all the time since the node's start."""
+        self.turns.end()
+        self.turn(time.sleep, 0)
+        self.turns._interrupted(0, None)
+        self.calls *= 2
+        self.turn(time.sleep, 0)
+        self.assertEqual(self.turns.lately(), [])
+
     def test_names(self) -> None:
         """If this failed, a turn would be named by where it happened to be once."""
         self.assertEqual(doing([("a", "b", "c"), ("a", "b", "d"), ("a", "e")]), "a > b")
