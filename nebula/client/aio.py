@@ -9,7 +9,8 @@ from typing import TYPE_CHECKING, Any, TypeVar, Unpack
 
 from nebula.client.checked_calls import Awaits, adapted, awaited, cluster, immediate, tls_context, without_traceback
 from nebula.client.core.batches import Published
-from nebula.client.face import AwaitedRecords, ClientFace, ClientHost, ClosedByAsyncWith, CoreCall
+from nebula.client.face import AwaitedRecords, ClientFace, ClosedByAsyncWith
+from nebula.client.host import ClientHost, CoreCall
 from nebula.client.session import ClientSession
 from nebula.errors.client import ClientError
 

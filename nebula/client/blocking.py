@@ -9,7 +9,8 @@ from typing import TYPE_CHECKING, Any, Self, TypeVar, Unpack
 
 from nebula.client.checked_calls import Blocks, adapted, at_once, cluster, immediate, tls_context, without_traceback
 from nebula.client.core.batches import Published
-from nebula.client.face import ClientFace, ClientHost, CoreCall, RecordsFace
+from nebula.client.face import ClientFace, RecordsFace
+from nebula.client.host import ClientHost, CoreCall
 from nebula.client.session import ClientSession
 from nebula.errors.client import ClientError
 

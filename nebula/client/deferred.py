@@ -34,7 +34,8 @@ from nebula.client.core.loop import Loop, Promise
 from nebula.client.core.network import Address, Receiver
 from nebula.client.core.settings import Settings
 from nebula.client.core.values import refused, whole
-from nebula.client.face import AwaitedRecords, ClientFace, ClientHost, ClosedByAsyncWith, CoreCall, RecordsFace
+from nebula.client.face import AwaitedRecords, ClientFace, ClosedByAsyncWith, RecordsFace
+from nebula.client.host import ClientHost, CoreCall
 from nebula.client.session import STOPPED_S
 from nebula.errors.client import ClientError, ConnectionLost, ConnectTimeout, MadeBeforeFork, NameNotResolved
 from nebula.model import Buffer

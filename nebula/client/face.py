@@ -6,16 +6,15 @@ A method here runs in its caller's thread, and reaches the core through a `Clien
 
 from __future__ import annotations
 
-from abc import ABC, abstractmethod
-from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Generic, Protocol, Self, TypeVar, Unpack
+from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar, Unpack
 
 from nebula.client.administering import Administration
 from nebula.client.checked_calls import at_once, call, checked, checked_call, checks_itself, reading, required, rules
 from nebula.client.core.arguments import REQUIRED, no_such_method
-from nebula.client.core.batches import Published, Target
+from nebula.client.core.batches import Published
 from nebula.client.core.building import Message, RecordValue
 from nebula.client.core.consumer import MOST, Consumer, one_by_one
 from nebula.client.core.dead_letters import PAUSE_S
@@ -23,6 +22,7 @@ from nebula.client.core.group import GroupConsumer
 from nebula.client.core.share_group import ShareGroupConsumer
 from nebula.client.core.transactions import ABORT_S
 from nebula.client.core.values import LONGEST_S, refused, seconds
+from nebula.client.host import ClientHost, CoreCall
 from nebula.errors.client import (
     ClientClosed,
     ClientError,
@@ -43,7 +43,6 @@ if TYPE_CHECKING:
     from nebula.client.core.arguments import PartitionName
     from nebula.client.core.batches import Time
     from nebula.client.core.client import Core
-    from nebula.client.core.loop import Promise
     from nebula.client.core.starts import Where
     from nebula.client.table_reading import TableBatches
 
@@ -51,91 +50,8 @@ T = TypeVar("T")
 RecordsT = TypeVar("RecordsT")
 FutureT = TypeVar("FutureT")
 BlockT = TypeVar("BlockT")
-CoreCall = Callable[[float], Coroutine[Any, Any, T]]
-"""Begins a coroutine of the core, which has until a deadline."""
 HASTE_S = 1.0
 """Seconds that the end of a block waits for the cluster after Ctrl-C, and that of a client's block after any exception."""
-
-
-def nothing(_result: Any) -> None:
-    """What is done with a result that nobody waits for any more, unless it must be given back."""
-
-
-class FutureTarget(Target, Protocol):
-    """Learns the outcome of one record, and settles a future or Deferred."""
-
-    future: Any
-
-    def refused(self, error: ClientError) -> None:
-        """The record cannot even be handed to the core. This is called in the caller's thread."""
-
-
-class ClientHost(ABC):
-    """Runs a core, and lets a program wait for it in its own way."""
-
-    core: Core
-    blocks = False
-    """Waiting blocks the caller's thread, so no coroutine of the face is ever suspended."""
-    holds_back = True
-    """Whoever publishes faster than the cluster stores can be made to wait."""
-
-    @property
-    @abstractmethod
-    def live(self) -> ClientHost:
-        """The host for a call that begins now, in this process."""
-
-    @abstractmethod
-    def tell(self, act: Callable[..., object], *args: Any) -> None:
-        """Have the core do this, before all that it is told or asked later. :raises ClientClosed: it does nothing any more."""
-
-    @abstractmethod
-    def ask(self, begin: Callable[[], Promise[T]], patience: float, unwanted: Callable[[T], object]) -> Awaitable[T]:
-        """Have the core call `begin`, and wait for its promise, which it settles within `patience`. Whoever stops waiting cancels it.
-
-        :param unwanted: the core calls it with a result that came just then.
-        """
-
-    @abstractmethod
-    def target(self, topic: str) -> FutureTarget:
-        """Something new that waits for one record."""
-
-    @abstractmethod
-    def sleep(self, seconds: float) -> Awaitable[None]:
-        """Wait."""
-
-    @abstractmethod
-    def shut(self, timeout: float | None, finished: bool) -> Awaitable[None]:
-        """Let the core end as `Core.shut` does, and stop running it."""
-
-    @abstractmethod
-    def guard(self) -> None:
-        """From now on, do not let the process be stopped before the core has ended."""
-
-    @abstractmethod
-    def work(self, job: Callable[[], T]) -> Awaitable[T]:
-        """Compute something that takes long, and hold up nobody else."""
-
-    def run(self, begin: CoreCall[T], timeout: float | None, unwanted: Callable[[T], object] = nothing) -> Awaitable[T]:
-        """Run a coroutine in the core, and wait for its result."""
-        core = self.core
-        patience = core.settings.timeout if timeout is None else timeout
-        return self.ask(lambda: core.loop.spawn(begin(core.deadline(patience))), patience, unwanted)
-
-    async def do(self, act: Callable[[], object]) -> None:
-        """Have the core do something that takes no time, and may fail."""
-
-        async def once(_deadline: float) -> None:
-            act()
-
-        await self.run(once, None)
-
-    def published(self, begin: Callable[[float | None], Promise[T]], timeout: float | None) -> Awaitable[T]:
-        """Wait for what is published. `begin` gets the seconds after which the core gives up."""
-        return self.ask(lambda: begin(timeout), LONGEST_S, nothing)
-
-    def ends_loop(self, consumer: Consumer) -> bool:
-        """Does a loop over this consumer simply end, now that it is closed?"""
-        return True
 
 
 class Block:

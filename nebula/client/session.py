@@ -20,7 +20,7 @@ from nebula.client.core.client import Core
 from nebula.client.core.loop import Loop, Promise
 from nebula.client.core.network import Address
 from nebula.client.core.settings import Settings
-from nebula.client.face import ClientHost, FutureTarget
+from nebula.client.host import ClientHost, FutureTarget
 from nebula.client.iothread import GaveUp, IOThread
 from nebula.errors.client import ClientClosed, ClientError, DeliveryUnknown, MadeBeforeFork, TransactionMisuse
 from nebula.errors.words import counted

@@ -22,7 +22,7 @@ from nebula.tables.shapes import Shape
 if TYPE_CHECKING:
     from nebula.client.core.loop import Promise
     from nebula.client.core.starts import Start
-    from nebula.client.face import ClientHost
+    from nebula.client.host import ClientHost
 
 log = logging.getLogger("nebula.client")
 Spans = dict[TopicPartition, tuple[Offset, Offset]]
