@@ -56,7 +56,7 @@ async def take(
     for _ in range(
         1 if worker.queue.epoch else 2
     ):  # Kafka may spend the first request on loading the partition's state
-        failed, part = await _send(stage, worker, "ShareFetch", max_wait_ms=2000 if stage.careful else 500, **wishes)
+        failed, part = await _send(stage, worker, "ShareFetch", max_wait_ms=1500 if stage.careful else 300, **wishes)
         if failed or part.get("acquired_records"):
             break
     rows = part.get("acquired_records", ())

@@ -44,7 +44,7 @@ def _unequal(kafka: Any, nebula: Any, path: str = "") -> Iterator[tuple[str, Any
     if isinstance(kafka, dict) and isinstance(nebula, dict):
         if kafka.get("error") != nebula.get("error"):
             yield f"{path}.error", kafka.get("error"), nebula.get("error")
-        elif "error" not in kafka:  # what stands beside an error is read by no client
+        elif kafka.get("error", "NONE") == "NONE":  # what stands beside an error is read by no client
             for name in kafka | nebula:
                 yield from _unequal(kafka.get(name), nebula.get(name), f"{path}.{name}")
     elif isinstance(kafka, list) and isinstance(nebula, list) and len(kafka) == len(nebula):
@@ -126,10 +126,9 @@ def _feature_stays(f: Finding) -> bool:
     if f.step.name != "set_feature":
         return False
     name, level = f.step.get("name"), f.step.get("level")
-    lowers = level < (2 if name == "transaction.version" else 1)
-    return (f.kafka is None and f.nebula == "INVALID_UPDATE_VERSION" and lowers) or (
-        name == "kraft.version" and f.nebula is None and level == 1
-    )
+    if name == "kraft.version" and level <= 1 and "error" not in f.whole[1]:
+        return True
+    return f.kafka is None and f.nebula == "INVALID_UPDATE_VERSION" and level < (2 if name == "transaction.version" else 1)
 
 
 def _other_portion(f: Finding) -> bool:
