@@ -51,7 +51,7 @@ class Drivers:
             if language not in self.processes:
                 argv, pipe = await asyncio.to_thread(_command, language), asyncio.subprocess.PIPE
                 self.processes[language] = await asyncio.create_subprocess_exec(
-                    *argv, stdin=pipe, stdout=pipe, limit=1 << 24
+                    *argv, stdin=pipe, stdout=pipe, limit=1 << 24, start_new_session=True
                 )
                 self._listeners.append(asyncio.create_task(self._listen(self.processes[language])))
         if self.processes[language].returncode is not None:

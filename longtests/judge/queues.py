@@ -53,9 +53,8 @@ async def take(
         return {"error": error_name(worker.error)}
     worker.queue = worker.queue or Session(topic)
     wishes = {"max_records": most, "batch_size": most, "share_acquire_mode": int(strict), "min_bytes": 1}
-    for _ in range(
-        1 if worker.queue.epoch else 2
-    ):  # Kafka may spend the first request on loading the partition's state
+    # Kafka may spend a request on loading the partition's state, or on finding that the log's start has moved.
+    for _ in range(2):
         failed, part = await _send(stage, worker, "ShareFetch", max_wait_ms=1500 if stage.careful else 300, **wishes)
         if failed or part.get("acquired_records"):
             break

@@ -128,7 +128,9 @@ def _feature_stays(f: Finding) -> bool:
     name, level = f.step.get("name"), f.step.get("level")
     if name == "kraft.version" and level <= 1 and "error" not in f.whole[1]:
         return True
-    return f.kafka is None and f.nebula == "INVALID_UPDATE_VERSION" and level < (2 if name == "transaction.version" else 1)
+    return (
+        f.kafka is None and f.nebula == "INVALID_UPDATE_VERSION" and level < (2 if name == "transaction.version" else 1)
+    )
 
 
 def _other_portion(f: Finding) -> bool:
