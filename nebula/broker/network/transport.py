@@ -155,9 +155,8 @@ class FramedProtocol(Protocol):
         return self._frames.hand_over()
 
     def take_up(self, begun: bytes) -> None:
-        """The part of a frame that the lanes have got."""
-        if self._writer is not None:
-            self._frames.take_up(begun)
+        """The part of a frame that the lanes have got. Lanes that have failed may have more, and must be stopped all the same."""
+        self._guarded(self._frames.take_up, begun)
 
     def returned(self, rest: bytes) -> None:
         """The lanes have stopped in front of these bytes, or at the connection's end."""

@@ -407,6 +407,19 @@ class ClientSocketsTests(SynchronousTestCase):
             [(False, False), (True, True)],
         )
 
+    def test_lanes_that_fail(self) -> None:
+        """If this failed, a node whose lanes have met a bug would neither work nor end."""
+        (client,) = self.connect(1)
+        client.socket.sendall(client.request(30_000))  # from then on its lane reads so much at once
+        self.turn(4)
+        ended: list[BaseException] = []
+        self.patch(self.leader.drain, "_failed", ended.append)
+        self.patch(self.lanes, "_note", lambda *_: 1 / 0)
+        client.socket.sendall(client.request(17_000, transaction="x") + client.request())
+        self.turn()
+        self.assertEqual(([type(error) for error in ended], self.lanes.clients), ([ZeroDivisionError], {}))
+        self.flushLoggedErrors(ZeroDivisionError, ValueError)
+
     def test_too_many_in_flight(self) -> None:
         """If this failed, a client could have more answers waiting than it may."""
         (client,) = self.connect(1)
