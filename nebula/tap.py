@@ -205,7 +205,6 @@ def attach_all(node: Any, reactor: Any) -> None:
 
     :raises StartRefused: a setting is not valid.
     """
-    from nebula.broker.network.listeners import http_listener
     from nebula.broker.process.supervisor import Supervisor
     from nebula.workers.entry import is_supervised
 
@@ -215,23 +214,7 @@ def attach_all(node: Any, reactor: Any) -> None:
         from nebula.broker.console.injected_faults import InjectedFaults
 
         node.attached.append(InjectedFaults(node))
-    listener = http_listener(node.settings, reactor)
-    if listener is not None:
-        from nebula.http.server import HttpServer
-
-        console = (lambda: node.console) if node.settings.console != "off" else None
-
-        def listen(factory: Any) -> Any:
-            if node.listeners.trust is not None:
-                listener.secure(node.listeners.trust, plain_too=True)
-            return listener.listen_now(factory)
-
-        server = HttpServer(
-            node.observer, listen, reactor, console=console, has_tls=lambda: listener.tls is not None,
-            check=lambda said, host, whole: node.console.admit(said, host, whole),
-            prove=lambda said, host: node.console.prove(said, host), metrics_by=node.settings.metrics_by,
-            rest=lambda call: node.rest.answer(call),
-        )  # fmt: skip
+    if (server := http_server(node, reactor)) is not None:
         node.attached.append(server)
     if is_supervised():
         from nebula.workers.notices import CaughtUpNotice, WorkerNotices
@@ -240,6 +223,31 @@ def attach_all(node: Any, reactor: Any) -> None:
         node.attached += [notices, CaughtUpNotice(notices.say, lambda: node.health.ready(), reactor)]
     elif Supervisor.is_there(os.environ):
         node.attached.append(Supervisor(os.environ, reactor, node.observer.alive))
+
+
+def http_server(node: Any, reactor: Any) -> Any:
+    """A node's `HttpServer`, which has not begun; None if it is to have none. :raises StartRefused: a setting is not valid."""
+    from nebula.broker.network.listeners import http_listener
+
+    listener = http_listener(node.settings, reactor)
+    if listener is None:
+        return None
+    from twisted.internet.threads import deferToThreadPool
+
+    from nebula.http.server import HttpServer
+
+    def listen(factory: Any) -> Any:
+        if node.listeners.trust is not None:
+            listener.secure(node.listeners.trust, plain_too=True)
+        return listener.listen_now(factory)
+
+    return HttpServer(
+        node.observer, listen, reactor, lambda work, given: deferToThreadPool(reactor, reactor.getThreadPool(), work, given),
+        console=(lambda: node.console) if node.settings.console != "off" else None, has_tls=lambda: listener.tls is not None,
+        check=lambda said, host, whole: node.console.admit(said, host, whole),
+        prove=lambda said, host: node.console.prove(said, host), metrics_by=node.settings.metrics_by,
+        rest=lambda call: node.rest.answer(call),
+    )  # fmt: skip
 
 
 def _exit_with(node: Any) -> None:

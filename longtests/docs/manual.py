@@ -22,7 +22,6 @@ import os
 import re
 import shlex
 import signal
-import socket
 import subprocess
 import sys
 import sysconfig
@@ -194,10 +193,6 @@ class Terminal:
             self.serve(line)
         if servers:
             self.wait(len(servers))
-        if any("nebula dev" in line for line in servers):  # it opens its HTTP port a moment after that of clients
-            eventually(
-                "its HTTP port", lambda: socket.create_connection(("127.0.0.1", self.base + 3000)).close() is None
-            )
 
     def look_up(self, script: str, arguments: str) -> None:
         """:raises AssertionError: the benchmark has no such flag."""

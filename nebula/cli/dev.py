@@ -16,8 +16,8 @@ if TYPE_CHECKING:
     from nebula.testing.embedded import EmbeddedCluster
 
 
-def open_pages(cluster: EmbeddedCluster, reactor: Any) -> None:
-    """Serve the console, health and metrics of every node. Called once the cluster is ready, which must not wait for them."""
+def open_pages(cluster: EmbeddedCluster, reactor: Any) -> list[str]:
+    """Open the HTTP port of every node, and return their URLs. A node whose port is taken runs without."""
     from nebula.tap import attach_all
 
     os.environ["NEBULA_CHAOS"] = os.path.join(cluster.directory, "chaos")  # these nodes may be broken on purpose
@@ -29,14 +29,12 @@ def open_pages(cluster: EmbeddedCluster, reactor: Any) -> None:
                 each.ready()
         except StartRefused as refused:
             node.attached.clear()
-            click.echo(f"no console for {node.identity.node}: {refused}", err=True)
-    pages = [
+            click.echo(f"no console and schema registry for {node.identity.node}: {refused}", err=True)
+    return [
         f"http://127.0.0.1:{Ports.of(cluster.base + i).http}"
         for i, node in enumerate(cluster.nodes.values())
         if node.attached
     ]
-    if pages:
-        click.echo(f"console: {' '.join(pages)}", err=True)
 
 
 @click.command()
@@ -70,9 +68,11 @@ def dev(nodes: int, port: int, any_port: bool, data_dir: str | None) -> int:
     outcome: list[BaseException] = []
 
     def ready(_cluster: Any) -> None:
+        pages = open_pages(cluster, reactor)
         click.echo(f"ready after {time.monotonic() - began:.2f} s: {cluster.bootstrap}")
         click.echo(f"data in {cluster.directory}{'' if data_dir else ' (removed at the end)'}; Ctrl-C stops", err=True)
-        reactor.callLater(0, open_pages, cluster, reactor)  # type: ignore[attr-defined]
+        if pages:
+            click.echo(f"console and schema registry: {' '.join(pages)}", err=True)
 
     def failed(failure: Any) -> None:
         outcome.append(failure.value)

@@ -24,6 +24,7 @@ from twisted.internet.defer import Deferred, gatherResults
 
 from nebula.broker.node import NebulaNode
 from nebula.broker.settings import NodeSettings
+from nebula.model import StartRefused
 from nebula.ports import Ports
 from nebula.testing.directories import new_directory, remove_directory
 from nebula.testing.processes import free_base
@@ -47,6 +48,7 @@ class EmbeddedCluster:
         self.base = base if base is not None else free_base(size)
         self.names = [f"n{number}" for number in range(1, size + 1)]
         self.nodes: dict[str, NebulaNode] = {}
+        self._url = ""
 
     @property
     def node(self) -> NebulaNode:
@@ -58,11 +60,31 @@ class EmbeddedCluster:
         """The addresses of all nodes, as Kafka clients expect them in `bootstrap.servers`."""
         return ",".join(f"127.0.0.1:{Ports.of(self.base + i).clients}" for i in range(len(self.names)))
 
+    @property
+    def registry_url(self) -> str:
+        """The first node's HTTP port, for `schema.registry.url`, records and the console. It opens when this is first asked for.
+
+        :raises nebula.model.StartRefused: the nodes do not run, or the port cannot be had.
+        """
+        from nebula.tap import http_server
+
+        if not self.nodes or not self.node.running:
+            raise StartRefused("the cluster does not run: start it before you ask for its registry")
+        if not self._url:
+            server = http_server(self.node, self._reactor)
+            if server is None:
+                raise StartRefused("the registry needs an HTTP port, and listen_http is off")
+            server.begin()
+            self.node.attached.append(server)
+            self._url = f"http://127.0.0.1:{server.port.getHost().port}"
+        return self._url
+
     def start(self) -> Deferred[EmbeddedCluster]:
         """Start all nodes. The Deferred fires with this cluster once every node is ready.
 
         :raises nebula.model.StartRefused: a port or a directory cannot be used. Then nothing runs.
         """
+        self._url = ""
         ports = {name: self.base + i for i, name in enumerate(self.names)}
         try:
             for name in self.names:

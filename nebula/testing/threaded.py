@@ -47,6 +47,13 @@ class Broker:
         """The addresses of all nodes, "host:port,host:port": for this project's clients and, as `bootstrap.servers`, for all others."""
         return self.cluster.bootstrap
 
+    @property
+    def registry_url(self) -> str:
+        """The URL for `schema.registry.url`, records by HTTP and the console. Its port opens when this is first asked for."""
+        if self._thread.is_alive():
+            self._call(lambda: self.cluster.registry_url)
+        return self.cluster.registry_url
+
     def client(self, **settings: Any) -> NebulaClient:
         """A new client of this broker. `stop` closes it."""
         from nebula.client import NebulaClient
@@ -84,7 +91,7 @@ class Broker:
                 waker.connectionLost(None)
             self._reactor._poller.close()
 
-    def _call(self, act: Callable[[], Deferred[Any]]) -> None:
+    def _call(self, act: Callable[[], Any]) -> None:
         """Call `act` in the reactor's thread, and wait until its Deferred has fired."""
         done = threading.Event()
         failed: list[BaseException] = []

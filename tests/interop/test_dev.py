@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 import signal
+import socket
 import subprocess
 import sys
 import urllib.request
@@ -32,6 +33,7 @@ class DevTests(SynchronousTestCase):
         self.addCleanup(dev.stderr.close)
         ports = re.findall(r"127\.0\.0\.1:(\d+)", dev.stdout.readline())
         self.assertEqual(len(ports), 2)
+        socket.create_connection(("127.0.0.1", int(ports[1]) + 1000)).close()  # "ready" holds for HTTP too
         with WireClient(("127.0.0.1", int(ports[1]))) as client:
             self.assertEqual(len(client.metadata(None)["brokers"]), 2)
         told = "".join(dev.stderr.readline() for _ in range(2))

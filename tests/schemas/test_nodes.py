@@ -11,12 +11,15 @@ from http.client import IncompleteRead
 from itertools import islice
 from pathlib import Path
 from typing import Any
+from urllib.request import urlopen
 
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import NebulaClient
 from nebula.client.core.acls import Acl
 from nebula.errors import ClientError
+from nebula.model import StartRefused
+from nebula.testing import Broker
 from nebula.testing.processes import ProcessCluster, eventually
 from tests.cli.running import nebula
 from tests.interop.shared import fresh, shared
@@ -186,6 +189,20 @@ class RecordTests(ThreeNodes):
             self.assertEqual(len(self.n2("GET", self.records).rows), 300)  # meanwhile the other could have got as far
             self.assertTrue(30e6 < fetched() < 45e6, fetched())
             self.assertEqual(len(slow.read().splitlines()), 300)
+
+
+class BrokerForTestsTests(SynchronousTestCase):
+    def test_registry(self) -> None:
+        """If this failed, a program with a serializer could not be tested with the fixture, or all tests would pay for a registry."""
+        with Broker() as broker:
+            self.assertEqual(broker.cluster.node.attached, [])
+            url = broker.registry_url
+            with urlopen(f"{url}/subjects/a-value/versions", b'{"schema": "\\"int\\""}', 60) as answer:
+                self.assertEqual(json.load(answer)["id"], 1)
+            with urlopen(f"{broker.registry_url}/metrics", timeout=60) as answer:
+                self.assertIn(b"_schemas", answer.read())
+        self.assertRaises(OSError, urlopen, url)
+        self.assertRaises(StartRefused, lambda: broker.registry_url)
 
 
 class FailOverTests(SynchronousTestCase):
