@@ -14,13 +14,16 @@ from decimal import Decimal
 from itertools import islice
 from typing import Any
 from unittest import mock
+from urllib.request import urlopen
 
 import duckdb
 import fastavro
 import pandas
 import polars
+import pyarrow
 from twisted.trial.unittest import SynchronousTestCase
 
+from longtests.tables.test_batches import written
 from nebula.client import NebulaClient, aio, table_reading
 from nebula.errors import InvalidArgument, NoSuchTopic, OddRecord, TablesMissing
 from nebula.testing import Broker
@@ -160,6 +163,76 @@ class ReadingTests(SynchronousTestCase):
         self.assertEqual(
             found, {"n": [7, 0, None], "tags": [["a"], [], None], "_error": [None, None, "schema 0 is unknown"]}
         )
+
+    def both_ways(self, topic: str) -> pyarrow.Table:
+        """A topic's fields, which are the same by the client, by HTTP and through Parquet."""
+        table = self.client.table(topic)
+        with urlopen(f"{self.broker.registry_url}/topics/{topic}/records?format=arrow", timeout=60) as answer:
+            self.assertEqual(pyarrow.ipc.open_stream(answer.read()).read_all(), table)
+        self.assertEqual(len(polars.read_parquet(written("parquet", table))), len(table))
+        return table.select(table.column_names[5:])
+
+    def test_types_that_avro_states(self) -> None:
+        """If this failed, a column's type would depend on which records there are, and the files of two days would not fit together."""
+        money = {"type": "bytes", "logicalType": "decimal", "precision": 9, "scale": 2}
+        place = {"type": "record", "name": "Place", "fields": [{"name": "x", "type": "float"}]}
+        at, x = datetime(2026, 11, 25, tzinfo=UTC), pyarrow.struct({"x": pyarrow.float32()})
+        columns = {
+            "n": ("int", 7, pyarrow.int32()), "sum": (money, Decimal("12.50"), pyarrow.decimal128(9, 2)),
+            "at": ({"type": "long", "logicalType": "timestamp-millis"}, at, pyarrow.timestamp("ms", "UTC")),
+            "local": ({"type": "long", "logicalType": "local-timestamp-micros"}, at.replace(tzinfo=None), pyarrow.timestamp("us")),
+            "day": ({"type": "int", "logicalType": "date"}, at.date(), pyarrow.date32()),
+            "hour": ({"type": "int", "logicalType": "time-millis"}, at.time(), pyarrow.time32("ms")),
+            "never": (["null", "long"], None, pyarrow.int64()), "number": (["int", "double"], 1, pyarrow.float64()),
+            "counts": ({"type": "map", "values": "long"}, {"a": 1}, pyarrow.map_(pyarrow.string(), pyarrow.int64())),
+            "here": (place, {"x": 0.5}, x), "way": ({"type": "array", "items": "Place"}, [], pyarrow.list_(x)),
+            "next": (["null", "Paid"], None, pyarrow.string()),
+        }  # fmt: skip
+        row = {name: each[1] for name, each in columns.items()}
+        types = {name: each[2] for name, each in columns.items()}
+        self.client.create_topic("paid", 1)
+        for count, whole in ((1, "int"), (2, "long")):
+            fields = [{"name": name, "type": whole if name == "n" else each[0]} for name, each in columns.items()]
+            schema, value = {"type": "record", "name": "Paid", "namespace": "shop", "fields": fields}, io.BytesIO()
+            named = self.register("paid-value", "AVRO", json.dumps(schema))
+            self.assertEqual(self.both_ways("paid").schema, pyarrow.schema(types))
+            fastavro.schemaless_writer(value, schema, row)
+            self.client.publish("paid", None, named + value.getvalue())
+            self.assertEqual(self.both_ways("paid").to_pylist(maps_as_pydicts="strict"), [row] * count)
+        self.assertEqual(self.both_ways("paid").schema, pyarrow.schema(types | {"n": pyarrow.int64()}))
+        self.assertEqual(self.sql("select counts from paid limit 1", "-o", "ndjson").out, '{"counts":{"a":1}}\n')
+
+    def test_types_that_protobuf_states(self) -> None:
+        """If this failed, a large number would be text, a decimal its bytes, or an absent field of no type."""
+        files = ("google/protobuf/timestamp", "google/protobuf/wrappers", "confluent/type/decimal")
+        text = 'syntax = "proto3"; ' + "".join(f'import "{each}.proto"; ' for each in files) + (
+            "message Seen { uint64 n = 1; google.protobuf.Int32Value age = 2; confluent.type.Decimal sum = 3; "
+            "google.protobuf.Timestamp at = 4; map<int32, bool> flags = 5; repeated Seen more = 6; }"
+        )  # fmt: skip
+        self.client.create_topic("seen", 1)
+        named = self.register("seen-value", "PROTOBUF", text)
+        self.assertEqual(self.both_ways("seen").column_names, ["n", "age", "sum", "at", "flags", "more"])
+        self.client.publish("seen", None, named + bytes.fromhex("00 08ffffffffffffffffff01 12020805 1a050a01fb1802"))
+        table = self.both_ways("seen")
+        self.assertEqual(list(table.to_pylist()[0].values()), [(1 << 64) - 1, 5, Decimal("-0.05"), None, [], []])
+        self.assertEqual(
+            [str(each) for each in table.schema.types],
+            ["uint64", "int32", "decimal128(38, 2)", "timestamp[us, tz=UTC]", "map<int32, bool>", "list<item: string>"],
+        )
+
+    def test_schema_that_spells_out_millions(self) -> None:
+        """If this failed, a short schema would keep a reader busy for hours."""
+        kind: Any = "int"
+        for level in range(15):
+            uses = [kind, *[f"T{level - 1}" if level else "int"] * 9]
+            kind = {
+                "type": "record",
+                "name": f"T{level}",
+                "fields": [{"name": f"f{n}", "type": each} for n, each in enumerate(uses)],
+            }
+        self.client.create_topic("deep", 1)
+        self.register("deep-value", "AVRO", json.dumps(kind))
+        self.assertEqual(self.client.table("deep").column_names[5:], [f"f{n}" for n in range(10)])
 
     def test_frames(self) -> None:
         """If this failed, what the manual shows with pandas, polars and DuckDB would not work."""

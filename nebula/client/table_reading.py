@@ -93,8 +93,7 @@ class TableBatches:
         return await self._host.run(ask, self._timeout)
 
     async def _registry(self) -> Any:
-        """What decodes keys and values by the cluster's schemas; None if it has none. The range is fixed, so none can be new."""
-        from nebula.schemas import UndecodableValue
+        """What finds the cluster's schemas; None if it has none. The range is fixed, so none can be new."""
         from nebula.schemas.store import SCHEMAS_TOPIC
         from nebula.schemas.values import SchemaDecoder
 
@@ -105,17 +104,11 @@ class TableBatches:
             everything = self._raw(await self._range(SCHEMAS_TOPIC, "earliest", "latest"))
             rows = [SimpleNamespace(**row) async for raw in everything for row in raw.to_pylist()]
         except NotAuthorised as refused:  # numbers as keys begin with a 0 too, and need no schema
-            log.warning(f"{self._topic} is read without its schemas: {refused}")
+            if self._spans:
+                log.warning(f"{self._topic} is read without its schemas: {refused}")
             return None
         decoder = SchemaDecoder(lambda offset: () if offset else rows)
-
-        def decode(data: bytes, part: str, headers: Any) -> Any:
-            try:
-                return decoder.decode(data, self._topic, part, headers)
-            except UndecodableValue as wrong:
-                raise ValueError(str(wrong)) from None
-
-        return decode
+        return lambda name, subject: decoder.latest(subject) if name is None else decoder.schema(name, subject)
 
     async def _raw(self, spans: Spans, size: int = FETCHED) -> AsyncIterator[pa.RecordBatch]:
         """The records as they are stored, partition by partition. The next answer is under way while the caller works on one."""

@@ -12,6 +12,7 @@ import re
 import threading
 from collections.abc import Iterable, Iterator, Sequence
 from datetime import UTC, datetime, timedelta
+from decimal import Decimal
 from functools import lru_cache
 from importlib import import_module
 from pathlib import Path
@@ -28,6 +29,8 @@ F = FieldDescriptorProto
 NAME = "default"
 """What Confluent's registry calls a schema's own file."""
 DESCRIPTORS = "google/protobuf/descriptor.proto"
+WRAPPERS = "google/protobuf/wrappers.proto"
+"""Its messages stand for one value that may be absent."""
 IMPORT = re.compile(r"""\bimport\s*(?:public\s*|weak\s*)?["']((?:google|confluent)/[\w/]+\.proto)["']""")
 CONFLUENT = {
     "confluent/type/decimal.proto": "package confluent.type; message Decimal { bytes value = 1; uint32 precision = 2; int32 scale = 3; }",
@@ -79,8 +82,8 @@ class ProtobufSchema:
         found += _messages(writer.descriptor.message_types_by_name, self.descriptor.message_types_by_name, "#", set())
         return [(kind, f"The reader and the writer differ at {path}") for kind, path in found]
 
-    def message(self, payload: bytes) -> Any:
-        """The message. The payload begins with the place of its type in the file: how many numbers, and the numbers."""
+    def message_type(self, payload: bytes) -> tuple[Any, int]:
+        """The descriptor of the message, and where it begins. The payload begins with its type's place: a count, and numbers."""
         count, at = read_varint(payload, 0)
         found, described = self.descriptor.message_types_by_name, self._file.message_type
         for _ in range(max(1, count)):
@@ -89,10 +92,11 @@ class ProtobufSchema:
                 raise ValueError("the schema has no such message")
             kind = found[described[index].name]
             found, described = kind.nested_types_by_name, described[index].nested_type
-        return message_factory.GetMessageClass(kind).FromString(payload[at:])
+        return kind, at
 
     def decode(self, payload: bytes) -> Any:
-        return _plain(self.message(payload))
+        kind, at = self.message_type(payload)
+        return _plain(message_factory.GetMessageClass(kind).FromString(payload[at:]))
 
 
 parse = ProtobufSchema
@@ -102,6 +106,10 @@ def _plain(message: Any) -> Any:
     """A message as a dict with all its fields; None for those that can be absent, and are."""
     if message.DESCRIPTOR.full_name == "google.protobuf.Timestamp":
         return EPOCH + timedelta(seconds=message.seconds, microseconds=message.nanos // 1000)
+    if message.DESCRIPTOR.full_name == "confluent.type.Decimal":
+        return Decimal(f"{int.from_bytes(message.value, signed=True)}E{-message.scale}")
+    if message.DESCRIPTOR.file.name == WRAPPERS:
+        return message.value
     found: dict[str, Any] = {}
     for field in message.DESCRIPTOR.fields:
         value = getattr(message, field.name)

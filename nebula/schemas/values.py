@@ -55,14 +55,23 @@ class SchemaDecoder:
             return self._known[key]
         curious = len(self._known) < MOST_ASKED
         if curious and not self._store.named(name, subject):
-            for record in self._read(self._next):
-                self._store.apply(record.key, record.value)
-                self._next = record.offset + 1
+            self._read_on()
         found = self._store.named(name, subject)
         schema = parsed(self._store.text(found[0].subject, found[0].content)) if found else None
         if curious or schema is not None:
             self._known[key] = schema
         return schema
+
+    def latest(self, subject: str) -> ParsedSchema | None:
+        """The newest schema of a subject; None if it has none. :raises RegistryRefusal: see `schema`."""
+        self._read_on()
+        versions = self._store.versions(subject)
+        return self.schema(versions[-1].id, subject) if versions else None
+
+    def _read_on(self) -> None:
+        for record in self._read(self._next):
+            self._store.apply(record.key, record.value)
+            self._next = record.offset + 1
 
     def decode(
         self, data: bytes | None, topic: str = "", part: str = "value", headers: Sequence[tuple[str, bytes | None]] = ()

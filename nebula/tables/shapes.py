@@ -9,9 +9,11 @@ from __future__ import annotations
 import json
 import re
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Mapping, Sequence
+from contextlib import suppress
 from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
+from functools import reduce
 from typing import Any
 
 import pyarrow as pa
@@ -19,11 +21,13 @@ import pyarrow.compute as pc
 import pyarrow.json
 
 from nebula.errors.client import InvalidArgument, OddRecord
+from nebula.schemas import ParsedSchema, UndecodableValue
+from nebula.schemas.values import decoded, framing
 from nebula.tables.batches import json_lines
 from nebula.tables.writing import json_text
 
-Registered = Callable[[bytes, str, Sequence[tuple[str, bytes | None]]], Any]
-"""Decodes bytes that name their schema. It also gets "key" or "value", and the record's headers. It raises ValueError if it cannot."""
+Registered = Callable[[int | str | None, str], ParsedSchema | None]
+"""Finds the schema of an id or guid, or without one the newest. It also gets the subject."""
 VALUES, ODD = ("auto", "json", "schema", "text", "bytes"), ("error", "skip", "keep")
 TEXT, BYTES, WHOLE, REAL, TRUTH, TIME = (
     pa.string(),
@@ -43,6 +47,21 @@ NAMED = {"text": TEXT, "bytes": BYTES, "int": WHOLE, "float": REAL, "timestamp":
 OWN = ("_partition", "_offset", "_time", "_key", "_headers", "_value", "_error")
 MOST_COLUMNS, MOST_FIELDS, DEEPEST = 1000, 200, 16
 """An object within a value that has more names in all records together, or lies deeper, is text: it would take rows times names."""
+MOST_DECLARED = 20_000
+"""Types that are taken from one schema; the rest is text. A short schema that uses each of its types twice spells out millions."""
+AVRO = {
+    "boolean": TRUTH, "int": pa.int32(), "long": WHOLE, "float": pa.float32(), "double": REAL, "bytes": BYTES, "fixed": BYTES,
+    "int date": pa.date32(), "int time-millis": pa.time32("ms"), "long time-micros": pa.time64("us"),
+} | {
+    f"long {local}timestamp-{name}": pa.timestamp(unit, None if local else "UTC")
+    for local in ("", "local-") for name, unit in (("millis", "ms"), ("micros", "us"), ("nanos", "ns"))
+}  # fmt: skip
+"""By type, or type and logical type. Others are text."""
+PROTOBUF = {
+    1: REAL, 2: pa.float32(), 3: WHOLE, 4: pa.uint64(), 5: pa.int32(), 6: pa.uint64(), 7: pa.uint32(), 8: TRUTH, 12: BYTES,
+    13: pa.uint32(), 15: pa.int32(), 16: WHOLE, 17: pa.int32(), 18: WHOLE,
+}  # fmt: skip
+"""By the numbers of `FieldDescriptorProto.Type`. Others are text."""
 FEW, PARTS = 128, 16
 """Rows that Python reads, and into how many parts more of them are cut."""
 UNREADABLE = (ValueError, TypeError, ArithmeticError, RecursionError, pa.ArrowException)
@@ -69,7 +88,9 @@ class Shape:
         self._asked, self._values = values, values
         self._finds = columns is None
         self._found: dict[str, Any] = {}
-        """The fields that were seen: None, a type, a list with the kind of its items, or a dict like this one."""
+        """The fields that were seen: None, a type, a list with the kind of its items, a map's pair of kinds, or a dict like this one."""
+        self._declared: dict[object, set[str]] = {}
+        """Of each schema or type of message that was seen, the fields whose types it states."""
         self._plain = {"key": TEXT, "header": TEXT, "value": BYTES if values == "bytes" else TEXT}
         self._keys_have_schemas = False
         self.skipped = 0
@@ -78,12 +99,17 @@ class Shape:
 
     # ── finding ──
 
-    def may_name_schemas(self, sample: Iterable[pa.RecordBatch]) -> bool:
+    def may_name_schemas(self, sample: Sequence[pa.RecordBatch]) -> bool:
         """Is `registered` needed for records like these?"""
-        return self._asked == "schema" or any(
+        return self._asked == "schema" or self._needs_latest(sample) or any(
             (data[:1] == b"\0" and len(data) > 4) or any(name.endswith("_schema_id") for name, _value in headers)
             for raw in sample for part in ("key", "value") for data, headers in _cells(raw, part)
         )  # fmt: skip
+
+    def _needs_latest(self, sample: Sequence[pa.RecordBatch]) -> bool:
+        """Without any value, only the topic's newest schema can tell its columns."""
+        wanted = self._finds and self._asked in ("auto", "schema")
+        return wanted and all(raw["value"].null_count == len(raw) for raw in sample)
 
     def find(self, sample: Iterable[pa.RecordBatch]) -> None:
         """Find in some records what the values are, and their types."""
@@ -94,6 +120,10 @@ class Shape:
             )
             fielded = self._stated or 2 * (kinds["json"] + kinds["schema"]) >= max(1, kinds.total())
             self._values = "text" if not fielded else "schema" if kinds["schema"] else "json"
+        if self.registered and self._needs_latest(every) and (latest := self.registered(None, f"{self._topic}-value")):
+            self._values = "schema"
+            with suppress(*UNREADABLE):  # a file of Protobuf may have no message
+                self._declare(latest, b"\0")
         keys = (self._kind(key, "key", headers) for raw in every for key, headers in _cells(raw, "key"))
         self._keys_have_schemas = next(keys, "") == "schema" and all(kind == "schema" for kind in keys)
         self._settle()
@@ -106,11 +136,37 @@ class Shape:
                 _json_object(data)
                 return "json"
             if self.registered is not None:
-                self.registered(data, part, headers)
+                self._by_schema(data, part, headers)
                 return "schema"
         except UNREADABLE:
             pass
         return "other"
+
+    def _by_schema(
+        self, data: bytes, part: str, headers: Sequence[tuple[str, bytes | None]], widen: bool = False
+    ) -> tuple[Any, Container[str]]:
+        """A key or value as its schema decodes it. With `widen` also the fields whose types that states, which are noted."""
+        framed = framing(data, headers, part)
+        if framed is None or self.registered is None:
+            raise ValueError(f"its {part} {data[:20]!r} is no JSON, and no schema is known that it could name")
+        schema = self.registered(framed[0], f"{self._topic}-{part}")
+        if schema is None:
+            raise ValueError(f"schema {framed[0]} is unknown")
+        try:
+            return decoded(schema, framed[1]), self._declare(schema, framed[1]) if widen else ()
+        except UndecodableValue as wrong:
+            raise ValueError(str(wrong)) from None
+
+    def _declare(self, schema: Any, payload: bytes) -> set[str]:
+        """Note the types that a schema states, once, and return their fields. JSON Schema leaves too much open to state any."""
+        message = schema.message_type(payload)[0] if hasattr(schema, "message_type") else None
+        if (message or schema) not in self._declared:
+            kinds = DeclaredKinds().fields(getattr(schema, "definition", None), message)
+            self._make_room(kinds)
+            for name, kind in kinds.items():
+                self._found[name] = None if name in self._stated else _wider(self._found.get(name), kind)
+            self._declared[message or schema] = {name for name, kind in kinds.items() if kind is not None}
+        return self._declared[message or schema]
 
     def _settle(self) -> None:
         """Make the schema of what is known."""
@@ -193,9 +249,7 @@ class Shape:
         objects: list[dict[str, Any]] = []
         for row, (value, headers) in enumerate(zip(raw["value"].to_pylist(), _headers(raw), strict=True), at):
             try:
-                found = {} if value is None else self._decoded(value, headers)
-                if widen:
-                    self._learn(found)
+                found = {} if value is None else self._decoded(value, headers, widen)
             except UNREADABLE as wrong:
                 found, odd[row] = {}, _why(wrong)
             objects.append(found)
@@ -209,25 +263,30 @@ class Shape:
                 objects[row], odd[at + row] = {}, _why(wrong)
         return pa.Table.from_struct_array(_array(objects, pa.struct(self._fields), at, odd))
 
-    def _decoded(self, value: bytes, headers: Sequence[tuple[str, bytes | None]]) -> dict[str, Any]:
+    def _decoded(self, value: bytes, headers: Sequence[tuple[str, bytes | None]], widen: bool) -> dict[str, Any]:
+        declared: Container[str] = ()
         if callable(self._values):
             try:
                 found = self._values(value)
             except Exception as wrong:  # somebody else's code
                 raise ValueError(f"its value cannot be decoded: {wrong!r}") from wrong
         elif value[:1] == b"\0" or (headers and any(name == "__value_schema_id" for name, _said in headers)):
-            if self.registered is None:
-                raise ValueError(f"its value {value[:20]!r} is no JSON, and no schema is known that it could name")
-            found = self.registered(value, "value", headers)
+            found, declared = self._by_schema(value, "value", headers, widen)
         else:
             found = _json_object(value)
-        return found if isinstance(found, dict) else {"value": found}
+        fields = found if isinstance(found, dict) else {"value": found}
+        if widen:
+            self._learn({name: each for name, each in fields.items() if name not in declared} if declared else fields)
+        return fields
 
-    def _learn(self, found: dict[str, Any]) -> None:
+    def _make_room(self, found: dict[str, Any]) -> None:
         if len(self._found) + len(found) > MOST_COLUMNS and len(self._found.keys() | found.keys()) > MOST_COLUMNS:
             raise ValueError(
                 f"with its fields the table would have more than {MOST_COLUMNS} columns; state those that you need"
             )
+
+    def _learn(self, found: dict[str, Any]) -> None:
+        self._make_room(found)
         for name, value in found.items():
             if name not in self._found:
                 name.encode()  # JSON can spell half a letter
@@ -269,7 +328,7 @@ class Shape:
         keys: list[str | None] = []
         for row, (key, headers) in enumerate(zip(raw["key"].to_pylist(), _headers(raw), strict=True)):
             try:
-                keys.append(None if key is None else _text(self.registered(key, "key", headers)))
+                keys.append(None if key is None else _text(self._by_schema(key, "key", headers)[0]))
             except UNREADABLE as wrong:
                 keys.append(None)
                 odd[row] = _why(wrong)
@@ -387,15 +446,116 @@ def _merged(kind: Any, value: Any, depth: int) -> Any:
         scale = max(-int(value.as_tuple().exponent), getattr(kind, "scale", 0))
         fits = (kind is None or hasattr(kind, "scale")) and scale + max(value.adjusted(), 0) < 38
         return pa.decimal128(38, scale) if fits else TEXT
-    if kind is None or kind is own:
-        return own
-    return REAL if (kind is WHOLE and own is REAL) or (kind is REAL and own is WHOLE) else TEXT
+    return own if kind is None or kind is own else _wider(kind, own)
+
+
+def _wider(one: Any, other: Any) -> Any:
+    """The narrowest kind that holds what two kinds hold."""
+    if one is None or other is None:
+        return other if one is None else one
+    if isinstance(one, dict) and isinstance(other, dict):
+        return {name: _wider(one.get(name), other.get(name)) for name in one | other}
+    if isinstance(one, list) and isinstance(other, list):
+        return [_wider(one[0], other[0])]
+    if isinstance(one, tuple) and isinstance(other, tuple) and one[0] == other[0]:
+        return one[0], _wider(one[1], other[1])
+    if not (isinstance(one, pa.DataType) and isinstance(other, pa.DataType)):
+        return TEXT
+    if one == other:
+        return one
+
+    def both(*tests: Callable[[Any], bool]) -> bool:
+        return all(any(test(each) for test in tests) for each in (one, other))
+
+    is_ = pa.types
+    if both(is_.is_integer):
+        return pa.uint64() if both(is_.is_unsigned_integer) else TEXT if pa.uint64() in (one, other) else WHOLE
+    if both(is_.is_decimal):
+        scale = max(one.scale, other.scale)
+        return _decimal(max(each.precision - each.scale for each in (one, other)) + scale, scale)
+    if both(is_.is_time) or (both(is_.is_timestamp) and one.tz == other.tz):
+        return max(one, other, key=lambda each: ("ms", "us", "ns").index(each.unit))
+    return REAL if both(is_.is_integer, is_.is_floating) else TEXT
+
+
+def _decimal(digits: Any, scale: Any) -> pa.DataType:
+    if not (type(digits) is type(scale) is int and 0 <= scale <= digits and 0 < digits <= 76):
+        return TEXT
+    return (pa.decimal128 if digits <= 38 else pa.decimal256)(digits, scale)
+
+
+class DeclaredKinds:
+    """The kinds that one schema states. A type within itself is text there."""
+
+    def __init__(self) -> None:
+        self._left = MOST_DECLARED
+        self._named: dict[str, Any] = {}
+        self._decimals = 0
+        """Of Protobuf. Each value has its own scale, so the kind of a field with one is found from values."""
+
+    def fields(self, avro: Any, message: Any) -> dict[str, Any]:
+        """The columns of an Avro definition, or of a message's descriptor. None: the values have to tell."""
+        kind = self._avro(avro, ()) if message is None else self._message(message, ())
+        return kind if isinstance(kind, dict) else {} if kind is None or isinstance(kind, tuple) else {"value": kind}
+
+    def _beyond(self, name: str, within: tuple[str, ...]) -> bool:
+        self._left -= 1
+        return self._left < 0 or len(within) > DEEPEST or (bool(name) and name in within)
+
+    def _avro(self, said: Any, within: tuple[str, ...]) -> Any:
+        if isinstance(said, list):
+            return reduce(_wider, [self._avro(each, within) for each in said], None)
+        if said is None or said == "null":
+            return None
+        said = self._named.get(said, {"type": said}) if isinstance(said, str) else said
+        kind, name = said["type"], ""
+        if kind in ("record", "error", "enum", "fixed"):
+            name = ".".join(filter(None, ("." not in said["name"] and said.get("namespace"), said["name"])))
+            self._named[name] = said
+        if self._beyond(name, within):
+            return TEXT
+        if kind in ("record", "error"):
+            return {each["name"]: self._avro(each["type"], (*within, name)) for each in said["fields"]}
+        if kind == "array":
+            return [self._avro(said["items"], (*within, ""))]
+        if kind == "map":
+            return TEXT, self._avro(said["values"], (*within, ""))
+        if said.get("logicalType") == "decimal" and kind in ("bytes", "fixed"):
+            return _decimal(said.get("precision"), said.get("scale", 0))
+        return AVRO.get(f"{kind} {said.get('logicalType')}", AVRO.get(kind, TEXT))
+
+    def _message(self, message: Any, within: tuple[str, ...]) -> Any:
+        if message.full_name == "google.protobuf.Timestamp":
+            return FOUND[datetime]
+        if message.full_name == "confluent.type.Decimal":
+            self._decimals += 1
+            return None
+        if message.file.name == "google/protobuf/wrappers.proto":
+            return PROTOBUF.get(message.fields[0].type, TEXT)
+        if self._beyond(message.full_name, within):
+            return TEXT
+        found: dict[str, Any] = {}
+        for field in message.fields:
+            inner, before = field.message_type, self._decimals
+            self._left -= 1
+            kind = (
+                PROTOBUF.get(field.type, TEXT) if inner is None else self._message(inner, (*within, message.full_name))
+            )
+            if self._decimals > before:
+                found[field.name] = None
+            elif inner is not None and inner.GetOptions().map_entry:
+                found[field.name] = tuple(kind.values()) if isinstance(kind, dict) else TEXT
+            else:
+                found[field.name] = [kind] if field.is_repeated else kind
+        return found
 
 
 def _type_of(kind: Any) -> pa.DataType:
     """Arrow's type of a kind. What has only been null or empty is text: Parquet has no objects without fields."""
     if isinstance(kind, list):
         return pa.list_(_type_of(kind[0]))
+    if isinstance(kind, tuple):
+        return pa.map_(kind[0], _type_of(kind[1]))
     if isinstance(kind, dict):
         return pa.struct({name: _type_of(each) for name, each in kind.items()}) if kind else TEXT
     return TEXT if kind is None else kind

@@ -40,7 +40,8 @@ def json_text(value: Any) -> str:
 def plain_cells(column: pa.Array | pa.ChunkedArray) -> list[Any]:
     """The cells of a column as JSON can hold them."""
     try:
-        return [plain(each) for each in column.to_pylist()]
+        maps = {"maps_as_pydicts": "lossy"} if "map<" in str(column.type) else {}
+        return [plain(each) for each in column.to_pylist(**maps)]
     except (OverflowError, ValueError):  # a time beyond the year 9999, as when somebody published microseconds
         return [_plain_scalar(each) for each in column]
 

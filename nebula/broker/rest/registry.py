@@ -326,14 +326,16 @@ class SchemaRegistry:
         return any(f"{topic}-{part}" in self._schemas.store.subjects for part in ("key", "value"))
 
     def texts(self, topic: str) -> dict[str, SchemaText]:
-        """The schemas that `decoded` would use for a topic, by id and by guid: its own first. Not for the reactor's thread."""
+        """The schemas that `decoded` would use for a topic, by id, by guid and as "latest": its own first. Not for the reactor's thread."""
         store, found, size = self._schemas.store, dict[str, SchemaText](), 0
         for subject in sorted(store.subjects.copy(), key=lambda each: (not _belongs(each, topic), context_of(each)[0])):
-            for each in list(store.subjects.get(subject, {}).values()):
+            for each in store.versions(subject, deleted=True):
                 if size < MOST_REMEMBERED and (not self._rights.guarded or _belongs(subject, topic)):
                     with suppress(RegistryRefusal):
                         text = found[each.guid] = store.text(subject, each.content)
                         found.setdefault(str(each.id), text)
+                        if subject == f"{topic}-value" and not each.deleted:
+                            found["latest"] = text
                         size += 2 * (len(text.text) + sum(len(said) for _name, said in text.imports))
         return found
 

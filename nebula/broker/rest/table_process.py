@@ -7,15 +7,14 @@ from __future__ import annotations
 
 import base64
 import os
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from typing import Any
 
 from nebula.client.core.building import AbortedBatches
 from nebula.errors.client import InvalidArgument, OddRecord, TablesMissing
 from nebula.model import NebulaError, TopicPartition
-from nebula.schemas import RegistryRefusal, SchemaText, UndecodableValue, parsed
+from nebula.schemas import ParsedSchema, RegistryRefusal, SchemaText, parsed
 from nebula.schemas.__main__ import serve
-from nebula.schemas.values import decoded, framing
 from nebula.tables import need
 
 KEPT, SAMPLED = 16 << 20, 200
@@ -30,6 +29,7 @@ class TableAnswer:
         self._kept: list[Any] | None = []
         """None once they were too many."""
         self._writer: Any = None
+        self._parsed: dict[int | str | None, ParsedSchema] = {}
 
     def do(self, task: str, *arguments: Any) -> Any:
         try:
@@ -40,23 +40,18 @@ class TableAnswer:
             raise RegistryRefusal(STATUS.get(type(refused), 500), str(refused)) from None
 
     def begin(self, topic: str, form: str, limit: float, shape: dict[str, Any], schemas: dict[str, Any]) -> None:
-        """:param schemas: by their ids and guids."""
+        """:param schemas: by their ids and guids, and that of the topic's values as "latest"."""
         need()
         from nebula.tables.shapes import Shape
 
         self._topic, self._form, self._schemas = topic, form, schemas
         self._limit = self._left = limit
-        self._shape = Shape(topic, **shape, registered=self._decoded if schemas else None, threads=False)
+        self._shape = Shape(topic, **shape, registered=self._schema if schemas else None, threads=False)
 
-    def _decoded(self, data: bytes, part: str, headers: Sequence[tuple[str, bytes | None]]) -> Any:
-        framed = framing(data, headers, part)
-        if framed is None or str(framed[0]) not in self._schemas:
-            raise ValueError(f"the {part} names no known schema")
-        kind, text, imports = self._schemas[str(framed[0])]
-        try:
-            return decoded(parsed(SchemaText(kind, text, tuple(map(tuple, imports)))), framed[1])
-        except UndecodableValue as wrong:
-            raise ValueError(str(wrong)) from None
+    def _schema(self, name: int | str | None, _subject: str) -> ParsedSchema | None:
+        if name not in self._parsed and (said := self._schemas.get("latest" if name is None else str(name))):
+            self._parsed[name] = parsed(SchemaText(said[0], said[1], tuple(map(tuple, said[2]))))
+        return self._parsed.get(name)
 
     def _raws(self, index: int, first: int, end: int, aborted: list[dict[str, int]], data: str) -> Iterator[Any]:
         from nebula.tables.batches import raw_rows
