@@ -26,7 +26,12 @@ class RestoredBatchTests(SynchronousTestCase):
     def send(self, *batches: bytes) -> tuple[int, int]:
         """Publish, and return the error's code and the offset."""
         data = {"index": 0, "records": memoryview(bytearray(b"".join(batches)))}
-        body = {"acks": -1, "timeout_ms": 1000, "topic_data": [{"name": "t", "partition_data": [data]}]}
+        body = {
+            "transactional_id": None,
+            "acks": -1,
+            "timeout_ms": 1000,
+            "topic_data": [{"name": "t", "partition_data": [data]}],
+        }
         answer = self.node.ask("Produce", 9, body)
         if hasattr(answer, "addCallback"):
             for _ in range(5):
