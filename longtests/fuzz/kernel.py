@@ -52,7 +52,7 @@ def compare(kernel: Any, rng: random.Random, seed: int) -> None:
     remembered(kernel, run)  # what is no run may be refused later than in Python, but nothing is read behind it
     some = array("B", damaged(rng, some_batches(rng)))
     pairs["columns"] = [rows_by(each, some) for each in (kernel, None)]
-    kernel.columns(array("B", mutated(rng, [bytes(some), b"\0"])), 0, 1 << 62, False)
+    kernel.columns(array("B", mutated(rng, [bytes(some) or b"\0", b"\0"])), 0, 1 << 62, False)
     with suppress(ValueError):
         kernel.json_lines(array("i", (rng.randint(-1, len(some) + 1) for _ in range(rng.randrange(4)))), some)
     compare_publishes(kernel, rng)

@@ -75,9 +75,7 @@ METRICS: dict[str, MetricInfo] = {
         "gauge", ("state",), "Nodes by what gossip believes of them: alive, suspect, dead, left."
     ),
     "nebula_client_connections": MetricInfo("gauge", (), "Open connections of clients."),
-    "nebula_lane_publishes_total": MetricInfo(
-        "counter", (), "Publishes that the kernel in C has answered without Python."
-    ),
+    "nebula_lane_publishes": MetricInfo("counter", (), "Publishes that the kernel in C has answered without Python."),
     "nebula_publishes_waiting": MetricInfo(
         "gauge",
         (),

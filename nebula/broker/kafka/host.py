@@ -202,7 +202,7 @@ class ServiceHost:
     def samples(self) -> Iterator[Sample]:
         """For metrics: connections, batches that wait, and how long each kind of request took."""
         yield "nebula_client_connections", (), len(self.server.connections)
-        yield "nebula_lane_publishes_total", (), self.server.sockets.by_lanes
+        yield "nebula_lane_publishes", (), self.server.sockets.by_lanes
         yield "nebula_publishes_waiting", (), self.backlog.waiting
         for api, timing in sorted(self.server.timings.items()):
             yield "nebula_request_seconds", (CALLS[api].name,), timing

@@ -75,6 +75,8 @@ ROWS = (WELL, PanelRow("Publish and read", (
     ), "Until a majority of the replicas has the records on disk."),
     Panel("Bytes published", "Bps", ((_rate("nebula_produce_bytes_total", "topic", TOPIC), "{{topic}}"),), "As stored, compressed."),
     Panel("Bytes read", "Bps", ((_rate("nebula_fetch_bytes_total", "topic", TOPIC), "{{topic}}"),), "As sent, compressed."),
+    Panel("Publishes that the kernel answers", "short", ((_rate("nebula_lane_publishes_total", "instance"), "{{instance}}"),),
+          "The others cost more processor time."),
     Panel("Publishes that wait for room", "short", ((f"nebula_publishes_waiting{{{NODE}}}", "{{instance}}"),),
           "Producers are slowed down, because their partitions take no more at the moment."),
 )), PanelRow("Consumer groups", (
