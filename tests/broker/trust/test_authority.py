@@ -57,6 +57,12 @@ class AuthorityTests(SynchronousTestCase):
                 continue
         self.assertEqual(ends[0].version(), "TLSv1.3")
 
+    def test_a_wrong_clock(self) -> None:
+        """Broken: a node whose clock is wrong by days shows a certificate that the others refuse, and never learns their time."""
+        for days in (-29, 29):
+            shown = NodeTrust("n1", (ONE,), lambda days=days: NOW + timedelta(days=days)).certificate
+            self.assertTrue(shown.not_valid_before_utc < NOW < shown.not_valid_after_utc - RENEWED_AFTER, days)
+
     def test_renewal(self) -> None:
         """Broken: a node that runs for 90 days is refused by all others, or one whose clock was set back is."""
         clock = [NOW]
