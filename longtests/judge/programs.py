@@ -13,10 +13,8 @@ from functools import cache
 from random import Random
 from typing import Any, NamedTuple
 
-from longtests.judge import clients, groups, queues, records, topics
+from longtests.judge import clients, groups, queues, records  # noqa: F401  # importing them fills STEPS
 from longtests.judge.stage import STEPS
-
-__all__ = ["clients", "groups", "queues", "records", "topics"]  # importing them fills STEPS
 
 
 class Step(NamedTuple):

@@ -13,7 +13,8 @@ from longtests.judge.programs import Program, Step
 class Finding(NamedTuple):
     """One value that two plays saw differently."""
 
-    before: Program
+    before: list[tuple[Step, Any]]
+    """The steps before it, with what they saw with Kafka."""
     step: Step
     path: str
     """Where it is in what the step saw."""
@@ -25,6 +26,9 @@ class Finding(NamedTuple):
     @property
     def at(self) -> int:
         return len(self.before)
+
+    def earlier(self, *names: str) -> Program:
+        return [step for step, _ in self.before if step.name in names]
 
     @property
     def kind(self) -> str:
@@ -99,20 +103,66 @@ def _start_as_written(f: Finding) -> bool:
     if f.step.name != "describe_queue":
         return False
     if f.path.endswith(".lag"):
-        return f.kafka == -1 or (f.kafka > f.nebula and any(each.name == "delete_records" for each in f.before))
+        return f.kafka == -1 or (f.kafka > f.nebula and bool(f.earlier("delete_records")))
     return f.path.endswith(".start_offset") and f.kafka < f.nebula
 
 
-def _own_assignor(f: Finding) -> bool:
-    """A static member has come back with another assignor, and has replaced itself."""
-    return (
-        f.step.name == "join" and f.kafka == "INCONSISTENT_GROUP_PROTOCOL" and "FENCED_INSTANCE_ID" in str(f.whole[1])
+def _static_and_changed(f: Finding) -> bool:
+    """A static member of a classic group has replaced itself, and has another assignor or other topics than before."""
+    if f.step.name != "join" or f.step.get("kind") != "classic" or "FENCED_INSTANCE_ID" not in str(f.whole[1]):
+        return False
+    other = any(
+        each.get("who") == f.step.get("who") and each.get("topics") != f.step.get("topics")
+        for each in f.earlier("join")
     )
+    return f.kafka == "INCONSISTENT_GROUP_PROTOCOL" or (other and f.path in (".read", ".each"))
+
+
+def _never_had_anything(f: Finding) -> bool:
+    """Kafka has a group that was only named by commits that came to nothing."""
+    vain = any(each.get("inside") or each.get("note") == 4097 for each in f.earlier("commit"))
+    missed = (
+        "GROUP_ID_NOT_FOUND" in (f.kafka, f.nebula)
+        or (f.step.name == "list_groups" and f.path == ".groups")
+        or f.nebula == "Dead"
+    )
+    return vain and missed and not f.earlier("join")
+
+
+def _first_sequence(f: Finding) -> bool:
+    """A producer's first batch in a partition does not begin at 0."""
+    if (
+        f.step.name != "publish"
+        or f.step.get("slip") != "gap"
+        or {f.kafka, f.nebula} != {None, "OUT_OF_ORDER_SEQUENCE_NUMBER"}
+    ):
+        return False
+    place = [f.step.get(name) for name in ("topic", "partition")]
+    return not any(
+        each.name == "publish" and each.get("who")[:1] == f.step.get("who")[0] and "offset" in seen
+        and [each.get(name) for name in ("topic", "partition")] == place
+        for each, seen in f.before
+    )  # fmt: skip
+
+
+def _fenced_asked_again(f: Finding) -> bool:
+    """A fenced producer has asked for its next epoch, and with that Kafka has aborted its successor's transaction."""
+    return any(each.name == "init" and each.get("again") and "PRODUCER_FENCED" in str(seen) for each, seen in f.before)
+
+
+def _queue_as_it_was(f: Finding) -> bool:
+    """Kafka's leader goes on with records that were deleted, or with a group that was."""
+    gone = any(
+        each.name in ("delete_group", "delete_queue_offsets") and each.get("group") == "q" and "error" not in str(seen)
+        for each, seen in f.before
+    )
+    late = f.earlier("delete_records") and f.whole == (["INVALID_RECORD_STATE"], [])
+    return f.step.name in ("take", "answer") and bool(late or (gone and f.earlier("take")))
 
 
 def _holds_offsets(f: Finding) -> bool:
     """A group is to be deleted that has offsets of a transaction."""
-    inside = any(each.name == "commit" and each.get("inside") for each in f.before)
+    inside = any(each.get("inside") for each in f.earlier("commit"))
     return (
         f.step.name == "delete_group"
         and f.nebula == "NON_EMPTY_GROUP"
@@ -140,11 +190,7 @@ def _other_portion(f: Finding) -> bool:
         return False
     fewer = min(f.kafka, f.nebula, key=len)
     enough = not f.step.get("strict") and len(fewer) >= f.step.get("most")
-    ends = (
-        fewer is f.kafka
-        and f.step.get("most") < 500
-        and any(each.name in ("end", "init", "client_transact") for each in f.before)
-    )
+    ends = fewer is f.kafka and f.step.get("most") < 500 and bool(f.earlier("end", "init", "client_transact"))
     careful = fewer is f.nebula and any(deliveries > 1 for _, deliveries in f.kafka)
     return bool(fewer) and f.kafka[: len(fewer)] == f.nebula[: len(fewer)] and (enough or ends or careful)
 
@@ -153,14 +199,20 @@ EXCUSES = (
     Excuse("configs", _other_bounds, parts=True),
     Excuse("features", _feature_stays),
     Excuse("groups", _holds_offsets, parts=True),
-    Excuse("groups", _own_assignor, parts=True),
-    Excuse("malformed requests", lambda f: f.kafka == "UNKNOWN_SERVER_ERROR" and (f.nebula or "error" in str(f.whole[1]))),
+    Excuse("groups", _static_and_changed, parts=True),
+    Excuse("groups", _never_had_anything, parts=True),
+    Excuse("malformed requests", lambda f: f.kafka == "UNKNOWN_SERVER_ERROR" and (f.nebula or "error" in str(f.whole[1])), parts=True),
     Excuse("malformed requests", _two_mistakes),
+    Excuse("malformed requests", lambda f: "UNKNOWN_SERVER_ERROR" in str(f.whole[0]) and f.step.name in ("take", "answer"), parts=True),
+    Excuse("producers", _first_sequence, parts=True),
+    Excuse("producers", _fenced_asked_again, parts=True),
+    Excuse("queues", _queue_as_it_was, parts=True),
     Excuse("queues", _other_portion, parts=True),
     Excuse("queues", _start_as_written),
     Excuse("times", lambda f: f.step.name == "find_offset" and f.path and f.whole[0].get("is an end")),
     Excuse("times", lambda f: f.step.get("longer") not in (None, -1) and f.nebula == []),
     Excuse("times", lambda f: f.path.endswith(".stamped") and f.step.get("slip") and f.kafka),
+    Excuse("waiting", lambda f: f.path.endswith(".group_state") and (f.kafka, f.nebula) == ("Assigning", "Reconciling")),
     Excuse("zstd", lambda f: f.step.name == "read" and f.step.get("v") < 10 and "UNSUPPORTED_COMPRESSION_TYPE" in (f.kafka, f.nebula)),
 )  # fmt: skip
 
@@ -171,7 +223,7 @@ def first_difference(
     """The first that no row explains. `excused` counts the others, by their rows."""
     for at, (step, theirs, ours) in enumerate(zip(program, kafka, nebula, strict=False)):
         for unequal in _unequal(theirs, ours):
-            finding = Finding(program[:at], step, *unequal, (theirs, ours))
+            finding = Finding(list(zip(program[:at], kafka, strict=False)), step, *unequal, (theirs, ours))
             excuse = next((each for each in EXCUSES if each.covers(finding)), None)
             if excuse is None:
                 return finding

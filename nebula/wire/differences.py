@@ -97,7 +97,7 @@ DIFFERENCES = (
     ),
     Difference(
         "queues", "ShareFetch DescribeShareGroupOffsets",
-        "the start is told as last written", "as it is; answers are cut at other records",
+        "learn late that records or the group are gone, and tell an old start", "at once; answers are cut at other records",
         "only records count, and a last try goes alone",
     ),
     Difference(
@@ -106,8 +106,15 @@ DIFFERENCES = (
     ),
     Difference(
         "groups", "DeleteGroups JoinGroup",
-        "can be deleted inside a transaction; a static member must keep an assignor", "cannot; it need only agree with the others",
-        "the group would come back; its old self is gone",
+        "can be deleted inside a transaction; stay when empty; a static member comes back as it was",
+        "cannot; go if they never had anything; with its new topics and assignor",
+        "nothing stale comes back",
+    ),
+    Difference(
+        "producers", "Produce InitProducerId",
+        "a first sequence must be 0 in a transaction only; a fenced producer can abort its successor",
+        "it may be any, but not behind a refused batch; it cannot",
+        "a forgotten producer goes on, in order",
     ),
     Difference(
         "zstd", "Fetch", "kept from old clients by the topic's config", "by the batch", "they cannot read it",
