@@ -18,6 +18,8 @@ from longtests.upgrades import surface
 from longtests.upgrades.releases import RELEASES, ROOT, Release
 
 PROMISED = RELEASES[1:]
+ONE_PARTITION = Block("console", "$ nebula topic create readings -p 1")
+"""One program publishes without keys, which chooses a partition at random in every release, and then waits for a record in the first."""
 CHANGED = {
     "*Client(brokers): default": "None stands for the same address",
     "*.Subscription.c*(timeout): default": "None is the client's timeout, 30 s by default; leaving takes 6 s at most in any case",
@@ -114,6 +116,7 @@ class SurfaceTests(SynchronousTestCase):
             ]
             try:
                 terminal.play(Block("sh", "nebula dev"))
+                terminal.play(ONE_PARTITION)
                 for block in dict.fromkeys(programs):
                     terminal.play(block)
             finally:
