@@ -54,7 +54,7 @@ def raw_rows(
                 plain = bytearray()
     except InvalidBatch as damaged:
         raise CorruptRecords(f"the batch at offset {max(first, behind)} of {place}: {damaged}") from damaged
-    if at:
+    if behind >= 0:
         yield _of_plain(plain, place, first, end), behind
 
 
