@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Iterator
 from dataclasses import astuple, dataclass, replace
 from typing import Any
 
@@ -28,11 +29,12 @@ from nebula.cluster.configs import BadConfig, restored, validated
 from nebula.cluster.group_configs import GROUPS
 from nebula.cluster.json_forms import from_json
 from nebula.cluster.results import Result, refused
-from nebula.cluster.topics import BadTopicName, PartitionPlacement, Topic, TopicManager, validate_name
+from nebula.cluster.topics import BadTopicName, PartitionPlacement, Topic, TopicManager, topic_row, validate_name
 from nebula.levels import FIRST, FOURTH, NEWEST, SECOND, THIRD, Level
 from nebula.model import DecodeError, GroupID, NodeName, Voter
 from nebula.ports import Ports
 
+TOPICS_A_PART = 1000
 SNAPSHOT_VERSIONS = range(1, 3)
 """Version 2 names the finalized level, which is the third at least. Releases that do not know it refuse the snapshot."""
 MAX_ID_BLOCK = 1_000_000
@@ -65,6 +67,10 @@ class NodeInfo:
     @property
     def raft_address(self) -> tuple[str, int]:
         return self.raft or (self.host, Ports.of(self.port).raft)
+
+
+def _json(value: Any) -> bytes:
+    return json.dumps(value, sort_keys=True, separators=(",", ":")).encode()
 
 
 def _node_row(info: NodeInfo) -> list[Any]:
@@ -321,13 +327,19 @@ class ClusterState:
 
     def encode(self) -> bytes:
         """The state as a snapshot. Equal states have equal bytes."""
+        return b"".join(self.encoded_parts())
+
+    def encoded_parts(self) -> Iterator[bytes]:
+        """The snapshot in parts, each of which takes some milliseconds. It has the state as it was when the first was taken."""
+        topics = [topic for _name, topic in sorted(self.topics.topics.items())]
+        many = len(topics) > TOPICS_A_PART and self.level > FIRST
         state = {
             "version": SNAPSHOT_VERSIONS[self.level >= THIRD],
             "level": self.level,
             "cluster_id": self.cluster_id,
             "nodes": [_node_row(info) for _name, info in sorted(self.nodes.items())],
             "former": self.former,
-            "topics": self.topics.to_json(),
+            "topics": [] if many else list(map(topic_row, topics)),
             "cluster_configs": self.cluster_configs,
             "broker_configs": self.broker_configs,
             "access": self.access.to_json(),
@@ -339,7 +351,15 @@ class ClusterState:
             state["group_configs"] = self.group_configs
         if self.level == FIRST:
             state = in_first_form(state)
-        return json.dumps(state, sort_keys=True, separators=(",", ":")).encode()
+        if not many:
+            yield _json(state)
+            return
+        before, key, behind = _json(state).rpartition(b'"topics":[')  # only the version follows it
+        yield before + key
+        for first in range(0, len(topics), TOPICS_A_PART):
+            rows = _json(list(map(topic_row, topics[first : first + TOPICS_A_PART])))[1:-1]
+            yield b"," + rows if first else rows
+        yield behind
 
     @classmethod
     def decode(cls, encoded: bytes) -> ClusterState:

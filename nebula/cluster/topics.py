@@ -155,20 +155,18 @@ class TopicManager:
         topic = self.topics[name]
         self.add(replace(topic, partitions=(*topic.partitions[:index], info, *topic.partitions[index + 1 :])))
 
-    def to_json(self) -> list[Any]:
-        """All topics in order of their names, for the snapshot."""
-        return [
-            [t.name, t.topic_id, [_row(p) for p in t.partitions], dict(sorted(t.own.items()))]
-            for _name, t in sorted(self.topics.items())
-        ]
-
     @classmethod
     def from_json(cls, rows: Any) -> TopicManager:
-        """The topics from what `to_json` returned."""
+        """The topics from their rows in a snapshot."""
         return cls(
             Topic(name, topic_id, tuple(from_json(PartitionPlacement, row) for row in partitions), {}, restored(own))
             for name, topic_id, partitions, own in rows
         )
+
+
+def topic_row(topic: Topic) -> list[Any]:
+    """A topic as a snapshot has it."""
+    return [topic.name, topic.topic_id, list(map(_row, topic.partitions)), dict(sorted(topic.own.items()))]
 
 
 def _row(info: PartitionPlacement) -> list[Any]:

@@ -11,7 +11,8 @@ its leader's start is sent that record. What a crash leaves is either the old st
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from itertools import islice
 from typing import Any
 
 from twisted.internet.defer import Deferred, fail, succeed
@@ -49,6 +50,8 @@ SEGMENT_BYTES = 1 << 20
 SNAPSHOT_BYTES = 1 << 20
 """Applied since the last snapshot before the next: some thousand commands; the log is three segments at most, nearly.
 A snapshot that is larger than this is its own measure, so that writing them costs no more than writing the log."""
+PARTS_A_TURN = 2
+"""Parts of a snapshot that are encoded at a time. A small one has only one."""
 
 
 OLDER_NODES = refused(
@@ -86,6 +89,8 @@ class Controller:
         self._grown = 0
         """Bytes of the log that were applied since its start."""
         self._snapshot_size = 0
+        self._encoding: tuple[Position, int, Iterator[bytes], list[bytes]] | None = None
+        """A snapshot that is being made: its place, how much of `_grown` it covers, the parts to come, and those that are there."""
         self._forward = forward
         self._results: dict[Offset, Deferred[Result]] = {}
         self._asked: dict[Deferred[Any], NodeName] = {}
@@ -220,13 +225,22 @@ class Controller:
     # ── snapshots ───────────────────────────────────────────────────────────────────────────────────────────────────
 
     def compact(self, at_least: int = SNAPSHOT_BYTES) -> bool:
-        """For a quiet moment: make the state the log's start if the log has grown by enough. True if it was done."""
-        place = self.replica.applied
-        if self._grown < max(at_least, self._snapshot_size) or place.offset != self.applied:
+        """For a quiet moment: make the state the log's start if the log has grown by enough. True if it was done.
+
+        A state with thousands of topics takes several calls, between which commands are applied as ever.
+        """
+        if self._encoding is None:
+            place = self.replica.applied
+            if self._grown < max(at_least, self._snapshot_size) or place.offset != self.applied:
+                return False
+            self._encoding = place, self._grown, self.state.encoded_parts(), []
+        place, covered, parts, made = self._encoding
+        made += (new := list(islice(parts, PARTS_A_TURN)))
+        if len(new) == PARTS_A_TURN:
             return False
-        snapshot = self.state.encode()
+        snapshot, self._encoding = b"".join(made), None
         self.replica.begin_at(place, place.offset, b"", snapshot)
-        self._grown, self._snapshot_size = 0, len(snapshot)
+        self._grown, self._snapshot_size = self._grown - covered, len(snapshot)
         return True
 
     def installed(self, start: StartRecord) -> None:
@@ -237,6 +251,7 @@ class Controller:
 
     def _begin_with(self, start: StartRecord) -> None:
         self.state = ClusterState.decode(start.snapshot) if start.snapshot else ClusterState()
+        self._encoding = None
         self.applied, self._grown, self._snapshot_size = start.position.offset, 0, len(start.snapshot)
 
     # ── applying ────────────────────────────────────────────────────────────────────────────────────────────────────

@@ -15,6 +15,7 @@ from nebula.broker.control.controller import CONTROLLER_TOPIC, Controller, Contr
 from nebula.broker.disk.space import Room
 from nebula.broker.replicas.environment import CONTROLLER
 from nebula.broker.replicas.replica import Replica
+from nebula.cluster import state as cluster_state
 from nebula.cluster.access.users import DropCredential
 from nebula.cluster.commands import (
     AllocateProducerIds,
@@ -26,7 +27,7 @@ from nebula.cluster.commands import (
     SetConfigs,
 )
 from nebula.cluster.state import ClusterState
-from nebula.levels import FIRST, SECOND
+from nebula.levels import FIRST, NEWEST, SECOND
 from nebula.model import START, DecodeError, NotLeading, Position, Voter
 from nebula.records.batch import read_header
 from nebula.records.record import build_batch
@@ -158,6 +159,22 @@ class SnapshotTests(SynchronousTestCase):
             snapshots += node.controller.compact(2000)
         self.assertGreater(snapshots, 5)
         self.assertLess(node.log_bytes(), 10_000)
+
+    def test_many_topics_take_several_turns(self) -> None:
+        """Broken: a snapshot of 10,000 topics stops every node for a quarter of a second, or has half of what came meanwhile."""
+        disk = StoppableDisk()
+        node = Alone(disk)
+        node.do(
+            RegisterNode("n1", "disk-1", "h", 1, founded=NEWEST), *(create(f"topic-{number}") for number in range(9))
+        )
+        before, calls = node.state.encode(), 1
+        self.patch(cluster_state, "TOPICS_A_PART", 2)
+        while not node.controller.compact(1):
+            node.do(DeleteTopic(f"topic-{9 - calls}"), create(f"new-{calls}"))
+            calls += 1
+        self.assertEqual((calls, node.controller.replica.log.start_record().snapshot), (4, before))
+        disk.crash(random.Random(1))
+        self.assertEqual(Alone(disk).state.encode(), node.state.encode())
 
     def test_a_large_snapshot_is_not_written_again_and_again(self) -> None:
         """Broken: a cluster of many topics spends its time writing snapshots."""
