@@ -94,7 +94,7 @@ class NebulaNode(MultiService):
         self._begun = False
         self._threads: list[StoppableJobRunner] = []
         self.stalls = Stalls()
-        self.long_turns = LongTurns(reactor.callFromThread, self.clock.seconds)
+        self.long_turns = LongTurns(lambda call: reactor.callFromThread(call), self.clock.seconds)
         self.observer = Observer(
             settings.node, lambda name: self.peers.silence(name), lambda: self.health, lambda: self._samples
         )
