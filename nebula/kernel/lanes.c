@@ -22,10 +22,11 @@ enum {
     MOST_PEERS = 8, MOST_OWED = 256, MOST_PARTS = 256, SLOTS = 1024, BUCKETS = 27, MARKED_EVERY = 16 << 10,
     GATHERED = 8 << 10,       /* batches that are smaller on average are copied together; larger ones are sent and written where they came */
     NOTED_AFTER = 1 << 20,    /* bytes of a lane after which Python looks at the windows of its followers again */
-    TURN_BYTES = 2 << 20,     /* with so much nothing more is read in a turn */
+    TURN_BYTES = 2 << 20,     /* with so much no more clients are read in a turn */
     CLIENT_FRAME = 4 << 20, PEER_FRAME = 16 << 20,
     CLIENTS_HOLD = 128 << 20, /* in the buffers of all lent clients */
 };
+enum { NO_SPACE = 28, NO_QUOTA = 122 };                                        /* errno of Linux */
 enum { APPEND = 4, REPLY = 5, HEAD = 13, APPEND_HEAD = 56, REPLY_BODY = 24 };  /* nebula/raft/codec.py */
 enum { CLIENT, INLET, OUTLET };                                                /* a peer's connection is read, or written */
 enum { RETURNED, UNSENT, SEALED, FRAME };                                      /* what is left to Python */
@@ -102,8 +103,8 @@ struct Lanes {
     Lane *slot[SLOTS];
     Array streams, turn, moved, owing, sending, heard, files, gathered, sealed;
     int64_t most_files, most_bytes; double quick_s; int round_runs;  /* what may be synced here */
-    int wanted, due, failed, without_lane;                           /* Python is wanted; answers may be due; the errno of a sync */
-    size_t held, turn_bytes; double now;
+    int wanted, due, failed, without_lane;                           /* Python is wanted; answers may be due; the errno that has ended all */
+    size_t held, turn_bytes, turns; double now;
     Timings answered, synced;
     Request request;
 };
@@ -195,10 +196,11 @@ static void wrote(Lanes *all, Lane *lane, const Part *part) {
     all->wanted |= lane->bytes >= NOTED_AFTER;
 }
 
-/* Returns 1 if it is written. Otherwise the lane takes nothing more, and Python decides what the error means. */
+/* Returns 1 if it is written. On a full disk the lane takes nothing more; after any other error none does (durability rule 3). */
 static int write_parts(Lanes *all, Lane *lane, const Part *parts, size_t count) {
     if (!(lane->error = all->hands->write(all, lane->file, parts, count, lane->size))) return 1;
     lane->lent = 0, all->wanted = 1;
+    if (lane->error != NO_SPACE && lane->error != NO_QUOTA) all->failed = lane->error;
     return 0;
 }
 

@@ -137,15 +137,17 @@ static int receive(Lanes *all, Stream *stream) {
     return 1;
 }
 
-/* One turn. The events of others go to Python, and so does all of a stream but that it can be read. */
+/* One turn. The events of others go to Python, and so does all of a stream but that it can be read. epoll keeps its order, so each turn
+   begins elsewhere in it: clients that fill a turn must not keep the same ones waiting. Other nodes are always read. */
 static void take_events(Lanes *all, const Event *events, int count, PyObject *others) {
-    for (const Event *event = events; event < events + count && !is_stopped(all); event++) {
+    for (size_t i = 0, first = all->turns++; i < (size_t)count && !is_stopped(all); i++) {
+        const Event *event = events + (first + i) % (size_t)count;
         int number = (int)(uint32_t)event->data;
         uint32_t what = event->events;
         Stream *stream = stream_of(all, number);
         if (stream && stream->kind != OUTLET) {
             if (what & ~(uint32_t)(READABLE | WRITABLE)) give_back(all, stream);
-            else if (what & READABLE && all->turn_bytes < TURN_BYTES && !stream->returned) {
+            else if (what & READABLE && (stream->kind == INLET || all->turn_bytes < TURN_BYTES) && !stream->returned) {
                 if (receive(all, stream)) take_frames(all, stream);
                 else give_back(all, stream);
             }

@@ -142,6 +142,14 @@ class LaneTests(SynchronousTestCase):
 
     def test_a_failed_sync(self) -> None:
         """If this failed, a publish would be acknowledged after a sync that failed, or after the next one (durability rule 3)."""
+        self.fails("sync")
+
+    def test_a_failed_write(self) -> None:
+        """If this failed, the other lanes of a turn would go on acknowledging on a disk that has failed."""
+        self.fails("write")
+
+    def fails(self, call: str) -> None:
+        """Nothing is answered once this call of the hands has failed."""
         kernel, hands, rng = kernel_in_c(), Hands(), random.Random(1)
         lanes, request = kernel.new_lanes(), Producer(-1).request(rng, 7)
         grants = {
@@ -153,7 +161,7 @@ class LaneTests(SynchronousTestCase):
             )
         kernel.watch(lanes, 0, CLIENT, 0, 0, 0, 0, grants, request[12 : 16 + request[13]], b"")
         kernel.set_free(lanes, 0, True)
-        self.patch(hands, "sync", lambda _file: 5)
+        self.patch(hands, call, lambda *_: 5)
         *_, errno = kernel.play(lanes, *IN_PLACE, hands, iter([{0: request}] * 2))
         self.assertEqual((errno, kernel.publishes(lanes, 0), dict(hands.sent)), (5, 1, {}))
         self.assertRaises(ValueError, kernel.play, lanes, *IN_PLACE, Hands(), iter(()))

@@ -8,6 +8,7 @@ from contextlib import contextmanager
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import kernel
+from nebula.broker.network.peers import PeerProtocol
 from nebula.broker.replicas.lanes import Lanes
 from nebula.testing.storm.topics import OperatedTopic
 from tests.kernel.test_kernel import kernel_in_c
@@ -105,6 +106,17 @@ class LaneTests(SynchronousTestCase):
             for _ in range(40):
                 scene.publish(topic, 3)
             self.assertGreater(lanes_of(leader).answered, before + 20)
+
+    def test_links_that_the_kernel_cannot_use(self) -> None:
+        """If this failed, each publish would wait for a heartbeat where the kernel can read clients and cannot write to other nodes."""
+        self.patch(PeerProtocol, "wires", lambda _self: None)
+        with Scene() as scene:
+            topic = scene.create("t")
+            scene.publish(topic)
+            began = scene.clock.now
+            for _ in range(20):
+                scene.publish(topic)
+            self.assertLess(scene.clock.now - began, 0.5)
 
     def test_configs(self) -> None:
         """If this failed, topics as production has them would go the slow way, or what a page cache has would never be synced."""

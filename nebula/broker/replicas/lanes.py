@@ -234,7 +234,7 @@ class Lanes:
         )  # a loan ends with a heartbeat
         return True, lead.round, replica.log_start, admission.max_bytes, oldest, latest, admission.compacted
 
-    def _followers(self, replica: Replica, lead: Leader, fed: dict[int, Progress]) -> list[tuple[int, ...]]:
+    def _followers(self, replica: Replica, lead: Leader, fed: dict[int, Progress]) -> list[tuple[int, ...]] | None:
         """The others of a group that is led here. Those that were sent everything get into `fed`; Python feeds the rest."""
         raft, rows = replica.raft, list[tuple[int, ...]]()
         for voter, progress in lead.peers.items():
@@ -242,6 +242,10 @@ class Lanes:
             sender, outlet = self.number(voter), self._outlet(voter, True) if keeps_up else -1
             if outlet >= 0:
                 fed[sender] = progress
+            elif (
+                keeps_up and (connection := self._links.outlet(voter, True)) is not None and connection.wires() is None
+            ):
+                return None  # it would get its batches only with the next heartbeat
             rows.append((sender, outlet, voter in raft.voters, _offset(progress.match, raft.term), progress.round))
         return rows
 
