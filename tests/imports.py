@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import re
 from functools import cache
 from pathlib import Path
 
@@ -11,15 +12,16 @@ MODULES = {
     ".".join(path.relative_to(ROOT).with_suffix("").parts).removesuffix(".__init__"): path
     for path in sorted((ROOT / "nebula").rglob("*.py"))
 }
-SMALL = 120
-"""Lines below which a module is not worth a door of its own, unless several others go through it."""
+LARGEST, SMALL = 800, 120
+"""Lines of a module: the most, and below how many it is not worth a door of its own unless several others go through it."""
 
 
 def _named(node: ast.AST) -> set[str]:
     if not isinstance(node, ast.ImportFrom):
         return set()
     inner = (f"{node.module}.{each.name}" for each in node.names)
-    return {name if name in MODULES else node.module for name in inner} & MODULES.keys()
+    found = {name if name in MODULES else node.module for name in inner} & MODULES.keys()
+    return found - {"nebula"}  # it has the version, and offers the client
 
 
 @cache
@@ -45,15 +47,24 @@ def circles() -> set[frozenset[str]]:
     return set(filter(None, found))
 
 
+def lines(module: str) -> int:
+    return len(MODULES[module].read_text().splitlines())
+
+
 def lodgers() -> dict[str, str]:
-    """The small modules with one user in their own folder, and that user. One that is loaded only when needed saves time at a start."""
+    """The small modules that would fit into their only user, beside which they lie, and that user.
+
+    A module that is loaded only when it is needed saves time at a start: each command is one, which `cli/main.py` names.
+    """
     users: dict[str, list[str]] = {}
     for module in MODULES:
         for other in imported(module)[0]:
             users.setdefault(other, []).append(module)
+    commands = set(re.findall(r"nebula\.cli\.\w+", MODULES["nebula.cli.main"].read_text()))
     return {
         module: user
         for module, (user, *others) in users.items()
-        if not others and MODULES[module].parent == MODULES[user].parent and module in imported(user)[1]
-        and "__init__" not in (MODULES[module].stem, MODULES[user].stem) and len(MODULES[module].read_text().splitlines()) < SMALL
+        if not others and module in imported(user)[1] and module not in commands
+        and MODULES[module].parent == MODULES[user].parent and "__init__" not in (MODULES[module].stem, MODULES[user].stem)
+        and lines(module) < SMALL and lines(module) + lines(user) <= LARGEST
     }  # fmt: skip

@@ -14,6 +14,7 @@ from twisted.python.modules import getModule
 from twisted.trial.unittest import SynchronousTestCase
 
 from longtests.modules import LONG_FIRST, TOGETHER
+from tests.imports import LARGEST, circles, lodgers
 from tests.references import TABLES as LISTS
 from tests.references import unresolved
 
@@ -25,6 +26,11 @@ SUITES = ("tests", "longtests")
 EVERYTHING = ("nebula", *SUITES, "twisted", "examples", "benchmarks")
 OFFERED_TWICE = {"Client", "Records", "Entry", "Wanted"}
 """The clients for asyncio and for Twisted, what `consume` returns, and two released names: programs import them by these names."""
+CIRCLES = {
+    "raft": ("node", "leader", "follower", "election"),
+    "broker.replicas": ("replica", "appends", "members", "drain", "listener"),
+}
+"""Modules that import each other, if only for types: a Raft node and its roles, a replica and its parts. This list may only shrink."""
 ABSENT_TOOLS = ROOT / "longtests" / "tools.py"
 """The only module that may skip a test."""
 
@@ -76,7 +82,17 @@ class TidyTests(SynchronousTestCase):
     def test_files(self) -> None:
         """If this failed, a file would have grown past what one reads at a sitting."""
         sizes = {path: line_count(path) for path in sources("nebula")}
-        self.assertEqual([f"{path.relative_to(ROOT)}: {n}" for path, n in sizes.items() if n > 800], [])
+        self.assertEqual([f"{path.relative_to(ROOT)}: {n}" for path, n in sizes.items() if n > LARGEST], [])
+
+    def test_small_files(self) -> None:
+        """If this failed, a reader would open a door for what belongs into the only room that uses it."""
+        self.assertEqual(lodgers(), {})
+
+    def test_circles(self) -> None:
+        """If this failed, modules would need each other, so that none of them could be read first; or CIRCLES could be shorter."""
+        self.assertEqual(
+            circles(), {frozenset(f"nebula.{at}.{name}" for name in names) for at, names in CIRCLES.items()}
+        )
 
     def test_functions(self) -> None:
         """If this failed, a function would do more than one thing."""
