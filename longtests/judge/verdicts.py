@@ -95,6 +95,10 @@ def _two_mistakes(f: Finding) -> bool:
     certain = {"INVALID_REQUIRED_ACKS"} if f.step.get("acks") == 2 else set()
     if f.step.name in ("create", "configure"):
         certain = {"UNKNOWN_TOPIC_OR_PARTITION", "TOPIC_ALREADY_EXISTS"}
+    if f.step.name == "create" and f.step.get("partitions") in (0, -2):
+        certain.add("INVALID_PARTITIONS")
+    if f.step.name == "create" and f.step.get("replicas") in (0, 2):
+        certain.add("INVALID_REPLICATION_FACTOR")
     return bool(f.path.endswith(".error") and f.kafka and f.nebula and {f.kafka, f.nebula} & certain)
 
 
@@ -103,7 +107,7 @@ def _start_as_written(f: Finding) -> bool:
     if f.step.name != "describe_queue":
         return False
     if f.path.endswith(".lag"):
-        return f.kafka == -1 or (f.kafka > f.nebula and bool(f.earlier("delete_records")))
+        return f.kafka < 0 or (f.kafka > f.nebula and bool(f.earlier("delete_records")))
     return f.path.endswith(".start_offset") and f.kafka < f.nebula
 
 
@@ -148,6 +152,17 @@ def _first_sequence(f: Finding) -> bool:
 def _fenced_asked_again(f: Finding) -> bool:
     """A fenced producer has asked for its next epoch, and with that Kafka has aborted its successor's transaction."""
     return any(each.name == "init" and each.get("again") and "PRODUCER_FENCED" in str(seen) for each, seen in f.before)
+
+
+def _end_too_large(f: Finding) -> bool:
+    """Kafka has refused the end of a transaction for `max.message.bytes`, and so the transaction hangs there."""
+    small = any(_number(each.arguments.get("configs", {}).get("max.message.bytes")) < 100 for each, _ in f.before)
+    inside = any(each.name == "client_transact" or str(each.get("who"))[:1] in ("x", "y") for each, _ in f.before)
+    return (
+        small
+        and inside
+        and any(word in str(f.whole[0]) for word in ("no answer", "CONCURRENT_TRANSACTIONS", "Prepare"))
+    )
 
 
 def _queue_as_it_was(f: Finding) -> bool:
@@ -206,6 +221,7 @@ EXCUSES = (
     Excuse("malformed requests", lambda f: "UNKNOWN_SERVER_ERROR" in str(f.whole[0]) and f.step.name in ("take", "answer"), parts=True),
     Excuse("producers", _first_sequence, parts=True),
     Excuse("producers", _fenced_asked_again, parts=True),
+    Excuse("producers", _end_too_large, parts=True),
     Excuse("queues", _queue_as_it_was, parts=True),
     Excuse("queues", _other_portion, parts=True),
     Excuse("queues", _start_as_written),

@@ -111,10 +111,10 @@ DIFFERENCES = (
         "nothing stale comes back",
     ),
     Difference(
-        "producers", "Produce InitProducerId",
-        "a first sequence must be 0 in a transaction only; a fenced producer can abort its successor",
-        "it may be any, but not behind a refused batch; it cannot",
-        "a forgotten producer goes on, in order",
+        "producers", "Produce InitProducerId EndTxn",
+        "a transaction's first sequence must be 0; a fenced producer or a tiny `max.message.bytes` can stop a transaction",
+        "any first sequence, but not behind a refused batch; neither can",
+        "a producer that did nothing wrong goes on, in order",
     ),
     Difference(
         "zstd", "Fetch", "kept from old clients by the topic's config", "by the batch", "they cannot read it",
