@@ -13,6 +13,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from longtests.tools import need_root
 from nebula.testing.processes import ProcessCluster, eventually
 from nebula.testing.wireclient import WireClient
+from tests.schemas.asking import NodePort
 
 SMALL, LARGE = "size=56m", "size=200m"
 RECORD = 200_000
@@ -65,6 +66,21 @@ class NewTopicTests(SmallDisks):
         os.unlink(other)
         for partition in range(30):
             self.cluster.leader_of("t", partition)
+
+    def test_schema_on_a_full_disk(self) -> None:
+        """If this failed, a registration would never be answered, nor any behind it, or an id would be given twice."""
+        port, (disk,) = NodePort(self.cluster, "n1"), self.mounts
+        self.assertEqual(port.register("before", "int").json["id"], 1)
+        other = os.path.join(disk, "other")
+        with open(other, "wb", buffering=0) as file:
+            os.posix_fallocate(file.fileno(), 0, os.statvfs(disk).f_bavail * os.statvfs(disk).f_frsize)
+        large = {"type": "fixed", "name": "Large", "size": 1, "doc": "x" * 700_000}
+        refused = port.register("large", large)
+        self.assertEqual((refused.status, "full" in refused.json["message"]), (503, True), refused)
+        self.assertEqual([port.register("before", "int").json["id"], port("GET", "/subjects").json], [1, ["before"]])
+        os.unlink(other)
+        self.assertEqual(eventually("room", lambda: port.register("large", large).json.get("id")), 2)
+        self.assertEqual(port.register("after", "long").json["id"], 3)
 
 
 class FullDiskTests(SmallDisks):

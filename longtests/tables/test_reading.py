@@ -25,8 +25,10 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from longtests.tables.test_batches import written
 from nebula.client import NebulaClient, aio, table_reading
+from nebula.client.core.acls import Acl
 from nebula.errors import InvalidArgument, NoSuchTopic, OddRecord, TablesMissing
 from nebula.testing import Broker
+from nebula.testing.processes import ProcessCluster
 from tests.cli.running import SCRIPT, Ran, nebula
 
 ORDERS, BEGAN = 3000, 1_795_600_800_000
@@ -233,6 +235,23 @@ class ReadingTests(SynchronousTestCase):
         self.client.create_topic("deep", 1)
         self.register("deep-value", "AVRO", json.dumps(kind))
         self.assertEqual(self.client.table("deep").column_names[5:], [f"f{n}" for n in range(10)])
+
+    def test_schemas_that_are_hidden(self) -> None:
+        """If this failed, a user who may not read the schemas would get bytes, and no word of why."""
+        with ProcessCluster(1, password="the admin's password") as cluster:
+            admin = self.enterContext(NebulaClient(cluster.bootstrap, user="admin", password="the admin's password"))
+            admin.set_password("bob", "a password of bob's")
+            admin.add_acls([Acl("User:bob", "read", "topic", "paid")])
+            for topic in ("paid", "_schemas"):
+                admin.create_topic(topic, 1)
+            admin.publish("paid", None, b"\0\0\0\0\1\2")
+            with (
+                NebulaClient(cluster.bootstrap, user="bob", password="a password of bob's") as bob,
+                self.assertLogs("nebula.client") as logs,
+            ):
+                self.assertEqual(bob.table("paid").column_names[5:], ["_value"])
+            admin.close()
+        self.assertIn("nebula acl add bob read topic _schemas", "".join(logs.output))
 
     def test_frames(self) -> None:
         """If this failed, what the manual shows with pandas, polars and DuckDB would not work."""

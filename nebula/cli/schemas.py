@@ -25,7 +25,7 @@ from nebula.ports import Ports
 from nebula.schemas import RegistryRefusal, UndecodableValue
 from nebula.schemas.api import LEVELS, LONGEST_BODY
 from nebula.schemas.store import SCHEMAS_TOPIC
-from nebula.schemas.values import SchemaDecoder, framing, jsonable
+from nebula.schemas.values import UNSEEN, SchemaDecoder, framing, jsonable
 from nebula.text_files import UnclearText, lines_as_utf8
 
 if TYPE_CHECKING:
@@ -96,8 +96,11 @@ def _ask(urls: list[str], context: ssl.SSLContext | None, method: str, path: str
                 return json.load(answer)
         except HTTPError as refused:
             text = refused.read(1 << 16).decode("utf-8", "replace").strip()
-            with suppress(ValueError, KeyError, TypeError):
+            try:
                 text = json.loads(text)["message"]
+            except (ValueError, KeyError, TypeError):
+                if text.startswith("<"):
+                    text = f"{url} answers {refused.code} with a page, and is no registry. A node has one from Nebula 0.2.0 on."
             raise click.ClickException(f"{RegistryRefusal.code} {printable(text)}") from None
         except (OSError, ValueError, HTTPException) as error:
             troubles.append(f"{url}: {getattr(error, 'reason', error)}")
@@ -239,11 +242,14 @@ def decoded_records(client: NebulaClient, records: Iterable[Message]) -> Iterato
     from nebula.errors import ClientError
 
     told: set[str] = set()
+    user = login().get("user")
 
     def read(offset: int) -> Iterator[Message]:
         if SCHEMAS_TOPIC in client.topics(internal=True):
             with client.consume(SCHEMAS_TOPIC, 0, offset or "earliest", until_end=True) as schemas:
                 yield from schemas
+        else:
+            told.add("unseen")
 
     def decoded(record: Message, part: str) -> bytes | None:
         data: bytes | None = getattr(record, part)
@@ -252,6 +258,8 @@ def decoded_records(client: NebulaClient, records: Iterable[Message]) -> Iterato
             if framed is not None and decoder.schema(framed[0], f"{record.topic}-{part}") is not None:
                 value = decoder.decode(data, record.topic, part, record.headers)
                 return json.dumps(jsonable(value), ensure_ascii=False).encode("utf-8", "backslashreplace")
+            if framed is not None and part == "value" and "unseen" in told and user:
+                raise UndecodableValue(UNSEEN.format(user=user))
         except (UndecodableValue, RegistryRefusal, ClientError, RecursionError) as error:
             if type(error).__name__ not in told:
                 told.add(type(error).__name__)

@@ -64,7 +64,7 @@ class TableBatches:
                     sample.append(raw.slice(0, SAMPLED))
                     break
         if self._shape.may_name_schemas(sample):
-            self._shape.registered = await self._registry()
+            self._shape.registered = await self._registry(sample)
         await self._host.work(partial(self._shape.find, sample))
 
     async def _range(self, topic: str, since: Start, until: Start, partitions: Sequence[int] | None = None) -> Spans:
@@ -92,13 +92,16 @@ class TableBatches:
 
         return await self._host.run(ask, self._timeout)
 
-    async def _registry(self) -> Any:
+    async def _registry(self, sample: list[pa.RecordBatch]) -> Any:
         """What finds the cluster's schemas; None if it has none. The range is fixed, so none can be new."""
         from nebula.schemas.store import SCHEMAS_TOPIC
-        from nebula.schemas.values import SchemaDecoder
+        from nebula.schemas.values import UNSEEN, SchemaDecoder, framing
 
         core = self._host.core
         if SCHEMAS_TOPIC not in await self._host.run(lambda deadline: core.topics(deadline, True), self._timeout):
+            user = core.cluster.settings.user
+            if user and any(framing(value) for raw in sample for value in raw["value"].to_pylist()):
+                log.warning(f"{self._topic} is read without schemas: {UNSEEN.format(user=user)}")
             return None
         try:
             everything = self._raw(await self._range(SCHEMAS_TOPIC, "earliest", "latest"))

@@ -214,7 +214,10 @@ class RegistryCall:
         found = self._store.named(name, self._subject(self._asked("subject"))) if name is not None else []
         if not found:
             raise RegistryRefusal(40403, f"Schema {said} not found")
-        self._readable(found[0].subject, *found)
+        try:
+            self._readable(found[0].subject, *found)
+        except RegistryRefusal:  # counting through the ids must not list the topics that are hidden
+            raise RegistryRefusal(40301, f"Schema {said} needs the right to describe a topic that has it") from None
         return found
 
     def _shown(self, versions: Iterable[SchemaVersion]) -> list[SchemaVersion]:

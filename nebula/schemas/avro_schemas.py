@@ -11,7 +11,7 @@ from typing import Any
 import fastavro
 from avro.compatibility import ReaderWriterCompatibilityChecker
 from avro.name import Names
-from avro.schema import make_avsc_object
+from avro.schema import RecordSchema, make_avsc_object
 
 from nebula.schemas import compact_json, read_json
 
@@ -24,6 +24,14 @@ SENTENCES = {
     "missing_enum_symbols": "The reader's enum lacks symbols, and has no default",
     "name_mismatch": "A type has another name, and no alias",
 }
+
+
+class IndexedRecord(RecordSchema):
+    """The library makes this dict anew for each field that it compares, which takes seconds for a few thousand."""
+
+    @cached_property
+    def fields_dict(self) -> dict[str, Any]:
+        return {each.name: each for each in self.fields}
 
 
 class AvroSchema:
@@ -42,6 +50,8 @@ class AvroSchema:
             aliases: Any = named.props.get("aliases") or ()
             space = named.fullname.rpartition(".")[0]
             named.set_prop("aliases", [each if "." in each or not space else f"{space}.{each}" for each in aliases])
+            if type(named) is RecordSchema:
+                named.__class__ = IndexedRecord
 
     def canonical(self, normalize: bool) -> str:
         return compact_json(_spelt(self._json, "", normalize))

@@ -14,8 +14,10 @@ from typing import Any
 from uuid import UUID
 
 from nebula.schemas import ParsedSchema, UndecodableValue, parsed
-from nebula.schemas.store import SchemaStore
+from nebula.schemas.store import SCHEMAS_TOPIC, SchemaStore
 
+UNSEEN = f"no topic {SCHEMAS_TOPIC} is to be seen. If there is one, ask for: nebula acl add {{user}} read topic {SCHEMAS_TOPIC}"
+"""Why a user's value that seems to name a schema is not decoded. A cluster does not say whether it has a topic that it hides."""
 MOST_ASKED = 1000
 """Ids for which the topic is read. Values of other kinds may begin with a 0 too, and each seems to name another."""
 

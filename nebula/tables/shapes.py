@@ -510,7 +510,8 @@ class DeclaredKinds:
         said = self._named.get(said, {"type": said}) if isinstance(said, str) else said
         kind, name = said["type"], ""
         if kind in ("record", "error", "enum", "fixed"):
-            name = ".".join(filter(None, ("." not in said["name"] and said.get("namespace"), said["name"])))
+            space = "." not in said["name"] and said.get("namespace")
+            name = f"{space}.{said['name']}" if space else said["name"]
             self._named[name] = said
         if self._beyond(name, within):
             return TEXT

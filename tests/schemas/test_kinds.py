@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import sys
+import time
 from datetime import UTC, datetime
 from types import SimpleNamespace
 from typing import Any
@@ -149,6 +150,14 @@ class KindTests(SynchronousTestCase):
                 found = schema(kind, read).cannot_read(schema(kind, written))
                 self.assertEqual(" ".join(name for name, _text in found), why, (written, read))
                 self.assertEqual(schema(kind, read).cannot_read(schema(kind, read)), [])
+
+    def test_wide_record(self) -> None:
+        """If this failed, a record with thousands of fields could be registered, and never get a second version."""
+        fields, began = [ID | {"name": f"f{n}"} for n in range(8000)], time.process_time()
+        old, new = schema("AVRO", record(*fields)), schema("AVRO", record(*fields, ID | {"default": 0}))
+        parsing = time.process_time() - began
+        self.assertEqual(new.cannot_read(old), [])
+        self.assertLess(time.process_time() - began, 5 * parsing)
 
     @settings(max_examples=100, deadline=None, derandomize=True, database=None)
     @given(JSON_SCHEMAS, JSON_SCHEMAS, st.lists(VALUES, min_size=5, max_size=8))

@@ -5,12 +5,14 @@ from __future__ import annotations
 import base64
 import contextlib
 import json
+import os
 import ssl
 from concurrent.futures import ThreadPoolExecutor
 from http.client import IncompleteRead
 from itertools import islice
 from pathlib import Path
 from typing import Any
+from unittest import mock
 from urllib.request import urlopen
 
 from twisted.trial.unittest import SynchronousTestCase
@@ -113,6 +115,7 @@ class RegistryTests(ThreeNodes):
         self.assertIn(subject, run("list").out)
         self.assertEqual(run("delete", subject).code, 0)
         self.assertNotIn(subject, run("list").out)
+        self.assertIn("is no registry", nebula("schema", "list", "--registry", f"{self.n1.url}/other").err)
 
 
 class RecordTests(ThreeNodes):
@@ -295,6 +298,15 @@ class LoginTests(SynchronousTestCase):
                         bob("GET", f"/topics/{topic}/records"),
                     ]
                     self.assertEqual([each.status for each in asked], [status] * 3)
+                hidden = bob("GET", f"/schemas/ids/{admin.register('other-value', 'long').json['id']}")
+                self.assertEqual((hidden.status, b"other" in hidden.body), (403, False))
+                client.publish("mine", None, framed(1, b"\2"))
+                Path(password := self.mktemp()).write_text("a password of bob's")
+                with mock.patch.dict(
+                    os.environ, NEBULA_USER="bob", NEBULA_PASSWORD_FILE=password, NEBULA_CA=cluster.trusted
+                ):
+                    told = nebula("topic", "consume", "mine", "-e", "-b", cluster.bootstrap).err
+                self.assertIn("nebula acl add bob read topic _schemas", told)
                 client.alter_quota({"user": "bob"}, {"producer_byte_rate": 1000})
                 eventually(
                     "bob's quota is used up", lambda: bob("POST", "/topics/mine/records", bytes(20_000)).status == 429

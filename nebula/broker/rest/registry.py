@@ -21,7 +21,7 @@ from hashlib import sha256
 from tempfile import TemporaryDirectory
 from typing import Any, NamedTuple
 
-from twisted.internet.defer import CancelledError, Deferred, DeferredLock
+from twisted.internet.defer import CancelledError, Deferred, DeferredLock, TimeoutError
 
 from nebula.broker.control.creation import TopicCreation
 from nebula.broker.control.links import Links
@@ -29,7 +29,7 @@ from nebula.broker.control.view import ClusterView
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.rights import Authorizer
 from nebula.broker.kafka.schema_topic import AGAIN_S, SchemaTopic
-from nebula.broker.process.clock import DatedClock, Timer, pause
+from nebula.broker.process.clock import DatedClock, Timer, pause, within
 from nebula.broker.replicas.environment import ServeCall
 from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
 from nebula.cluster.configs import effective
@@ -49,6 +49,7 @@ MOST_REMEMBERED = 16 << 20
 """Bytes of the worker's answers that are kept: each producer that starts sends its schemas again."""
 SHUNNED_S = 60.0
 NO_LEADER = f"The topic {SCHEMAS_TOPIC} has no leader right now, or it cannot take a change"
+NOT_ON_DISK = "but no majority has it on disk yet; a disk may be full"
 Aside = Callable[[Callable[[], Any]], Awaitable[Any]]
 """Calls a function on another thread."""
 
@@ -289,7 +290,7 @@ class SchemaRegistry:
                     return {"answer": answer}
                 replica = schemas.led_here()
                 if (schemas.store, replica.end.offset) != (store, offset):
-                    raise NotLeading("something else is being written")
+                    raise NotLeading(f"something else was written, {NOT_ON_DISK}")
                 batch = memoryview(build_batch((key, value, (), self._clock.wall_ms()) for key, value in call.records))
                 written = replica.append(batch, replica.admit(self._configs()).check(batch))
             except RegistryRefusal as refused:
@@ -298,7 +299,10 @@ class SchemaRegistry:
                 return {"number": 42209, "text": f"The schema is too large for the topic {SCHEMAS_TOPIC}: {refused}"}
             except NebulaError as error:
                 return {"again": str(error)}
-            await written
+            try:  # on a full disk a write waits for room, and all changes would wait behind it
+                await within(self._clock, CHANGE_S, written)
+            except TimeoutError:
+                raise NotLeading(f"the change may be stored later, {NOT_ON_DISK}") from None
         finally:
             self._deciding.release()
         self._rights.audit.changed(caller, f"{method} in the schema registry", ["/".join(path)])
