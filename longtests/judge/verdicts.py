@@ -87,12 +87,16 @@ def _other_bounds(f: Finding) -> bool:
     if f.step.name == "set_quota":  # half a byte a second; or a quota that does not exist is removed
         return f.step.get("value") == 0.5 if f.nebula is None else f.step.get("value") is None and f.kafka is None
     configs = f.step.arguments.get("configs", {})
+    if f.step.get("how") == "append" and "" in configs.values():
+        return f.nebula is None
     return any(OTHER_BOUNDS[name](value) for name, value in configs.items() if name in OTHER_BOUNDS)
 
 
 def _two_mistakes(f: Finding) -> bool:
     """Both refuse, and one of them for a mistake that the request has for certain."""
     certain = {"INVALID_REQUIRED_ACKS"} if f.step.get("acks") == 2 else set()
+    if f.step.get("codec") == 4 and f.step.get("v") < 7:
+        certain.add("UNSUPPORTED_COMPRESSION_TYPE")
     if f.step.name in ("create", "configure"):
         certain = {"UNKNOWN_TOPIC_OR_PARTITION", "TOPIC_ALREADY_EXISTS"}
     if f.step.name == "create" and f.step.get("partitions") in (0, -2):
@@ -112,25 +116,23 @@ def _start_as_written(f: Finding) -> bool:
 
 
 def _static_and_changed(f: Finding) -> bool:
-    """A static member of a classic group has replaced itself, and has another assignor or other topics than before."""
+    """A static member has replaced itself, as a classic one, and has another assignor, protocol or other topics than before."""
     if f.step.name != "join" or f.step.get("kind") != "classic" or "FENCED_INSTANCE_ID" not in str(f.whole[1]):
         return False
-    other = any(
-        each.get("who") == f.step.get("who") and each.get("topics") != f.step.get("topics")
-        for each in f.earlier("join")
-    )
+    was = [each for each in f.earlier("join") if each.get("who") == f.step.get("who")]
+    if f.kafka in ("ILLEGAL_GENERATION", "GROUP_ID_NOT_FOUND"):
+        return any(each.get("kind") == "consumer" for each in was)
+    other = any(each.get("topics") != f.step.get("topics") for each in was)
     return f.kafka == "INCONSISTENT_GROUP_PROTOCOL" or (other and f.path in (".read", ".each"))
 
 
-def _never_had_anything(f: Finding) -> bool:
-    """Kafka has a group that was only named by commits that came to nothing."""
-    vain = any(each.get("inside") or each.get("note") == 4097 for each in f.earlier("commit"))
-    missed = (
-        "GROUP_ID_NOT_FOUND" in (f.kafka, f.nebula)
-        or (f.step.name == "list_groups" and f.path == ".groups")
-        or f.nebula == "Dead"
-    )
-    return vain and missed and not f.earlier("join")
+def _holds_nothing(f: Finding) -> bool:
+    """Kafka has a group that never had a member, and whose commits came to nothing."""
+    undone = f.earlier("delete", "delete_offsets")
+    vain = any(undone or each.get("inside") or each.get("note") == 4097 for each in f.earlier("commit"))
+    listed = f.step.name == "list_groups" and f.path == ".groups"
+    missed = listed or "GROUP_ID_NOT_FOUND" in (f.kafka, f.nebula) or f.nebula == "Dead"
+    return vain and missed and not any(each.name == "join" and "rests" in seen for each, seen in f.before)
 
 
 def _first_sequence(f: Finding) -> bool:
@@ -215,16 +217,16 @@ EXCUSES = (
     Excuse("features", _feature_stays),
     Excuse("groups", _holds_offsets, parts=True),
     Excuse("groups", _static_and_changed, parts=True),
-    Excuse("groups", _never_had_anything, parts=True),
+    Excuse("groups", _holds_nothing, parts=True),
     Excuse("malformed requests", lambda f: f.kafka == "UNKNOWN_SERVER_ERROR" and (f.nebula or "error" in str(f.whole[1])), parts=True),
     Excuse("malformed requests", _two_mistakes),
     Excuse("malformed requests", lambda f: "UNKNOWN_SERVER_ERROR" in str(f.whole[0]) and f.step.name in ("take", "answer"), parts=True),
     Excuse("producers", _first_sequence, parts=True),
     Excuse("producers", _fenced_asked_again, parts=True),
     Excuse("producers", _end_too_large, parts=True),
-    Excuse("queues", _queue_as_it_was, parts=True),
+    Excuse("a queue's state", _queue_as_it_was, parts=True),
     Excuse("queues", _other_portion, parts=True),
-    Excuse("queues", _start_as_written),
+    Excuse("a queue's state", _start_as_written),
     Excuse("times", lambda f: f.step.name == "find_offset" and f.path and f.whole[0].get("is an end")),
     Excuse("times", lambda f: f.step.get("longer") not in (None, -1) and f.nebula == []),
     Excuse("times", lambda f: f.path.endswith(".stamped") and f.step.get("slip") and f.kafka),

@@ -35,7 +35,7 @@ DIFFERENCES = (
     Difference(
         "replication", "Fetch ElectLeaders DescribeQuorum AlterPartitionReassignments",
         "followers fetch; elections may be unclean",
-        "never unclean, and told only where held; each partition has a quorum; a few move at a time",
+        "never unclean; each partition has a quorum; a few move at a time",
         "each partition is a Raft group",
     ),
     Difference(
@@ -96,24 +96,24 @@ DIFFERENCES = (
         "often UNKNOWN_SERVER_ERROR, or no answer", "the error names the mistake, or one of two", "the client can mend it",
     ),
     Difference(
-        "queues", "ShareFetch DescribeShareGroupOffsets",
-        "learn late that records or the group are gone, and tell an old start", "at once; answers are cut at other records",
-        "only records count, and a last try goes alone",
+        "a queue's state", "ShareFetch ShareAcknowledge DescribeShareGroupOffsets",
+        "lags behind deletions and answers; counts ends of transactions", "is current, and counts records only", "a lag of 0 means done",
     ),
     Difference(
         "times", "Produce ListOffsets ListTransactions",
-        "also of a transaction's end, a repeated batch, an idle id", "only of records and open transactions", "the others mislead",
+        "also a transaction's end, a repeated batch and an idle transactional id have one", "only records and open transactions",
+        "the others mislead",
     ),
     Difference(
         "groups", "DeleteGroups JoinGroup",
-        "can be deleted inside a transaction; stay when empty; a static member comes back as it was",
-        "cannot; go if they never had anything; with its new topics and assignor",
+        "can be deleted inside a transaction; stay without members and offsets; a static member keeps its old subscription",
+        "the deletion is refused; one that never had a member goes; the new subscription counts",
         "nothing stale comes back",
     ),
     Difference(
         "producers", "Produce InitProducerId EndTxn",
         "a transaction's first sequence must be 0; a fenced producer or a tiny `max.message.bytes` can stop a transaction",
-        "any first sequence, but not behind a refused batch; neither can",
+        "any first sequence, unless a refused batch is before it; neither stops one",
         "a producer that did nothing wrong goes on, in order",
     ),
     Difference(

@@ -17,6 +17,10 @@ class TableTests(SynchronousTestCase):
         """If this failed, a row would name a call that does not exist, and the protocol's page would lack its remark."""
         self.assertEqual({call for row in DIFFERENCES for call in row.calls.split()} - set(wire.NUMBERS), set())
 
+    def test_names(self) -> None:
+        """If this failed, a remark or an excuse of the judge would name two rows."""
+        self.assertEqual(len({row.name for row in DIFFERENCES}), len(DIFFERENCES))
+
     def test_page(self) -> None:
         """If this failed, the manual would tell of other differences than the judge lets pass. `make reference` writes it."""
         page = PAGE.read_text()
