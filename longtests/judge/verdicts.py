@@ -167,6 +167,14 @@ def _end_too_large(f: Finding) -> bool:
     )
 
 
+def _newest_is_deleted(f: Finding) -> bool:
+    """Kafka names a record before the log's start as the one with the latest time."""
+    if f.step.name != "find_offset" or f.step.get("mark") != -3 or f.path not in (".offset", ".timestamp"):
+        return False
+    answers = [seen for each, seen in f.before if each.name == "delete_records" and isinstance(seen, dict)]
+    return any(0 <= f.whole[0]["offset"] < each["topics"][0]["partitions"][0]["low_watermark"] for each in answers)
+
+
 def _queue_as_it_was(f: Finding) -> bool:
     """Kafka's leader goes on with records that were deleted, or with a group that was."""
     gone = any(
@@ -230,6 +238,7 @@ EXCUSES = (
     Excuse("times", lambda f: f.step.name == "find_offset" and f.path and f.whole[0].get("is an end")),
     Excuse("times", lambda f: f.step.get("longer") not in (None, -1) and f.nebula == []),
     Excuse("times", lambda f: f.path.endswith(".stamped") and f.step.get("slip") and f.kafka),
+    Excuse("times", _newest_is_deleted),
     Excuse("waiting", lambda f: f.path.endswith(".group_state") and (f.kafka, f.nebula) == ("Assigning", "Reconciling")),
     Excuse("zstd", lambda f: f.step.name == "read" and f.step.get("v") < 10 and "UNSUPPORTED_COMPRESSION_TYPE" in (f.kafka, f.nebula)),
 )  # fmt: skip

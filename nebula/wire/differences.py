@@ -101,7 +101,7 @@ DIFFERENCES = (
     ),
     Difference(
         "times", "Produce ListOffsets ListTransactions",
-        "also a transaction's end, a repeated batch and an idle transactional id have one", "only records and open transactions",
+        "also a transaction's end, a deleted record, a repeated batch and an idle id have one", "only records and open transactions",
         "the others mislead",
     ),
     Difference(
