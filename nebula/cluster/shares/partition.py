@@ -375,9 +375,10 @@ class SharePartition:
             if not 0 <= kind < len(Answer):
                 text = f"{kind} is no answer for a record. There are {', '.join(f'{each.value} {each.name}' for each in Answer)}."
                 raise ShareRefused(errors.INVALID_REQUEST, text)
-            if kind == Answer.RENEW and not settings.renews:
-                raise ShareRefused(errors.INVALID_RECORD_STATE, "The group has share.renew.acknowledge.enable=false.")
             for span in self._between(at, at + count):
+                if kind == Answer.RENEW and not settings.renews:
+                    text = "The group has share.renew.acknowledge.enable=false."
+                    raise ShareRefused(errors.INVALID_RECORD_STATE, text)
                 if span.state is not RecordState.ACQUIRED or span.member != member:
                     text = f"The records {span.first} to {span.end - 1} are not out to this member, or not any more."
                     raise ShareRefused(errors.INVALID_RECORD_STATE, text)
