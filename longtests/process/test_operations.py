@@ -122,7 +122,11 @@ class OperationsTests(ThreeNodes):
         self.assertEqual(eventually("the lag of the group", lag, 30), 60)
         missing = {name for name in METRICS if not any(key[0].startswith(name) for key in found)}
         elsewhere = {name for name in METRICS if name.startswith("nebula_group_") and name != "nebula_group_rebalances"}
-        self.assertEqual(missing - elsewhere, {"nebula_partitions_without_leader"})  # each has one
+        # Each partition has a leader, nothing is wrong, and the nodes have no certificates.
+        self.assertEqual(
+            missing - elsewhere,
+            {"nebula_partitions_without_leader", "nebula_trouble", "nebula_certificate_left_seconds"},
+        )
 
     def test_events_tell_of_a_fail_over(self) -> None:
         """Broken: what happened in the night is not to be found out."""

@@ -12,7 +12,7 @@ from tests.mutants.catchers import alarm
 from tests.mutants.mutation import edited
 
 SEEDS = 4
-AVAILABLE = "RecordSpan(span.first, span.end, RecordState.AVAILABLE, span.deliveries)"
+AVAILABLE = 'RecordSpan(span.first, span.end, RecordState.AVAILABLE, span.deliveries, "", due)'
 """What becomes of a record that a worker gives back, or had for too long."""
 QUEUES, TRANSACTIONS = "queues of whole nodes", "transactions of whole nodes"
 
@@ -34,12 +34,16 @@ class JudgeTests(SynchronousTestCase):
 
     def test_lost(self) -> None:
         """If this failed, nobody would notice that a stored record counts as accepted when its worker gives it back."""
-        self.check("left undone", QUEUES, edited(partition._released, AVAILABLE, "_accepted(span)"))
+        self.check(
+            "left undone",
+            QUEUES,
+            edited(partition._released, AVAILABLE, "RecordSpan(span.first, span.end, ACKNOWLEDGED, span.deliveries)"),
+        )
 
     def test_held_for_ever(self) -> None:
         """If this failed, nobody would notice that a record stays with a worker that has given it back."""
         self.check(
             "held for ever", QUEUES,
-            edited(partition._released, AVAILABLE, "span._replace(until=NEVER)"),
+            edited(partition._released, AVAILABLE, "span._replace(until=1e9)"),
             edited(partition.SharePartition.stored, "if state is ACQUIRED:", "if False:"),
         )  # fmt: skip
