@@ -11,6 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 from http.client import IncompleteRead
 from itertools import islice
 from pathlib import Path
+from threading import Event
 from typing import Any
 from unittest import mock
 from urllib.request import urlopen
@@ -223,15 +224,18 @@ class FailOverTests(SynchronousTestCase):
 
             def work(n: int) -> int:
                 if n == 20:
+                    self.assertTrue(begun.wait(60))
                     cluster.kill(victim)
                 self.assertEqual(
                     living[n % 2].publish("t", *({"key": str(k), "value": f"{n}.{k}"} for k in range(5))).status, 200
                 )
                 return int(living[n % 2].register(f"s{n}", record(name=f"R{n}")).json["id"])
 
+            begun = Event()
             with ThreadPoolExecutor(6) as pool:
                 pending = pool.map(work, range(60))
                 heard = list(islice(events(stream), 10))
+                begun.set()
                 ids = list(pending)
             stream.close()
             self.assertEqual(sorted(ids), list(range(2, 62)))
