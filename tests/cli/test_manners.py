@@ -19,10 +19,12 @@ PROGRAM = f"{shlex.quote(sys.executable)} -c {shlex.quote(SCRIPT)}"
 
 
 def shell(line: str, **environ: str) -> subprocess.CompletedProcess[str]:
-    """Run a line of bash in which `$nebula` is the command."""
+    """Run a line of bash in which `$nebula` is the command. PATH need not have bash and its tools."""
+    environ = {**os.environ, **environ}
+    environ["PATH"] = os.pathsep.join([environ.get("PATH", ""), os.defpath])
     return subprocess.run(
         ["bash", "-o", "pipefail", "-c", line.replace("$nebula", PROGRAM)],
-        capture_output=True, text=True, timeout=60, env={**os.environ, **environ},
+        capture_output=True, text=True, timeout=60, env=environ,
     )  # fmt: skip
 
 
