@@ -47,7 +47,7 @@ def circles() -> set[frozenset[str]]:
     return set(filter(None, found))
 
 
-def lines(module: str) -> int:
+def line_count(module: str) -> int:
     return len(MODULES[module].read_text().splitlines())
 
 
@@ -66,5 +66,5 @@ def lodgers() -> dict[str, str]:
         for module, (user, *others) in users.items()
         if not others and module in imported(user)[1] and module not in commands
         and MODULES[module].parent == MODULES[user].parent and "__init__" not in (MODULES[module].stem, MODULES[user].stem)
-        and lines(module) < SMALL and lines(module) + lines(user) <= LARGEST
+        and line_count(module) < SMALL and line_count(module) + line_count(user) <= LARGEST
     }  # fmt: skip

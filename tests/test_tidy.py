@@ -14,7 +14,7 @@ from twisted.python.modules import getModule
 from twisted.trial.unittest import SynchronousTestCase
 
 from longtests.modules import LONG_FIRST, TOGETHER
-from tests.imports import LARGEST, circles, lodgers
+from tests.imports import LARGEST, MODULES, circles, line_count, lodgers
 from tests.references import TABLES as LISTS
 from tests.references import unresolved
 
@@ -47,10 +47,6 @@ def sources(*folders: str) -> Iterator[Path]:
         yield from sorted(path for path in (ROOT / folder).rglob("*.py") if "__pycache__" not in path.parts)
 
 
-def line_count(path: Path) -> int:
-    return len(path.read_text().splitlines())
-
-
 @cache
 def parsed(path: Path) -> ast.Module:
     return ast.parse(path.read_text())
@@ -81,8 +77,7 @@ class TidyTests(SynchronousTestCase):
 
     def test_files(self) -> None:
         """If this failed, a file would have grown past what one reads at a sitting."""
-        sizes = {path: line_count(path) for path in sources("nebula")}
-        self.assertEqual([f"{path.relative_to(ROOT)}: {n}" for path, n in sizes.items() if n > LARGEST], [])
+        self.assertEqual([f"{module}: {line_count(module)}" for module in MODULES if line_count(module) > LARGEST], [])
 
     def test_small_files(self) -> None:
         """If this failed, a reader would open a door for what belongs into the only room that uses it."""
