@@ -35,7 +35,7 @@ SHORT = {"segment.bytes": 200_000, "segment.ms": 20_000, "retention.ms": 60_000}
 def jobs(
     bootstrap: str, client: NebulaClient, always: NebulaClient
 ) -> dict[str, tuple[float, Callable[[int], object]]]:
-    """What is done, by name: the seconds between two times, and the function, which is told the how-manieth time it is."""
+    """The jobs by name: the seconds between two runs, and the function, which is given the number of its run."""
 
     def transact(producer: NebulaClient, number: int) -> None:
         with suppress(KeyError), producer.transaction():

@@ -319,7 +319,7 @@ class SecuredServers(NebulaServers):
 
 
 class SecuredWithoutLanes(SecuredServers):
-    """The same with `lanes=false`."""
+    """Nebula with `lanes=false`."""
 
     name, lanes = "tls-py", False
 

@@ -52,10 +52,10 @@ class Member:
     pattern: str | None = None
     status: Any = None
     queue: Any = None
-    """Its session, if it takes records of a queue."""
+    """The member's session, if it takes records of a queue."""
 
     def named(self, stage: Stage) -> Body:
-        """Who it is, in any request."""
+        """The fields that name this member in a request."""
         epochs = dict.fromkeys(("member_epoch", "generation_id", "generation_id_or_member_epoch"), self.epoch)
         instance = dict.fromkeys(("instance_id", "group_instance_id"), self.instance)
         return {"group_id": stage.name(self.group), "member_id": self.id, **epochs, **instance}

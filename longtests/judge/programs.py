@@ -72,7 +72,7 @@ def alone(program: Program) -> bool:
 
 
 def simpler(program: Program) -> Iterator[Program]:
-    """The same steps with one argument less, or one that is smaller."""
+    """Programs like this one, each with one argument left out or made smaller."""
     for at, (name, arguments) in enumerate(program):
         for key, value in arguments.items():
             others = {each: arguments[each] for each in arguments if each != key}

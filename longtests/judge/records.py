@@ -32,7 +32,7 @@ class Producer:
     """The last batch for each partition."""
 
     def named(self, epoch: int = 0) -> Body:
-        """Who it is, in a request. `epoch` is added to the right one."""
+        """The fields that name this producer in a request. `epoch` is added to the right one."""
         epoch = max(0, self.epoch + epoch)
         return {"transactional_id": self.transactional_id, "producer_id": self.id, "producer_epoch": epoch}
 

@@ -95,7 +95,7 @@ class Stage:
         self.topic_ids: dict[str, bytes] = {}
         """The last id of each topic. A program remembers it when the topic is deleted."""
         self.partitions: dict[str, int] = {}
-        """Of the topics that exist."""
+        """How many partitions each topic has that exists."""
         self.producers: dict[str, Any] = {}
         self.members: dict[tuple[str, str], Any] = {}
         self.ending: set[str] = set()

@@ -340,8 +340,6 @@ class Invitation(NamedTuple):
 class Invitations:
     """The invitations that this node honours. They are kept in memory: each node is told of them, and forgets them when it
     ends.
-
-    One node's.
     """
 
     def __init__(self, seconds: Callable[[], float]) -> None:

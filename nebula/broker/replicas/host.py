@@ -144,8 +144,6 @@ class DoubtedLeaders:
     After a pause of the process, or with no majority in reach, another node may lead what was led here. Until the others have said that
     it does not, these replicas serve no reads. Those that sleep sleep on: if thousands woke at once, or were elected anew, the turns
     that this takes would be the next pause.
-
-    One node's.
     """
 
     def __init__(

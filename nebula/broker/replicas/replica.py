@@ -510,10 +510,7 @@ class Replica:
 
 
 class DamageReports:
-    """What is said, and done, when a replica's records turn out to be damaged or lost.
-
-    One replica's.
-    """
+    """What is said, and done, when a replica's records turn out to be damaged or lost."""
 
     log = Logger()
 

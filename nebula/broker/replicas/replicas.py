@@ -562,8 +562,6 @@ class FileRemoval:
     directories in one turn would take longer than an election timeout.
 
     A process that ends meanwhile leaves the others. The next start finds them, and that they are not to be here.
-
-    One node's.
     """
 
     def __init__(self, files: ReplicaFiles, ballots: BallotJournal) -> None:
@@ -616,10 +614,7 @@ class HalfMade(Exception):
 
 
 class ReplicaFiles:
-    """The files of all replicas in a node's data directory. They are created, opened and removed here.
-
-    One node's.
-    """
+    """The files of all replicas in a node's data directory. They are created, opened and removed here."""
 
     def __init__(self, environment: ReplicaEnvironment) -> None:
         self._environment = environment
