@@ -24,9 +24,8 @@ from nebula.broker.upkeep.cleaner import fold_producers
 from nebula.model import START, Position, Voter
 from nebula.records.batch import stamp
 from nebula.records.control import marker
-from nebula.records.entries import DATA, MARKER, Entry
+from nebula.records.entries import DATA, MARKER, Entry, StartRecord
 from nebula.records.record import build_batch
-from nebula.records.start import StartRecord
 from nebula.storage import NebulaLog
 from nebula.storage.rewriting import make_map, rewrite
 from nebula.testing.processes import ProcessCluster, eventually

@@ -20,9 +20,8 @@ from nebula.broker.disk.files import RealDisk, RealFile
 from nebula.model import START, Position
 from nebula.records.batch import stamp
 from nebula.records.control import marker
-from nebula.records.entries import DATA, MARKER, Entry
+from nebula.records.entries import DATA, MARKER, Entry, StartRecord
 from nebula.records.record import build_batch
-from nebula.records.start import StartRecord
 from nebula.storage import NebulaLog, Spares
 
 WAYS = ("growing", "allocated at the roll", "prepared", "prepared from retired")

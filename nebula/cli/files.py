@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 
 from nebula.model import START, Buffer, DecodeError, InvalidBatch, NebulaError, Offset, Position
 from nebula.records.batch import HEADER_SIZE, crc_ok, read_header
-from nebula.records.start import StartRecord
+from nebula.records.entries import StartRecord
 from nebula.storage.checkpoint import Checkpoint
 from nebula.storage.durability import read_mark
 from nebula.storage.layout import LogLayout, NodeLayout, UnsafePath, is_cut, name_file, start_file

@@ -130,7 +130,7 @@ def dump(directory: str, offset: int, count: int | None, batches: bool, output: 
 
 
 def _batches(files: PartitionFiles, first: int) -> Iterator[dict[str, Any]]:
-    from nebula.records.transaction_ends import ends_transaction, read_end
+    from nebula.records.control import ends_transaction, read_end
 
     for file, batch in files.batches(check=False, first=first):
         _, end, at, header = batch
@@ -185,7 +185,7 @@ def judged_batches(files: PartitionFiles, first: int) -> Iterator[tuple[ReadOnly
 
 def _transaction_ends(files: PartitionFiles, first: int) -> dict[int, list[tuple[int, bool]]]:
     """By producer, at which offsets its transactions end, and whether each is committed."""
-    from nebula.records.transaction_ends import ends_transaction, read_end
+    from nebula.records.control import ends_transaction, read_end
 
     ends: dict[int, list[tuple[int, bool]]] = {}
     for file, batch in _whole_batches(files, first):

@@ -27,8 +27,7 @@ from nebula.records.batch import (
     check_produced,
 )
 from nebula.records.compression import compress_to_fit, decompress
-from nebula.records.keys_and_times import keys_and_times
-from nebula.records.record import MAX_RECORDS_BYTES
+from nebula.records.record import MAX_RECORDS_BYTES, keys_and_times
 
 if TYPE_CHECKING:
     from nebula.wire.bodies.core import ProduceAnswerRecordErrors

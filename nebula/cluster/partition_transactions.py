@@ -16,7 +16,7 @@ from itertools import islice
 from typing import NamedTuple
 
 from nebula.model import Offset
-from nebula.records.transaction_ends import TransactionEnd
+from nebula.records.control import TransactionEnd
 
 ENDED_BYTES = 200
 """Memory for one producer's last end, roughly."""

@@ -21,7 +21,7 @@ from nebula.kernel.reference import BATCH, IN_TRANSACTION, OVERHEAD, PRODUCER, S
 from nebula.levels import FIRST, NEWEST, Level
 from nebula.model import Buffer, DecodeError, NebulaError, Offset, Position
 from nebula.records.batch import Header
-from nebula.records.transaction_ends import TransactionEnd
+from nebula.records.control import TransactionEnd
 
 FORMAT = b"\x01"
 """First byte of a snapshot."""

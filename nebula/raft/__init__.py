@@ -31,6 +31,17 @@ still needed of it (the terms, the voters in force, the producers, group 0's sna
 no failure that Raft survives can lose or change it. `end` is where the log ends; what lies between commit and end may still
 be cut off. `persisted_end` is how much of the log is on this node's disk.
 
+Here the leader of term 1 took two batches and was replaced. Its second batch had reached nobody else:
+
+    entry         marker   3 records   2 records   marker   1 record   membership change
+    old leader    0@1      3@1         5@1
+    new leader    0@1      3@1                     3@2      4@2        5@2
+    follower      0@1      3@1                     3@2      4@2
+
+Each entry is shown by the position behind it. The first two logs both end at offset 5, but 5@2 is later than 5@1, and so is
+3@2: the old leader gets no vote from the others. When it hears the new one, it cuts its log back to 3@1, the last position
+that they share. Two of three have 4@2, so the commit is there; the membership change may still be cut off.
+
 `Tail` is the log as Raft sees it: what is written, overlaid with what was decided in this turn and not yet given to the
 drain. `LogView` says what Raft needs of the log underneath; `storage.NebulaLog` has that shape.
 

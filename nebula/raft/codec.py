@@ -12,8 +12,7 @@ from nebula.levels import FIRST, NEWEST, Level
 from nebula.model import OFFSETS, TERMS, Buffer, DecodeError, GroupID, Offset, Position, Term
 from nebula.raft import messages as m
 from nebula.raft.messages import RaftMessage
-from nebula.records.entries import Run
-from nebula.records.start import StartRecord
+from nebula.records.entries import Run, StartRecord
 
 HEAD = struct.Struct(">BIq")
 """Kind, group, term."""

@@ -22,8 +22,8 @@ from typing import TYPE_CHECKING
 
 from nebula.model import Position, Voter
 from nebula.raft import messages as m
+from nebula.raft.leader import majority
 from nebula.raft.messages import Ballot
-from nebula.raft.quorum import majority
 
 if TYPE_CHECKING:
     from nebula.raft.node import RaftNode

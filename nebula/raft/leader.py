@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from collections import deque
-from typing import TYPE_CHECKING
+from collections.abc import Iterable
+from typing import TYPE_CHECKING, Any
 
 from nebula.model import InvariantBroken, Offset, Position, Voter
 from nebula.raft import messages as m
-from nebula.raft.quorum import agreed, majority
 from nebula.records.entries import Entry, Run
 
 if TYPE_CHECKING:
@@ -368,3 +368,14 @@ class Progress:
         elif self.unacked and stuck > timeout:
             self.probe(start)
             self.asking = True
+
+
+def majority(size: int) -> int:
+    """How many of `size` voters decide."""
+    return size // 2 + 1
+
+
+def agreed(values: Iterable[Any]) -> Any:
+    """The largest value that a majority has reached."""
+    ordered = sorted(values, reverse=True)
+    return ordered[majority(len(ordered)) - 1]

@@ -8,8 +8,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from nebula.model import Offset, Position, Term, Voter
-from nebula.records.entries import Run
-from nebula.records.start import StartRecord
+from nebula.records.entries import Run, StartRecord
 
 NO_PLACE = Position(-1, -1)
 """Stands in a rejection that is about the sender's term, not about an append."""

@@ -36,8 +36,7 @@ from nebula.raft.runs import entries_of
 from nebula.records import control
 from nebula.records.batch import read_header, stamp
 from nebula.records.compaction import is_filler, rest
-from nebula.records.entries import DATA, MARKER, VOTERS, Entry, Run
-from nebula.records.start import StartRecord
+from nebula.records.entries import DATA, MARKER, VOTERS, Entry, Run, StartRecord
 
 LEAP = 1 << 24
 """Terms by which a peer may be ahead: half a year of one election a second. A peer with a fault may name the last term that a batch has

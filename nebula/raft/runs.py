@@ -8,9 +8,8 @@ from crc32c import crc32c
 
 from nebula.model import Buffer, InvalidBatch, Position
 from nebula.records.batch import CONTROL, CRC_FROM, HEADER_SIZE, LENGTH_FROM, PLACE, read_header
-from nebula.records.control import is_voters
+from nebula.records.control import ends_transaction, is_voters
 from nebula.records.entries import DATA, MARKER, TRANSACTION_END, VOTERS, Entry, Run, follow_entry
-from nebula.records.transaction_ends import ends_transaction
 
 
 def entries_of(run: Run, prev: Position, *, together: bool = False) -> list[Entry]:

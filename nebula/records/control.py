@@ -1,13 +1,15 @@
-"""Nebula's own batches: the term marker, which covers no offset, and the membership change, which covers one."""
+"""Control batches: the term marker, which covers no offset; the membership change and a transaction's end, which cover one."""
 
 from __future__ import annotations
 
 import json
+import struct
+from typing import NamedTuple
 
 from crc32c import crc32c
 
 from nebula.model import Buffer, InvalidBatch, Offset, Term, Voter
-from nebula.records.batch import CONTROL, CRC_FROM, HEADER, HEADER_SIZE, LENGTH_FROM, Header, walk
+from nebula.records.batch import CONTROL, CRC_FROM, HEADER, HEADER_SIZE, LENGTH_FROM, TRANSACTIONAL, Header, walk
 from nebula.records.compaction import filler
 from nebula.records.record import build_batch, read_records
 
@@ -55,3 +57,45 @@ def read_voters(buf: Buffer) -> tuple[tuple[Voter, ...], tuple[Voter, ...]]:
         return tuple(Voter(*v) for v in raw["voters"]), tuple(Voter(*v) for v in raw["learners"])
     except (ValueError, KeyError, TypeError, IndexError) as bad:
         raise InvalidBatch(f"not a membership change: {bad}") from bad
+
+
+# A transaction's end in a partition's log: a control batch that covers one offset, as Kafka writes it. Clients call it a marker.
+
+_KEY, _VALUE = struct.Struct(">hh"), struct.Struct(">hi")
+"""The record's key: version and type. Its value: version and the coordinator's epoch."""
+ABORT, COMMIT = 0, 1
+
+
+class TransactionEnd(NamedTuple):
+    """What the record in such a batch says."""
+
+    committed: bool
+    """False: the transaction's records do not count."""
+    coordinator_epoch: int
+    """In which term the coordinator was elected that has decided so."""
+
+
+def ends_transaction(header: Header) -> bool:
+    """Is this the header of a transaction's end?"""
+    return header.is_control and header.is_transactional
+
+
+def end_batch(producer_id: int, producer_epoch: int, end: TransactionEnd, timestamp_ms: int) -> bytearray:
+    """The end of a producer's transaction, ready to be stamped."""
+    key, value = _KEY.pack(0, COMMIT if end.committed else ABORT), _VALUE.pack(0, end.coordinator_epoch)
+    return build_batch(
+        [(key, value, (), timestamp_ms)], producer_id=producer_id, producer_epoch=producer_epoch,
+        attributes=CONTROL | TRANSACTIONAL,
+    )  # fmt: skip
+
+
+def read_end(batch: Buffer) -> TransactionEnd:
+    """What the end of a transaction says. :raises InvalidBatch: it is none."""
+    try:
+        record = read_records(batch)[0]
+        kind, epoch = _KEY.unpack_from(record.key or b"")[1], _VALUE.unpack_from(record.value or b"")[1]
+    except (struct.error, IndexError) as bad:
+        raise InvalidBatch(f"not the end of a transaction: {bad}") from bad
+    if kind not in (ABORT, COMMIT):
+        raise InvalidBatch(f"a transaction's end of type {kind}")
+    return TransactionEnd(kind == COMMIT, epoch)

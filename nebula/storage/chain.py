@@ -18,9 +18,9 @@ from typing import NoReturn
 from nebula.model import Buffer, InvalidBatch, InvariantBroken, Offset, Position
 from nebula.records.batch import HEADER_SIZE, Header, crc_ok, newest_ms, read_header
 from nebula.records.compaction import is_filler, rest
+from nebula.records.control import TransactionEnd
 from nebula.records.entries import DATA, Entry, Run
 from nebula.records.record import Record, read_records
-from nebula.records.transaction_ends import TransactionEnd
 from nebula.storage.disk import Directory, File, Syncable, is_full
 from nebula.storage.files import SegmentFiles
 from nebula.storage.outline import Outline

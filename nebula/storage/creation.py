@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from nebula.model import START, DecodeError, Position
-from nebula.records.start import StartRecord
+from nebula.records.entries import StartRecord
 from nebula.storage.disk import Disk
 from nebula.storage.layout import LogLayout, start_file
 from nebula.storage.quarantine import RETURNED, encode_quarantine

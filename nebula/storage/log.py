@@ -30,9 +30,8 @@ from typing import NoReturn
 from nebula.levels import FinalizedLevel
 from nebula.model import START, Buffer, InvariantBroken, Offset, Position
 from nebula.records.batch import Header
-from nebula.records.entries import Entry, Run
-from nebula.records.start import StartRecord
-from nebula.records.transaction_ends import TransactionEnd
+from nebula.records.control import TransactionEnd
+from nebula.records.entries import Entry, Run, StartRecord
 from nebula.storage.background import Background, ImmediateBackground, LogJobs
 from nebula.storage.chain import Chain, LogReader
 from nebula.storage.checkpoint_writer import CheckpointWriter

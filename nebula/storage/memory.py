@@ -12,9 +12,8 @@ from typing import NoReturn
 
 from nebula.model import Buffer, InvariantBroken, Offset, Position
 from nebula.records.batch import Header, read_header
-from nebula.records.entries import DATA, MARKER, Entry, Run
+from nebula.records.entries import DATA, MARKER, Entry, Run, StartRecord
 from nebula.records.record import read_records
-from nebula.records.start import StartRecord
 from nebula.storage.disk import Syncable
 from nebula.storage.log import SEGMENT_BYTES
 from nebula.storage.outline import Outline, Outlined

@@ -8,8 +8,7 @@ from collections.abc import Iterable, Sequence
 
 from nebula.model import GroupMembers, InvariantBroken, Offset, Position, Term
 from nebula.records.control import read_voters
-from nebula.records.entries import MARKER, VOTERS, Entry
-from nebula.records.start import StartRecord
+from nebula.records.entries import MARKER, VOTERS, Entry, StartRecord
 
 
 class Outline:

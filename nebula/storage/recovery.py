@@ -23,7 +23,7 @@ from os.path import basename
 from nebula.model import START, DecodeError, GroupMembers, Position
 from nebula.records.batch import HEADER_SIZE, crc_ok, read_header
 from nebula.records.control import is_voters, read_voters
-from nebula.records.start import StartRecord
+from nebula.records.entries import StartRecord
 from nebula.storage.background import ImmediateBackground, LogJobs
 from nebula.storage.checkpoint import Checkpoint
 from nebula.storage.cleaning import read_cleaning

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 from nebula.model import Buffer, InvalidBatch, Offset, Position
 from nebula.records.batch import HORIZON, Header, crc_ok, newest_ms, read_header
 from nebula.records.compaction import DIGEST, WIDEST, compacted, filler, rows, short
-from nebula.records.transaction_ends import ends_transaction
+from nebula.records.control import ends_transaction
 from nebula.storage.cleaning import Cleaning
 from nebula.storage.disk import File
 from nebula.storage.ended_transactions import EndedTransactions

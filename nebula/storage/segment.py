@@ -17,8 +17,8 @@ from crc32c import crc32c
 
 from nebula.model import InvalidBatch, NebulaError, Offset, Position, Term
 from nebula.records.batch import BEGINNING, HEADER_SIZE, Header, crc_ok, read_header
+from nebula.records.control import TransactionEnd, ends_transaction, read_end
 from nebula.records.entries import MARKED_EVERY, Entry
-from nebula.records.transaction_ends import TransactionEnd, ends_transaction, read_end
 from nebula.storage.disk import File
 
 BLOCK = 256 << 10

@@ -11,7 +11,7 @@ import struct
 from crc32c import crc32c
 
 from nebula.model import DecodeError
-from nebula.records.start import StartRecord
+from nebula.records.entries import StartRecord
 
 _HEAD = struct.Struct(">4sII")
 """Magic, CRC-32C of what follows it, generation."""

@@ -16,9 +16,8 @@ from nebula.cli.files import PartitionFiles
 from nebula.model import START, Position, Voter
 from nebula.records.batch import stamp
 from nebula.records.control import marker
-from nebula.records.entries import DATA, MARKER, Entry
+from nebula.records.entries import DATA, MARKER, Entry, StartRecord
 from nebula.records.record import build_batch
-from nebula.records.start import StartRecord
 from nebula.storage import NebulaLog, SyncMarks
 from nebula.storage.layout import NodeLayout, name_file
 from nebula.testing import Broker

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from nebula.cluster.groups import RebalanceLog
-from nebula.cluster.groups.description import EpochHistory
+from nebula.cluster.groups.rebalances import EpochHistory
 from tests.cluster.consumer_story import ConsumerStory
 
 

@@ -8,7 +8,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.cluster.groups import Cause, GroupError, JoinAnswer, JoinRequest, RebalanceLog, SyncAnswer
 from nebula.cluster.groups.classic.member import topics_of
-from nebula.cluster.groups.classic.rebalances import NOTES, OF_ONE_GROUP, REMEMBERED
+from nebula.cluster.groups.rebalances import NOTES, OF_ONE_GROUP, REMEMBERED
 from nebula.wire import errors
 from tests.cluster.group_story import Story
 

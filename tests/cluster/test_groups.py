@@ -8,6 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
+from nebula.broker.coordinators.shard import coordinating_partition
 from nebula.cluster.groups import Cause, Committed, GroupError, JoinAnswer, SyncAnswer, restore
 from nebula.cluster.groups import records as formats
 from nebula.cluster.groups.classic.member import called
@@ -299,7 +300,7 @@ class FormatTests(SynchronousTestCase):
 
     def test_partitions_as_java_says(self) -> None:
         """Broken: tools that compute a group's partition look in the wrong one."""
-        self.assertEqual([formats.partition_of(g, 50) for g in ("", "a", "abc", "my-group")], [0, 47, 4, 12])
+        self.assertEqual([coordinating_partition(g, 50) for g in ("", "a", "abc", "my-group")], [0, 47, 4, 12])
 
 
 del Story

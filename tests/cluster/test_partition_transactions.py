@@ -17,8 +17,8 @@ from nebula.cluster.producers import (
 from nebula.kernel.reference import BATCH, PRODUCER
 from nebula.model import Position
 from nebula.records.batch import TRANSACTIONAL, Header, read_header
+from nebula.records.control import TransactionEnd, end_batch, read_end
 from nebula.records.record import build_batch, read_records
-from nebula.records.transaction_ends import TransactionEnd, end_batch, read_end
 
 COMMITTED, ABORTED = TransactionEnd(True, 3), TransactionEnd(False, 3)
 

@@ -43,9 +43,8 @@ from nebula.raft import Ballot, RaftNode, RaftSettings
 from nebula.raft import messages as m
 from nebula.raft.invariants import SeenState, check_state, check_step
 from nebula.raft.runs import entries_of
-from nebula.records.entries import DATA, MARKER
+from nebula.records.entries import DATA, MARKER, StartRecord
 from nebula.records.record import build_batch
-from nebula.records.start import StartRecord
 from nebula.storage import NebulaLog
 from tests.simulator.disk import SimulatedDisk
 

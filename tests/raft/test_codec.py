@@ -13,8 +13,7 @@ from nebula.model import TERMS, DecodeError, Position, Voter
 from nebula.raft import codec
 from nebula.raft import messages as m
 from nebula.raft.node import LEAP
-from nebula.records.entries import Run
-from nebula.records.start import StartRecord
+from nebula.records.entries import Run, StartRecord
 from tests.raft.test_paper import N2, node
 
 HERE = Position(3, 7)

@@ -7,7 +7,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.model import Position
 from nebula.raft import RaftNode
 from nebula.raft import messages as m
-from nebula.records.start import StartRecord
+from nebula.records.entries import StartRecord
 from tests.raft.test_paper import N1, N2, N3, a_leader, drain, node, propose
 
 

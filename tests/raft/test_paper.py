@@ -13,9 +13,8 @@ from nebula.raft import messages as m
 from nebula.raft import node as raft_node
 from nebula.records import control
 from nebula.records.batch import stamp
-from nebula.records.entries import Run
+from nebula.records.entries import Run, StartRecord
 from nebula.records.record import build_batch
-from nebula.records.start import StartRecord
 from nebula.storage import NebulaLog
 from tests.simulator.disk import SimulatedDisk
 

@@ -24,8 +24,7 @@ from nebula.records.batch import (
     stamp,
     walk,
 )
-from nebula.records.keys_and_times import keys_and_times
-from nebula.records.record import build_batch, read_records
+from nebula.records.record import build_batch, keys_and_times, read_records
 
 maybe = st.none() | st.binary(max_size=50)
 

@@ -9,8 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.model import START, InvariantBroken, Position, Voter
 from nebula.records.batch import walk
-from nebula.records.entries import Entry
-from nebula.records.start import StartRecord
+from nebula.records.entries import Entry, StartRecord
 from tests.storage.world import VOTERS_HERE, content, data, fill, joined, mark, settle, start_at, voters
 
 Log = Any

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from nebula.records.start import StartRecord
+from nebula.records.entries import StartRecord
 from nebula.storage import MemoryLog
 from tests.storage import log_contract
 from tests.storage.world import ByHand, StoppableDisk, create, mark_on, reopen, settle, spares_on, start_at

@@ -9,8 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.model import START, DecodeError, InvariantBroken, Position
 from nebula.records.batch import crc_ok
-from nebula.records.entries import Entry
-from nebula.records.start import StartRecord
+from nebula.records.entries import Entry, StartRecord
 from nebula.storage import DamagedLog, NebulaLog
 from nebula.storage.segment import EVERY
 from tests.storage.world import (

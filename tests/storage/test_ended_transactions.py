@@ -9,9 +9,9 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.cluster.producers import ProducerState
 from nebula.model import Position
 from nebula.records.batch import HORIZON, TRANSACTIONAL, read_header, stamp, walk
+from nebula.records.control import TransactionEnd, end_batch, read_end
 from nebula.records.entries import TRANSACTION_END, Entry
 from nebula.records.record import read_records
-from nebula.records.transaction_ends import TransactionEnd, end_batch, read_end
 from nebula.storage.ended_transactions import EndedTransactions
 from tests.storage.test_compaction import HIGH, NOW, compact, keyed, write
 from tests.storage.world import StoppableDisk, content, create, mark, settle

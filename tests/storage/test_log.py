@@ -10,9 +10,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.model import START, Position
 from nebula.records import control
 from nebula.records.batch import stamp, walk
-from nebula.records.entries import DATA, MARKER, Entry
+from nebula.records.entries import DATA, MARKER, Entry, StartRecord
 from nebula.records.record import build_batch
-from nebula.records.start import StartRecord
 from nebula.storage import BallotJournal, NebulaLog
 from tests.simulator.disk import SimulatedDisk
 

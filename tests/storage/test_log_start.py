@@ -5,7 +5,7 @@ from __future__ import annotations
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.model import START, Position
-from nebula.records.start import StartRecord
+from nebula.records.entries import StartRecord
 from tests.storage.world import ByHand, StoppableDisk, content, create, fill, joined, reopen, settle, start_at
 
 

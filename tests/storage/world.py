@@ -8,9 +8,8 @@ from collections.abc import Callable
 from nebula.model import START, Position, Voter
 from nebula.records.batch import read_header, stamp
 from nebula.records.control import marker, voters_batch
-from nebula.records.entries import DATA, MARKER, VOTERS, Entry
+from nebula.records.entries import DATA, MARKER, VOTERS, Entry, StartRecord
 from nebula.records.record import build_batch
-from nebula.records.start import StartRecord
 from nebula.storage import NebulaLog, Spares, SyncMarks
 from nebula.storage.background import Background, ErrorCallback, ImmediateBackground, Work
 from nebula.storage.durability import SyncMark

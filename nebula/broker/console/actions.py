@@ -13,12 +13,13 @@ from nebula.broker.console.partition_health import partitions_in_words
 from nebula.broker.console.permissions import operation_of, principal_of, resource_of, words
 from nebula.broker.console.tables import ActionBody, ActionOutcome, BadQuestion, near, text, whole
 from nebula.broker.console.topics import no_topic
+from nebula.broker.coordinators.shard import coordinating_partition
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.publish import InProcessPublisher
 from nebula.cluster.access.acls import ANYWHERE, CLUSTER_NAME, Filter, Operation, Pattern, Resource, Rule, told
 from nebula.cluster.config_units import plain_number
 from nebula.cluster.configs import BadConfig
-from nebula.cluster.groups.records import TOPIC, partition_of
+from nebula.cluster.groups.records import TOPIC
 from nebula.cluster.placement import drained
 from nebula.errors.rights import user
 from nebula.errors.words import counted
@@ -153,7 +154,7 @@ class Actions:
         topic = self._snapshot.state.topics.topics.get(TOPIC)
         if topic is None:
             raise BadQuestion("There are no groups yet.", "A group begins with its first consumer.", 404)
-        leader = await self._leader(topic.partitions[partition_of(group, len(topic.partitions))].group)
+        leader = await self._leader(topic.partitions[coordinating_partition(group, len(topic.partitions))].group)
         if leader is None:
             raise LeaderMoving(f"{group} has no coordinator right now.")
         return leader

@@ -37,8 +37,8 @@ from nebula.model import (
     Position,
 )
 from nebula.records.batch import crc_ok, read_header
+from nebula.records.entries import StartRecord
 from nebula.records.record import build_batch, read_records
-from nebula.records.start import StartRecord
 
 CONTROLLER_TOPIC = "controller"
 """Directory name of group 0; it is no topic, clients cannot name it."""

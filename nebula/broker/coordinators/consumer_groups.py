@@ -46,9 +46,10 @@ from nebula.cluster.groups.assigned.group import AnySettings, AssignmentTask
 from nebula.cluster.groups.assigned.member import AnyPlace, MemberHeartbeat, MembershipAnswer
 from nebula.cluster.groups.classic.group import DEAD, EMPTY, record
 from nebula.cluster.groups.consumer import ConsumerGroup, ConsumerGroupSettings
-from nebula.cluster.groups.description import EpochHistory, describe_assigned_group
+from nebula.cluster.groups.description import describe_assigned_group
 from nebula.cluster.groups.migration import classic_record, upgraded_members
 from nebula.cluster.groups.offsets import PartitionKey, expired
+from nebula.cluster.groups.rebalances import EpochHistory
 from nebula.cluster.groups.records import TOPIC
 from nebula.cluster.groups.share import NewState, ShareGroup, ShareGroupSettings
 from nebula.cluster.groups.streams import StreamsGroup, StreamsGroupSettings

@@ -13,7 +13,7 @@ from nebula.broker.process.clock import Clock, within
 from nebula.broker.replicas.replicas import Replicas
 from nebula.cluster.producers import CoordinatorFenced, InvalidProducerEpoch
 from nebula.model import NebulaError, TopicPartition
-from nebula.records.transaction_ends import TransactionEnd, end_batch
+from nebula.records.control import TransactionEnd, end_batch
 from nebula.wire import errors
 
 MarkerRow = tuple[str, int, int, int, bool, int]

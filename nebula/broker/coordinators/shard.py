@@ -21,7 +21,6 @@ from nebula.broker.replicas.appends import ReplicasLost, ReplicasUnreachable
 from nebula.broker.replicas.listener import ReplicaListener
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas
-from nebula.cluster.groups.records import partition_of
 from nebula.cluster.producers import InvalidProducerEpoch, ProducerError
 from nebula.cluster.transactions import ProducerEpoch
 from nebula.model import (
@@ -39,8 +38,8 @@ from nebula.model import (
 )
 from nebula.raft import Overloaded
 from nebula.records.batch import TRANSACTIONAL, Header, crc_ok, read_header, walk
+from nebula.records.control import ends_transaction, read_end
 from nebula.records.record import build_batch, read_records
-from nebula.records.transaction_ends import ends_transaction, read_end
 from nebula.storage import DamagedLog
 from nebula.wire import errors
 
@@ -366,6 +365,16 @@ LOOK_S = 1.0
 """All partitions are looked at at least so often. Fifty of them, fifty times a second, would take more than a quiet node does."""
 
 
+def coordinating_partition(key: str, partitions: int) -> int:
+    """The partition of an internal topic that a key belongs to. It uses Java's String.hashCode, so that Kafka's tools agree."""
+    number = 0
+    raw = key.encode("utf-16-be", "surrogatepass")
+    for at in range(0, len(raw), 2):
+        number = (31 * number + (raw[at] << 8 | raw[at + 1])) & 0xFFFFFFFF
+    signed = number - (1 << 32) if number & 0x80000000 else number
+    return (0 if signed == -(1 << 31) else abs(signed)) % partitions
+
+
 class LeadershipChanges(ReplicaListener):
     """Notes whether somebody else may lead a partition of one topic than at the last look."""
 
@@ -416,7 +425,7 @@ class CoordinatedTopic(ClusterListener, Generic[S]):
         topic = self._cluster.topic(self.name)
         if topic is None:
             return None
-        index = partition_of(key, len(topic.partitions))
+        index = coordinating_partition(key, len(topic.partitions))
         return index, topic.partitions[index].group
 
     def shard_of(self, key: str) -> S:

@@ -15,11 +15,10 @@ from nebula.broker.replicas.drain import Drain
 from nebula.cluster.admission import Admission
 from nebula.kernel.reference import Producers
 from nebula.model import DiskFull, InvariantBroken, NebulaError, NotLeading, Offset, Position
-from nebula.raft.leader import Leader
-from nebula.raft.quorum import majority
+from nebula.raft.leader import Leader, majority
 from nebula.records.batch import Header, read_header
+from nebula.records.control import read_end
 from nebula.records.entries import TRANSACTION_END, follow_entry
-from nebula.records.transaction_ends import read_end
 
 if TYPE_CHECKING:
     from nebula.broker.replicas.replica import Replica
@@ -111,7 +110,7 @@ class Appends:
         waiters.wait(end, base, done)
 
     def end_transaction(self, batch: bytearray, done: CommitCallback) -> None:
-        """Append the end of a producer's transaction (`nebula.records.transaction_ends`); `done` is called at its commit.
+        """Append the end of a producer's transaction (`nebula.records.control`); `done` is called at its commit.
 
         It waits for no more than a majority, and needs no room in the pipeline: others wait for it.
         :raises NotLeading, DiskFull, InvalidProducerEpoch, CoordinatorFenced: nothing was appended.

@@ -34,8 +34,8 @@ from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas
 from nebula.model import GroupID, NodeName, Position, Term, Voter
 from nebula.raft import RaftSettings
+from nebula.raft.leader import majority
 from nebula.raft.messages import AppendReply
-from nebula.raft.quorum import majority
 
 SleepQuestion = tuple[GroupID, int, tuple[int, int], int]
 """A group as its leader sees it: number, term, end, where the log shall start."""

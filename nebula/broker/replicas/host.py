@@ -24,7 +24,7 @@ from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import CROWD, Replicas
 from nebula.model import OFFSETS, TERMS, GroupID, NebulaError, NodeName, NotLeading, Term, Voter
 from nebula.raft import RaftSettings
-from nebula.raft.quorum import majority
+from nebula.raft.leader import majority
 from nebula.storage import BallotJournal
 
 TICK = 0.02

@@ -24,8 +24,7 @@ from nebula.broker.replicas.environment import CONTROLLER
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import CROWD_BEAT, Replicas
 from nebula.model import GroupID, InvariantBroken, NodeName, Offset, Position, Term, Voter
-from nebula.raft.leader import Leader, Progress
-from nebula.raft.quorum import majority
+from nebula.raft.leader import Leader, Progress, majority
 from nebula.raft.runs import entries_of
 from nebula.records.batch import walk
 from nebula.records.entries import Run

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Protocol
 from twisted.internet.defer import Deferred
 
 from nebula.model import Position, Term, Voter
-from nebula.records.start import StartRecord
+from nebula.records.entries import StartRecord
 
 if TYPE_CHECKING:
     from nebula.broker.replicas.replica import Replica

@@ -16,7 +16,7 @@ from collections.abc import Callable, Collection
 from nebula.broker.replicas.environment import ReplicaLinks
 from nebula.model import NodeName, Voter
 from nebula.raft import RaftSettings
-from nebula.raft.quorum import majority
+from nebula.raft.leader import majority
 
 LATE_BEATS = 3
 """Heartbeat intervals between two looks of this node, after which it does not judge others by what it has read so far."""

@@ -9,9 +9,8 @@ from nebula.cluster.producers import ProducerState
 from nebula.levels import FinalizedLevel
 from nebula.model import DecodeError, Offset, Position
 from nebula.records.batch import ATTRIBUTES_AT, NO_PRODUCER, PRODUCER_AT, TRANSACTIONAL, read_header
-from nebula.records.entries import DATA, TRANSACTION_END, Entry
-from nebula.records.start import StartRecord
-from nebula.records.transaction_ends import read_end
+from nebula.records.control import read_end
+from nebula.records.entries import DATA, TRANSACTION_END, Entry, StartRecord
 from nebula.storage import NebulaLog
 
 MARKS = 8

@@ -23,9 +23,9 @@ from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.rounds import Rounds
 from nebula.model import START, DecodeError, GroupID, NebulaError, NodeName, Position, Term, TopicPartition, Voter
 from nebula.raft import Ballot, RaftNode, RaftSettings
+from nebula.raft.leader import majority
 from nebula.raft.messages import Append, Install, PreVote, RaftMessage
-from nebula.raft.quorum import majority
-from nebula.records.start import StartRecord
+from nebula.records.entries import StartRecord
 from nebula.storage import BallotJournal, DamagedLog, NebulaLog, Spares, SyncMarks
 from nebula.storage.creation import is_half_made, log_exists, remove_log
 from nebula.storage.disk import is_full

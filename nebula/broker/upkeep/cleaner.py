@@ -15,7 +15,7 @@ from nebula.broker.replicas.listener import ReplicaListener
 from nebula.broker.replicas.replica import Replica
 from nebula.cluster.producers import ProducerState
 from nebula.model import GroupID, InvalidBatch, Offset, Position
-from nebula.records.start import StartRecord
+from nebula.records.entries import StartRecord
 from nebula.storage import DamagedLog
 from nebula.storage.disk import is_full
 

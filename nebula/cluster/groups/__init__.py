@@ -7,15 +7,15 @@ A group's coordinator is the leader of one partition of ``__consumer_offsets``, 
 - `classic`: the protocol in which members agree on who reads what (JoinGroup, SyncGroup).
 - `assigned`: what groups share whose coordinator decides that. There are three kinds: `consumer`, `share`, and `streams`.
 - `migration`: a running group goes from the classic protocol to that of `consumer`, and back.
-- `description`: what people are told of a group.
+- `rebalances`: why groups rebalanced. `description`: what people are told of a group.
 - `group_error`: how a group refuses a request.
 """
 
 from nebula.cluster.groups.classic.group import Group, GroupSettings, Host, restore
 from nebula.cluster.groups.classic.member import GroupMember, JoinAnswer, JoinRequest, SyncAnswer
-from nebula.cluster.groups.classic.rebalances import Cause, Rebalance, RebalanceLog
 from nebula.cluster.groups.description import describe_group
 from nebula.cluster.groups.group_error import GroupError
+from nebula.cluster.groups.rebalances import Cause, Rebalance, RebalanceLog
 from nebula.cluster.groups.records import Committed
 
 __all__ = [

@@ -38,8 +38,8 @@ from nebula.http.answers.changes import ACTIONS, ActionAnswer
 from nebula.http.answers.records import SearchLine
 from nebula.model import TopicPartition
 from nebula.records.batch import read_header
+from nebula.records.control import TransactionEnd, end_batch
 from nebula.records.record import build_batch
-from nebula.records.transaction_ends import TransactionEnd, end_batch
 from nebula.storage.background import ImmediateBackground
 from tests.http.answers import misfits, unlike
 from tests.simulator.broker import BrokerInHand

@@ -30,8 +30,8 @@ from nebula.cluster.state import ClusterState
 from nebula.levels import FIRST, NEWEST, SECOND
 from nebula.model import START, DecodeError, NotLeading, Position, Voter
 from nebula.records.batch import read_header
+from nebula.records.entries import StartRecord
 from nebula.records.record import build_batch
-from nebula.records.start import StartRecord
 from nebula.storage import DamagedLog
 from tests.simulator.disk import SimulatedDisk
 from tests.simulator.host import ME, HostInHand

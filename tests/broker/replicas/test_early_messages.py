@@ -7,8 +7,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.broker.replicas.replicas import BYTES, GROUPS, MESSAGES, EarlyMessages
 from nebula.model import START, Position, Voter
 from nebula.raft.messages import Append, Heartbeat, Install, RaftMessage
-from nebula.records.entries import Run
-from nebula.records.start import StartRecord
+from nebula.records.entries import Run, StartRecord
 
 N2 = Voter("n2", "i")
 

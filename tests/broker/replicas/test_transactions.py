@@ -13,9 +13,9 @@ from nebula.model import NotLeading, Position, TopicPartition
 from nebula.raft import messages as m
 from nebula.records import control
 from nebula.records.batch import TRANSACTIONAL, read_header, stamp, walk
+from nebula.records.control import TransactionEnd, end_batch
 from nebula.records.entries import Run
 from nebula.records.record import build_batch, read_records
-from nebula.records.transaction_ends import TransactionEnd, end_batch
 from tests.broker.replicas.test_pauses import N2, Three
 from tests.broker.upkeep.test_cleaner import Setting
 from tests.simulator.broker import BrokerInHand

@@ -18,8 +18,8 @@ from twisted.internet.defer import Deferred
 from nebula.client.core.building import read
 from nebula.model import InvalidBatch, NebulaError, Offset, TopicPartition
 from nebula.records.batch import TRANSACTIONAL, crc_ok, read_header, walk
+from nebula.records.control import TransactionEnd, end_batch
 from nebula.records.record import Record, build_batch
-from nebula.records.transaction_ends import TransactionEnd, end_batch
 from nebula.storage import DamagedLog
 from tests.simulator.partition.compaction import CompactedWorld
 from tests.simulator.partition.world import World

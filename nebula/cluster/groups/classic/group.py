@@ -19,9 +19,9 @@ from nebula.cluster.groups.classic.member import (
     called,
     topics_of,
 )
-from nebula.cluster.groups.classic.rebalances import Cause, Rebalance, RebalanceLog
 from nebula.cluster.groups.group_error import GroupError
 from nebula.cluster.groups.offsets import OffsetLimits, OffsetsOwner
+from nebula.cluster.groups.rebalances import Cause, Rebalance, RebalanceLog
 from nebula.cluster.groups.records import group_value
 from nebula.wire import errors
 

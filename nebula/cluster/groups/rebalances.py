@@ -6,6 +6,11 @@ from collections import Counter, deque
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from enum import Enum
+from typing import Any
+from weakref import WeakKeyDictionary
+
+from nebula.cluster.groups.assigned.group import AssignedGroup
+from nebula.cluster.groups.assigned.member import AssignedMember
 
 REMEMBERED = 2_000
 """Rebalances kept of all groups together. They take about 1 MB, and cover some hours of a cluster with a thousand groups."""
@@ -96,3 +101,79 @@ class RebalanceLog:
         """The latest rebalances of one group, or of all groups, newest first."""
         found: Iterable[Rebalance] = (row for row in reversed(self._rows) if group is None or row.group == group)
         return [row for row, _ in zip(found, range(limit), strict=False)]
+
+
+AnyAssignedGroup = AssignedGroup[Any, Any, Any]
+Reason = tuple[Cause, str]
+
+
+@dataclass(slots=True)
+class SeenEpoch:
+    """A group as it was when it was last looked at."""
+
+    epoch: int
+    members: frozenset[AssignedMember[Any]]
+    topics_hash: int
+    rebalance: Rebalance | None = None
+    """The one that is not over."""
+
+
+class EpochHistory:
+    """Logs the rebalances of groups whose coordinator assigns. Groups of the classic protocol log their own."""
+
+    def __init__(self, log: RebalanceLog) -> None:
+        self._log = log
+        self._seen: WeakKeyDictionary[AnyAssignedGroup, SeenEpoch] = WeakKeyDictionary()
+
+    def remember(self, group: AnyAssignedGroup) -> None:
+        """The group was loaded as it is."""
+        self._seen[group] = SeenEpoch(group.epoch, frozenset(group.roster), group.topics_hash)
+
+    def look(self, group: AnyAssignedGroup, now: float) -> None:
+        """Something about the group has changed."""
+        seen = self._seen.get(group)
+        if seen is None:  # a new one; members of the classic protocol were there before it
+            before = frozenset(member for member in group.roster if member.speaks_classic)
+            seen = self._seen[group] = SeenEpoch(group.epoch - 1, before, group.topics_hash)
+        if group.epoch != seen.epoch:
+            self._changed(group, seen, now)
+        if seen.rebalance is not None and group.state in ("Stable", "Empty"):
+            self._log.end(seen.rebalance, len(group.members), now)
+            seen.rebalance = None
+
+    def _changed(self, group: AnyAssignedGroup, seen: SeenEpoch, now: float) -> None:
+        members = frozenset(group.roster)
+        gone = sorted(seen.members - members, key=lambda member: member.member_id)
+        fresh = sorted(members - seen.members, key=lambda member: member.member_id)
+        reasons = [_gone(group, member, now) for member in gone]
+        reasons += [
+            (Cause.JOINED, f"new member {_named(member)} from {member.client_host.lstrip('/')}") for member in fresh
+        ]
+        if not reasons:
+            other = group.topics_hash != seen.topics_hash
+            text = (
+                "other topics, or topics with more partitions"
+                if other
+                else "a member has told something else of itself"
+            )
+            reasons = [(Cause.OTHER, text)]
+        if seen.rebalance is None:
+            cause, text = reasons.pop(0)
+            seen.rebalance = self._log.begin(group.name, seen.epoch, len(seen.members), cause, text, now)
+        for _cause, text in reasons:
+            seen.rebalance.note(text)
+        seen.epoch, seen.members, seen.topics_hash = group.epoch, members, group.topics_hash
+
+
+def _gone(group: AnyAssignedGroup, member: AssignedMember[Any], now: float) -> Reason:
+    """Why a member is not there any more."""
+    if member.revoke_until <= now:
+        return Cause.SYNC, f"member {_named(member)} did not give its partitions up in time"
+    if group.ends_at(member) <= now:
+        return Cause.SESSION, f"member {_named(member)} was silent for {now - member.heard_at:.0f} s"
+    return Cause.LEFT, f"member {_named(member)} left"
+
+
+def _named(member: AssignedMember[Any]) -> str:
+    """A member as people know it."""
+    return member.instance_id or member.client_id or member.member_id
