@@ -63,6 +63,9 @@ class KafkaBroker:
         with open(self._file, "w") as file:
             file.writelines(f"{key}={value}\n" for key, value in settings.items())
         self._java("kafka.tools.StorageTool", "format", *words, "-c", self._file).wait(180)
+        self._start()
+
+    def _start(self) -> None:
         self._process = self._java(BROKER, self._file)
         self.pid = self._process.pid
         try:
@@ -83,6 +86,12 @@ class KafkaBroker:
         with WireClient(self.address) as client:
             return bool(client.metadata([])["brokers"])
 
+    def kill_and_start(self) -> None:
+        """Send it SIGKILL, and start it with the data that it has left."""
+        self._process.kill()
+        self._process.wait(180)
+        self._start()
+
     def close(self) -> None:
         """End it and remove what it wrote."""
         if any("ArchiveClassesAtExit" in str(word) for word in self._process.args):
@@ -90,7 +99,7 @@ class KafkaBroker:
         else:
             self._process.kill()
         self._process.wait(180)
-        shutil.rmtree(self.directory)
+        shutil.rmtree(self.directory, ignore_errors=True)  # a start that failed has closed it already
 
 
 _running: list[KafkaBroker] = []

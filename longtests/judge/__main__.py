@@ -1,4 +1,4 @@
-"""Plays programs against Apache Kafka and Nebula. Ends with 1 if they differ in a way that no row of the table explains.
+"""Plays programs against Apache Kafka and Nebula. Ends with 1 if they differ in a way that no row of the table explains, or one is stuck.
 
 python -m longtests.judge --programs 1000     the seeds from 0 on
 python -m longtests.judge --hours 8           a night, from a seed drawn by chance
@@ -20,7 +20,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
-from longtests.judge.court import KEPT, Brokers, brokers, court, processor_seconds
+from longtests.judge.court import KEPT, SHRINK_S, Brokers, Court, brokers, court, processor_seconds
 from longtests.judge.programs import Program, parsed, program_of, written
 from longtests.judge.verdicts import Finding
 
@@ -39,6 +39,7 @@ def _arguments() -> argparse.Namespace:
     given.add_argument("--show", action="store_true", help="print each step of the named programs with what it saw")
     given.add_argument("--source", type=Path, help="a folder with the Nebula to judge, such as an earlier commit")
     given.add_argument("--abreast", type=int, default=24, help="how many programs play at a time (24)")
+    given.add_argument("--shrink", type=float, default=SHRINK_S, help="seconds to shrink each finding (%(default)s)")
     memory = Path(tempfile.gettempdir()) / "nebula-judge.sqlite"
     given.add_argument("--memory", default=memory, help=f"the file that remembers Kafka's answers ({memory})")
     chosen = given.parse_args()
@@ -68,6 +69,17 @@ def _drawn(chosen: argparse.Namespace) -> Iterator[tuple[str, Program]]:
         yield str(seed), program_of(seed)
 
 
+def _summary(judging: Court) -> Iterator[str]:
+    tally = judging.tally
+    yield from (f"explained: {number} × {row}" for row, number in tally.explained.most_common())
+    for reason, steps in tally.steps_cut.most_common():
+        yield f"cut short: {tally.programs_cut[reason]} programs, {steps} steps, by {reason}"
+    yield f"cut short in all: {tally.programs_cut.total()} programs, {tally.steps_cut.total()} steps"
+    yield from (f"did not repeat: {number} × {kind}" for kind, number in judging.unsteady.most_common())
+    yield from (f"DIFFERS: {number} × {kind}" for kind, number in judging.differing.most_common())
+    yield from judging.stuck
+
+
 async def _sit(both: Brokers, chosen: argparse.Namespace) -> bool:
     """Judge, and say what came of it. True if nothing differs."""
 
@@ -81,23 +93,23 @@ async def _sit(both: Brokers, chosen: argparse.Namespace) -> bool:
                 f"# Kafka's answer to the last step: {finding.whole[0]}\n{written(program)}"
             )
 
-    async with court(both.kafka.address, both.nebula.client_address("n1"), chosen.memory, chosen.abreast) as judging:
+    async with court(*both.sides, chosen.memory, chosen.abreast) as judging:
         for _, program in chosen.named if chosen.show else ():
             for step, kafka, nebula in zip(program, *await judging.plays(program, True), strict=False):
                 print(
                     step, f"#   {kafka}" if kafka == nebula else f"#   Kafka:  {kafka}\n#   Nebula: {nebula}", sep="\n"
                 )
         began, before = time.monotonic(), processor_seconds(both, judging)
-        judged = asyncio.create_task(judging.judge_all(chosen.named or _drawn(chosen), found))
+        judged = asyncio.create_task(judging.judge_all(chosen.named or _drawn(chosen), found, chosen.shrink))
         for end in (signal.SIGINT, signal.SIGTERM):
             asyncio.get_running_loop().add_signal_handler(end, judged.cancel)
         with suppress(asyncio.CancelledError):
             await judged
         kinds = judging.differing
-        seconds, used = time.monotonic() - began, processor_seconds(both, judging) - before
+        seconds, used = time.monotonic() - began, processor_seconds(both, judging)
+        used.subtract(before)
     played = max(1, judging.counts["programs"])
-    for title, counts in (("explained", judging.excused), ("did not repeat", judging.unsteady), ("DIFFERS", kinds)):
-        print(*(f"# {title}: {number} × {kind}\n" for kind, number in counts.most_common()), sep="", end="")
+    print(*(f"# {line}\n" for line in _summary(judging)), sep="", end="")
     print(
         "#", ", ".join(f"{number} {name}" for name, number in judging.counts.items()), f"in {seconds:.0f} s:", end=" "
     )
@@ -107,7 +119,7 @@ async def _sit(both: Brokers, chosen: argparse.Namespace) -> bool:
     )
     if chosen.keep and not kinds:
         print("# nothing differs, so nothing is kept")
-    return not kinds
+    return not kinds and not judging.stuck
 
 
 def main() -> int:

@@ -10,6 +10,7 @@ The drivers know only these orders, on partition 0, and the steps are made of th
 | begin, commit, abort, close | producer | |
 | send | producer, records ([key, value, time]), wait | their offsets, if it waits |
 | read | committed, last (the offset to stop at), group (or ""), protocol, commit | [offset, key, value] of each record |
+| work | group, last, hows, fails, limit, hold (seconds): see `client_work` | [offset, deliveries] of each job, then what was refused |
 """
 
 from __future__ import annotations
@@ -18,17 +19,21 @@ import asyncio
 import json
 import sys
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from itertools import count as numbers
 from typing import Any
 
 from longtests.interop import go_program, java_programs
-from longtests.judge import groups, records
+from longtests.judge import groups, queues, records
 from longtests.judge.stage import Stage, step
-from longtests.judge.topics import NOTHING, await_topic
+from longtests.judge.topics import NOTHING, await_topic, configure
 from nebula.addresses import text_of
 
 CLIENTS = ("java", "librdkafka", "franz-go", "kafka-python", "nebula")
+WORKERS = ("java", "nebula")
+"""The clients whose drivers work on queues."""
 ORDER_S = 120.0
+JOB_LOCK_MS = 6000
 
 
 class ClientFailed(Exception):
@@ -36,7 +41,7 @@ class ClientFailed(Exception):
 
 
 class Drivers:
-    """The processes, each started when it is first needed."""
+    """The processes in which the clients live."""
 
     def __init__(self) -> None:
         self.processes: dict[str, asyncio.subprocess.Process] = {}
@@ -57,6 +62,11 @@ class Drivers:
         if self.processes[language].returncode is not None:
             raise RuntimeError(f"the driver for {client} has ended with {self.processes[language].returncode}")
         return self.processes[language]
+
+    async def start(self) -> None:
+        """Start all of them now. The first time some are compiled, which takes longer than a step may."""
+        for client in CLIENTS:
+            await self._process(client)
 
     async def _listen(self, process: Any) -> None:
         async for line in process.stdout:
@@ -123,7 +133,8 @@ class User:
         if isinstance(error, ClientFailed):
             self.seen.append({"error": str(error)})
         for producer in self._open:
-            await self.do("close", producer)
+            with suppress(ClientFailed):  # it may tell again of an error that the step has seen
+                await self.do("close", producer)
         return isinstance(error, ClientFailed)
 
 
@@ -205,3 +216,30 @@ async def client_consume(
     found = await _read(stage, client, topic, True, group=stage.name("readers"), protocol=protocol, commit=commit)
     (group,) = (await groups.committed(stage, "readers", topic))["groups"]
     return [found, [row["committed_offset"] for each in group["topics"] for row in each["partitions"]]]
+
+
+@step
+async def client_work(
+    stage: Stage, client: str = "java", topic: str = "a", hows: Sequence[str] = ("accept",), fails: int = 1, limit: int = 5,
+    renewals: bool = True, committed: bool = False,
+) -> Any:  # fmt: skip
+    """The worker of a new queue gets all records, and answers for them with `hows` in turns. Then a raw worker takes what is left.
+
+    One that is released is so `fails` times, or up to the `limit`, and then accepted. One that is renewed is accepted afterwards: our
+    client renews by itself, so its worker holds the first such record until it has. The worker stops when an answer is refused.
+    """
+    last = (await records.publish(stage, topic)).get("offset")
+    if last is None or (await records.find_offset(stage, topic, committed=committed))["offset"] <= last:
+        return None
+    group = f"jobs{len(stage.undo)}"
+    configs = {
+        "auto.offset.reset": "earliest", "heartbeat.interval.ms": 100, "delivery.count.limit": limit, "renew.acknowledge.enable": renewals,
+        "isolation.level": "read_committed" if committed else "read_uncommitted", "record.lock.duration.ms": JOB_LOCK_MS,
+    }  # fmt: skip
+    await configure(stage, "group", group, {f"share.{name}": str(value).lower() for name, value in configs.items()})
+    plan = {"last": last, "hows": list(hows), "fails": fails, "limit": limit, "hold": JOB_LOCK_MS * 0.4 / 1000}
+    async with User(stage, client, topic) as user:
+        jobs, refused = await user.do("work", group=stage.name(group), **plan)
+        user.seen += [sorted(jobs), refused]
+    await stage.pause()
+    return {"worker": user.seen, "left": await queues.take(stage, group=group, topic=topic)}

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ast
 import asyncio
 import hashlib
 import json
@@ -15,13 +16,13 @@ from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from contextlib import ExitStack, asynccontextmanager, closing, contextmanager, suppress
 from itertools import islice
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from longtests.interop.kafka_broker import KafkaBroker
 from longtests.judge.clients import Drivers
-from longtests.judge.programs import Program, alone, parsed, simpler, written
-from longtests.judge.stage import Stage
-from longtests.judge.verdicts import Finding, first_difference
+from longtests.judge.programs import Program, alone, parsed, restarts, simpler, written
+from longtests.judge.stage import Stage, Stuck
+from longtests.judge.verdicts import Finding, Tally, first_difference
 from nebula.ports import HostPort
 from nebula.testing.processes import ProcessCluster
 
@@ -29,6 +30,7 @@ HERE = Path(__file__).parent
 KEPT = HERE / "kept"
 ROUNDS = 3
 """A difference counts if so many careful plays show it again."""
+SHRINK_S = 120.0
 KAFKA = {
     # Nebula's bounds, so that both take the same configs.
     **{
@@ -55,6 +57,32 @@ OPENING = parsed("find_coordinator(); find_coordinator(kind=1); create(); publis
 """A broker makes its internal topics when they are first used, which takes longer than steps wait."""
 
 
+class Broker(NamedTuple):
+    """What the court needs of one."""
+
+    name: str
+    address: HostPort
+    restart: Callable[[], None]
+    """Kills it, starts it, and returns when it answers."""
+
+
+def one_node(cluster: ProcessCluster) -> Broker:
+    def restart() -> None:
+        cluster.kill("n1")
+        cluster.restart("n1")
+
+    return Broker("Nebula", cluster.client_address("n1"), restart)
+
+
+def _code(path: Path) -> str:
+    """A module without its comments and docstrings."""
+    tree = ast.parse(path.read_text())
+    for node in ast.walk(tree):
+        if isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant):
+            node.value.value = ""
+    return ast.dump(tree)
+
+
 class Memory:
     """What programs saw with Kafka, in a file. It holds as long as the steps and Kafka's version stay the same."""
 
@@ -63,9 +91,9 @@ class Memory:
         self._file.executescript(
             "PRAGMA synchronous=OFF; CREATE TABLE IF NOT EXISTS plays (program BLOB PRIMARY KEY, seen TEXT)"
         )
-        sources = [HERE / f"{name}.py" for name in ("stage", "topics", "records", "groups", "queues", "clients")]
-        sources.append(HERE.parent / "interop" / "java" / "pom.xml")
-        self._steps = hashlib.sha256(b"".join(each.read_bytes() for each in sources) + repr(KAFKA).encode()).digest()
+        steps = [_code(HERE / f"{name}.py") for name in ("stage", "topics", "records", "groups", "queues", "clients")]
+        version = (HERE.parent / "interop" / "java" / "pom.xml").read_text()
+        self._steps = hashlib.sha256(repr([steps, version, KAFKA]).encode()).digest()
 
     def _key(self, program: Program) -> bytes:
         return hashlib.sha256(self._steps + written(program).encode()).digest()
@@ -84,23 +112,28 @@ class Memory:
 class Court:
     """Judges programs. Make it in the loop that uses it."""
 
-    def __init__(self, kafka: HostPort, nebula: HostPort, memory: Memory, abreast: int) -> None:
+    def __init__(self, kafka: Broker, nebula: Broker, memory: Memory, abreast: int) -> None:
         self.drivers = Drivers()
         self.counts = Counter[str]()
-        self.excused = Counter[str]()
+        self.tally = Tally()
         self.differing = Counter[str]()
         self.unsteady = Counter[str]()
         """Kinds of differences that did not repeat."""
+        self.stuck: list[str] = []
+        """Each program that did not come to its end: its name, the broker and the step."""
         self._kafka, self._nebula, self._memory, self._abreast = kafka, nebula, memory, abreast
         self._seats, self._door = asyncio.Semaphore(abreast), asyncio.Lock()
+        self._gathering: list[tuple[Broker, Stage, Program]] = []
+        """The plays that will go through the next restart together."""
+        self._sitting: asyncio.Task[dict[Stage, asyncio.Task[Any]]] | None = None
 
     @asynccontextmanager
-    async def _seat(self, program: Program) -> AsyncIterator[None]:
-        """A program that changes what all share takes all seats."""
+    async def _seat(self, whole: bool) -> AsyncIterator[None]:
+        """What changes the `whole` broker takes all seats."""
         taken = 0
         try:
             async with self._door:
-                for _ in range(self._abreast if alone(program) else 1):
+                for _ in range(self._abreast if whole else 1):
                     await self._seats.acquire()
                     taken += 1
             yield
@@ -108,16 +141,59 @@ class Court:
             for _ in range(taken):
                 self._seats.release()
 
+    async def _play(self, broker: Broker, stage: Stage, program: Program) -> Any:
+        try:
+            return await stage.play(program)
+        except Stuck as stuck:
+            raise Stuck(f"with {broker.name} at {stuck}") from None
+
+    async def _sit_through_restarts(self) -> dict[Stage, asyncio.Task[Any]]:
+        """Play all that have gathered. A broker is restarted whenever all of its plays wait for that."""
+
+        async def restart(broker: Broker) -> None:
+            own = [stage for each, stage, _ in gathered if each is broker]
+            while True:
+                await asyncio.gather(*(stage.halted.wait() for stage in own))
+                if not (own := [stage for stage in own if not plays[stage].done()]):
+                    return
+                await asyncio.to_thread(broker.restart)
+                await Stage(broker.address, self.drivers, True).play(OPENING)
+                self.counts[f"restarts of {broker.name}"] += 1
+                for stage in own:
+                    stage.halted.clear()
+                    stage.restarted.set()
+
+        async with self._seat(whole=True):
+            gathered, self._gathering = self._gathering, []
+            plays = {each[1]: asyncio.create_task(self._play(*each)) for each in gathered}
+            await asyncio.gather(restart(self._kafka), restart(self._nebula))
+        return plays
+
     async def plays(self, program: Program, careful: bool) -> tuple[Any, Any]:
-        """What it sees with Kafka, and with Nebula. Only a careful play asks Kafka again for what is remembered."""
-        async with self._seat(program):
-            ours = Stage(self._nebula, self.drivers, careful).play(program)
-            if not careful and (remembered := self._memory.recall(program)):
-                self.counts["plays of Kafka remembered"] += 1
-                return remembered, await ours
-            kafka, nebula = await asyncio.gather(Stage(self._kafka, self.drivers, careful).play(program), ours)
-        self._memory.keep(program, kafka)
-        return kafka, nebula
+        """What it sees with Kafka, and with Nebula. Only a careful play asks Kafka again for what is remembered.
+
+        :raises Stuck: one of them did not come to its end.
+        """
+        ours_on_kafka = any(each.get("client") == "nebula" for each in program)  # our client may have changed since
+        remembered = None if careful or ours_on_kafka else self._memory.recall(program)
+        sides = [self._nebula] if remembered else [self._kafka, self._nebula]
+        if restarts(program):
+            stages = [Stage(each.address, self.drivers, careful) for each in sides]
+            if not self._gathering or not self._sitting:
+                self._sitting = asyncio.create_task(self._sit_through_restarts())
+            self._gathering += [(each, stage, program) for each, stage in zip(sides, stages, strict=True)]
+            played = await self._sitting
+            seen = await asyncio.gather(*(played[stage] for stage in stages))
+        else:
+            async with self._seat(alone(program)):
+                seen = await asyncio.gather(
+                    *(self._play(each, Stage(each.address, self.drivers, careful), program) for each in sides)
+                )
+        if remembered:
+            self.counts["plays of Kafka remembered"] += 1
+        else:
+            self._memory.keep(program, seen[0])
+        return remembered or seen[0], seen[-1]
 
     async def repeated(self, program: Program) -> Finding | None:
         """A difference at one step, between each careful play with Kafka and each with Nebula."""
@@ -132,20 +208,24 @@ class Court:
     async def judge(self, program: Program, known: Callable[[Finding], bool] = lambda _: False) -> Finding | None:
         """The first difference that repeats, and that no row explains. One that is `known` is not repeated."""
         kafka, nebula = await self.plays(program, False)
-        self.counts.update(programs=1, steps=len(nebula))
-        first = first_difference(program, kafka, nebula, self.excused)
+        self.counts.update(programs=1, steps=len(program))
+        first = first_difference(program, kafka, nebula, self.tally)
         if first is None or known(first):
             return first
         if (finding := await self.repeated(program)) is None:
             self.unsteady[first.kind] += 1
         return finding
 
-    async def shrunk(self, program: Program, finding: Finding, careful: bool = False) -> tuple[Program, Finding]:
-        """A program with the same kind of difference, from which no step and no argument can be taken."""
+    async def shrunk(
+        self, program: Program, finding: Finding, deadline: float, careful: bool = False
+    ) -> tuple[Program, Finding]:
+        """A program with the same kind of difference, from which no step and no argument can be taken; or the shortest by the deadline."""
         whole = program = program[: finding.at + 1]
 
         async def shows(smaller: Program) -> bool:
             nonlocal program
+            if time.monotonic() > deadline:
+                return False
             found = (
                 await self.repeated(smaller)
                 if careful
@@ -163,41 +243,56 @@ class Court:
         passed = 0
         while smaller := next(islice(simpler(program), passed, None), None):
             passed += not await shows(smaller)
-        if again := await self.repeated(program):
+        if program != whole and (again := await self.repeated(program)):
             return program, again
-        return (whole, finding) if careful else await self.shrunk(whole, finding, True)  # chance has misled it
+        if careful or program == whole:
+            return whole, finding
+        return await self.shrunk(whole, finding, deadline, True)  # chance has misled it
 
     async def judge_all(
-        self, programs: Iterable[tuple[str, Program]], found: Callable[[str, Program | None, Finding], None]
-    ) -> None:
-        """Judge programs with names, and tell `found` the first of each kind of difference: at once, and shrunk."""
-        kinds, left = self.differing, _alone_together(programs)
+        self, programs: Iterable[tuple[str, Program]], found: Callable[[str, Program | None, Finding], None],
+        shrink_s: float = SHRINK_S,
+    ) -> None:  # fmt: skip
+        """Judge programs with names, and tell `found` the first of each kind of difference: at once, and shrunk for at most `shrink_s`."""
+        kinds, left = self.differing, _in_company(programs)
 
-        async def work() -> None:
-            for name, program in left:
+        async def judge(name: str, program: Program) -> None:
+            try:
                 if finding := await self.judge(program, lambda first: first.kind in kinds):
                     kinds[finding.kind] += 1
                     if kinds[finding.kind] == 1:
                         found(name, None, finding)
-                        found(name, *await self.shrunk(program, finding))
+                        found(name, *await self.shrunk(program, finding, time.monotonic() + shrink_s))
+            except Stuck as stuck:
+                self.stuck.append(f"{name} is stuck {stuck}")
+
+        async def work() -> None:
+            for company in left:
+                await asyncio.gather(*(judge(*each) for each in company))
 
         async with asyncio.TaskGroup() as workers:
             for _ in range(self._abreast):
                 workers.create_task(work())
 
 
-def _alone_together(programs: Iterable[tuple[str, Program]]) -> Iterator[tuple[str, Program]]:
-    """Those that play alone wait for more of their kind: the seats are emptied once for all of them."""
-    waiting = []
+def _in_company(programs: Iterable[tuple[str, Program]]) -> Iterator[list[tuple[str, Program]]]:
+    """Those that need all seats wait for more of their kind: the seats are emptied once for all of them, and a restart serves many."""
+    lonely: list[tuple[str, Program]] = []
+    restarting: list[tuple[str, Program]] = []
     for each in programs:
-        if alone(each[1]):
-            waiting.append(each)
+        if restarts(each[1]):
+            restarting.append(each)
+        elif alone(each[1]):
+            lonely.append(each)
         else:
-            yield each
-        if len(waiting) == 20:
-            yield from waiting
-            waiting = []
-    yield from waiting
+            yield [each]
+        if len(lonely) == 20:
+            yield lonely
+            lonely = []
+        if len(restarting) == 50:
+            yield restarting
+            restarting = []
+    yield from (lonely, restarting)
 
 
 class Brokers:
@@ -213,6 +308,7 @@ class Brokers:
         self.nebula.spawn("n1")
         self.kafka = stack.enter_context(closing(KafkaBroker(more=KAFKA, place=place)))
         self.nebula.wait_ready("n1")
+        self.sides = Broker("Kafka", self.kafka.address, self.kafka.kill_and_start), one_node(self.nebula)
 
 
 def _roomy(folder: str) -> bool:
@@ -227,12 +323,12 @@ def brokers(source: Path | None = None) -> Iterator[Brokers]:
 
 @asynccontextmanager
 async def court(
-    kafka: HostPort, nebula: HostPort, memory: Path | str = ":memory:", abreast: int = 24
+    kafka: Broker, nebula: Broker, memory: Path | str = ":memory:", abreast: int = 24
 ) -> AsyncIterator[Court]:
     with closing(Memory(memory)) as remembered:
         made = Court(kafka, nebula, remembered, abreast)
         try:
-            await made.plays(OPENING, True)
+            await asyncio.gather(made.plays(OPENING, True), made.drivers.start())
             yield made
         finally:
             await made.drivers.close()
@@ -252,6 +348,7 @@ def processor_seconds(both: Brokers, judging: Court) -> Counter[str]:
     return Counter(
         Kafka=used(both.kafka.pid),
         Nebula=used(both.nebula.processes["n1"].pid),
+        killed=sum(os.times()[2:4]),  # brokers before their restarts
         player=time.process_time(),
         clients=clients,
     )

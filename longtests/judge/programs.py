@@ -71,6 +71,10 @@ def alone(program: Program) -> bool:
     )
 
 
+def restarts(program: Program) -> bool:
+    return any(each.name == "restart" for each in program)
+
+
 def simpler(program: Program) -> Iterator[Program]:
     """Programs like this one, each with one argument left out or made smaller."""
     for at, (name, arguments) in enumerate(program):
@@ -347,7 +351,33 @@ class Author:
             self.look(),
         )  # fmt: skip
 
-    def program(self) -> Program:
+    def working(self) -> Program:
+        """A real client works on a queue, behind records of all kinds. Or it aborts one transaction after the other in a hurry."""
+        if self.random.random() < 0.2:
+            return [_step("create"), _step("client_transact", client=self.client, ends=["commit", "drop", "drop"] * 12)]
+        steps = [_step("create")]
+        for _ in range(self.random.randint(1, 4)):
+            plain, inside = self.publish(topic="a", partition=0), self.publish(topic="a", partition=0, who="x1")
+            steps += self.one([plain], [plain], [inside, _step("end", commits=[self.one(True, False)])])
+        for _ in range(self.one(1, 2)):
+            plan = {"hows": self.some("accept", "release", "reject", "renew", most=3), "fails": self.one(1, 2, 9)}
+            group = {"limit": self.one(2, 3, 5), "renewals": self.one(True, False), "committed": self.one(False, True)}
+            steps.append(_step("client_work", client=self.one(*clients.WORKERS), **plan, **group))
+        return steps
+
+    def restarting(self) -> Program:
+        """The broker dies in the middle. The program then looks at all that it had, and goes on."""
+        steps = self.program(most=30)
+        at = self.random.randint(len(steps) // 2, len(steps))
+        looks = parsed(
+            "read(); read(committed=True); describe_configs(); describe_producers(); describe_transactions(ids=['x', 'y']);"
+            f"committed(); list_groups(); describe_group(kind={self.kinds[-1]!r}); rest(); describe_queue()"
+        )
+        # Kafka writes only once a minute where a log starts: what was deleted since then comes back.
+        before = [each for each in steps[:at] if each.name != "delete_records"]
+        return steps if alone(steps) else [*before, _step("restart"), *looks, *steps[at:]]
+
+    def program(self, most: int = 20) -> Program:
         weights: dict[Callable[[], Iterator[Step]], int] = {
             self.operating: 4, self.configuring: 2, self.publishing: 4, self.transacting: 5, self.grouping: 6, self.queueing: 4,
             self.using_clients: 1,
@@ -372,7 +402,7 @@ class Author:
         shared = self.random.random()
         if shared < 0.004:
             steps.append(_step("configure", kind="cluster", configs=self.configs(CLUSTER_CONFIGS, 0)))
-        for _ in range(self.random.randint(6, 20)):
+        for _ in range(self.random.randint(6, most)):
             steps += list(self.one(*themes)()) * self.mostly(1, 2, 3, 5, odds=0.08)
         steps.append(_step("read", committed=True))
         if shared > 0.99:
@@ -382,4 +412,5 @@ class Author:
 
 def program_of(seed: int) -> Program:
     """The same seed is always the same program."""
-    return Author(seed).program()
+    author = Author(seed)
+    return author.restarting() if seed % 20 == 19 else author.working() if seed % 40 == 10 else author.program()

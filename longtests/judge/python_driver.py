@@ -167,7 +167,7 @@ class KafkaPython:
 
 
 class Ours:
-    """One producer; `create` and `read` need none."""
+    """One producer; `create`, `read` and `work` need none."""
 
     def create(self, order: Order) -> None:
         with NebulaClient(order.address) as client:
@@ -223,6 +223,30 @@ class Ours:
                 read.commit({(order.topic, 0): order.last + 1})
         return found
 
+    def work(self, order: Order) -> Any:
+        seen, awaited, hold = [], {order.last}, order.hold
+        with (
+            NebulaClient(order.address, fetch_max_wait=0.05) as client,
+            client.consume(order.topic, group=order.group, protocol="share", timeout=PATIENT_S) as jobs,
+        ):
+            for job in jobs:
+                if job.partition:
+                    continue
+                seen.append([job.offset, job.deliveries])
+                awaited.discard(job.offset)
+                how = order.hows[job.offset % len(order.hows)]
+                if how == "release" and job.deliveries <= order.fails:
+                    jobs.release(job)
+                    awaited |= {job.offset} if job.deliveries < order.limit else set()
+                elif how == "reject":
+                    jobs.reject(job)
+                elif how == "renew":
+                    time.sleep(hold)
+                    hold = 0
+                if not awaited:
+                    break
+        return [seen, []]
+
 
 KINDS = {"librdkafka": Librdkafka, "kafka-python": KafkaPython, "nebula": Ours}
 _producers: dict[str, Any] = {}
@@ -237,7 +261,7 @@ def _name(error: Exception) -> str:
 
 def _obey(order: Order, speaking: threading.Lock) -> None:
     client = _producers.pop(order.producer, None) or KINDS[order.client]()
-    if order.do not in ("create", "read", "close"):
+    if order.do not in ("create", "read", "work", "close"):
         _producers[order.producer] = client
     try:
         answer = {"seen": getattr(client, order.do)(order)}

@@ -8,6 +8,7 @@ import json
 import secrets
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from contextlib import suppress
 from typing import Any
 
 from nebula import wire
@@ -28,6 +29,14 @@ LITERAL = ("", ".", "..", "__consumer_offsets")
 LONG = {"the longest": "n" * 237, "too long": "n" * 238}
 """With the prefix they are at the bound of a topic's name, and beyond."""
 ANSWER_S = 60.0
+STEP_S = 150.0
+"""A step that takes longer is stuck, whatever it waits for."""
+PLAY_S = 300.0
+"""So is a play whose steps together take longer. Its wait for a restart does not count."""
+
+
+class Stuck(Exception):
+    """A play does not come to its end. The text names the step."""
 
 
 def step(function: Callable[..., Awaitable[Any]]) -> Callable[..., Awaitable[Any]]:
@@ -104,6 +113,9 @@ class Stage:
         """What leaves the broker as it was found. It is done from the last to the first."""
         self.over = False
         """Chance has decided something that later steps would see."""
+        self.halted = asyncio.Event()
+        """The play waits for the broker's restart, or has ended."""
+        self.restarted = asyncio.Event()
 
     def new_line(self) -> Line:
         self.lines.append(Line(self.address))
@@ -178,30 +190,44 @@ class Stage:
             self.ending = {self.plain(row["transactional_id"]) for row in rows if "Prepare" in row["transaction_state"]}
             if not self.ending:
                 return
+        self.over = True  # or every later step would wait as long
+        raise TimeoutError
+
+    async def _take(self, name: str, arguments: Body) -> Any:
+        try:
+            if name != "end":  # it decides by itself, since the next end may follow at once
+                await self.settle()
+            return await STEPS[name](self, **arguments)
+        except TimeoutError:
+            return "no answer"
+        except (EOFError, OSError):
+            return "the connection was closed"
+
+    async def _leave(self) -> None:
+        for undo in reversed(list(self.undo.values())):
+            with suppress(EOFError, OSError):  # what is left has this play's names, and disturbs no other
+                await undo()
 
     async def play(self, program: Any) -> list[Any]:
-        """What each step saw."""
-        seen = []
+        """What each step saw. :raises Stuck: a step, or all together, took too long."""
+        seen, left = [], PLAY_S
         try:
             for name, arguments in program:
                 if self.over:
                     break
+                began = time.monotonic()
                 try:
-                    if name != "end":  # it decides by itself, since the next end may follow at once
-                        await self.settle()
-                    seen.append(await STEPS[name](self, **arguments))
+                    async with asyncio.timeout(None if name == "restart" else min(STEP_S, left)):
+                        seen.append(await self._take(name, arguments))
                 except TimeoutError:
-                    seen.append("no answer")
-                except (EOFError, OSError):
-                    seen.append("the connection was closed")
+                    raise Stuck(f"step {len(seen) + 1}, {name}") from None
+                left -= 0 if name == "restart" else time.monotonic() - began
                 if self.careful and name != "end":
                     await asyncio.sleep(0.03)
-            for undo in reversed(list(self.undo.values())):
-                try:
-                    await undo()
-                except (EOFError, OSError):
-                    pass  # what is left has this play's names, and disturbs no other
+            with suppress(TimeoutError):
+                await asyncio.wait_for(self._leave(), STEP_S)
         finally:
+            self.halted.set()
             for line in self.lines:
                 line.close()
         return json.loads(json.dumps(seen))

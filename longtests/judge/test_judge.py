@@ -11,11 +11,10 @@ from functools import cache
 from twisted.trial.unittest import SynchronousTestCase
 
 from longtests.judge.clients import CLIENTS
-from longtests.judge.court import NEBULA, Brokers, court, kept
+from longtests.judge.court import NEBULA, Broker, Brokers, court, kept, one_node
 from longtests.judge.programs import Program, parsed, program_of, written
 from longtests.judge.stage import STEPS
 from longtests.judge.verdicts import EXCUSES, Finding, first_difference
-from nebula.ports import HostPort
 from nebula.testing.processes import ProcessCluster
 from nebula.wire.differences import DIFFERENCES
 
@@ -29,7 +28,7 @@ def _both() -> Brokers:
     return Brokers(stack, None)
 
 
-def _findings(programs: Iterable[tuple[str, Program]], nebula: HostPort | None = None) -> list[str]:
+def _findings(programs: Iterable[tuple[str, Program]], nebula: Broker | None = None) -> list[str]:
     found: list[str] = []
 
     def note(name: str, shrunk: Program | None, finding: Finding) -> None:
@@ -37,8 +36,9 @@ def _findings(programs: Iterable[tuple[str, Program]], nebula: HostPort | None =
             found.append(f"# {name}\n{written(shrunk)}{finding}")
 
     async def sit() -> None:
-        async with court(_both().kafka.address, nebula or _both().nebula.client_address("n1")) as judging:
+        async with court(_both().sides[0], nebula or _both().sides[1]) as judging:
             await judging.judge_all(programs, note)
+            found.extend(judging.stuck)
 
     asyncio.run(sit())
     return found
@@ -59,7 +59,7 @@ class PlayTests(SynchronousTestCase):
             "create(partitions=2); publish(count=3); join(); commit(who='m1'); leave(); commit(offset=5, note=3); read()"
         )
         with ProcessCluster(1, settings={**NEBULA, "OFFSET_METADATA_MAX": "2"}) as strict:
-            (found,) = _findings([("strict", program)], strict.client_address("n1"))
+            (found,) = _findings([("strict", program)], one_node(strict))
         self.assertEqual(written(parsed(found)), "create()\ncommit(note=3)\n")
         self.assertIn("OFFSET_METADATA_TOO_LARGE", found)
 
@@ -68,7 +68,7 @@ class PlayTests(SynchronousTestCase):
         steps = "client_create({0}); client_publish({0}); client_transact({0}, ends=['abort', 'commit']); client_consume({0})"
 
         async def play() -> list[object]:
-            async with court(_both().kafka.address, _both().nebula.client_address("n1")) as judging:
+            async with court(*_both().sides) as judging:
                 return await asyncio.gather(
                     *(judging.plays(parsed(steps.format(f"client={each!r}")), True) for each in CLIENTS)
                 )

@@ -1,11 +1,12 @@
-"""Steps of an operator: topics, configs, features, quotas."""
+"""Steps of an operator: topics, configs, features, quotas, and the broker's restart."""
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from longtests.judge.stage import LITERAL, Body, Stage, codes, error_name, step
+from longtests.judge.stage import LITERAL, STEP_S, Body, Stage, codes, error_name, step
 
 RESOURCES = {"topic": 2, "cluster": 4, "group": 32}
 OPERATIONS = {"set": 0, "delete": 1, "append": 2, "subtract": 3}
@@ -244,3 +245,19 @@ async def describe_quotas(stage: Stage, kinds: Sequence[str] = ("user",), strict
     components = [{"entity_type": kind, "match_type": 0, "match": stage.name("u")} for kind in kinds]
     seen = await stage.ask("DescribeClientQuotas", 1, {"components": components, "strict": strict})
     return seen.get("error") or seen["entries"]
+
+
+@step
+async def restart(stage: Stage) -> None:
+    """The broker is killed, and started again. The court does that once for many plays, when all have come here."""
+    await stage.pause()  # Kafka writes where a queue stands after it has answered
+    stage.restarted.clear()
+    stage.halted.set()
+    await stage.restarted.wait()
+    for line in stage.lines:
+        line.close()
+    for worker in stage.members.values():
+        worker.queue = None  # a session ends with its connection
+    async with asyncio.timeout(STEP_S):
+        for topic in list(stage.partitions):
+            await await_topic(stage, topic)

@@ -211,6 +211,8 @@ def _feature_stays(f: Finding) -> bool:
 def _other_portion(f: Finding) -> bool:
     """Both give the same records first. Nebula stops sooner at records that have failed; or both have given as many as were wished, of
     which in Kafka some may be ends of transactions."""
+    if f.step.name == "client_work":
+        return False
     if not (f.path.endswith(".offset, deliveries") and isinstance(f.kafka, list) and isinstance(f.nebula, list)):
         return False
     fewer = min(f.kafka, f.nebula, key=len)
@@ -244,18 +246,32 @@ EXCUSES = (
 )  # fmt: skip
 
 
+class Tally:
+    """What was explained, and what was not compared for that reason; by the rows of the table."""
+
+    def __init__(self) -> None:
+        self.explained, self.programs_cut, self.steps_cut = Counter[str](), Counter[str](), Counter[str]()
+
+    def cut(self, reason: str, steps: int) -> None:
+        if steps:
+            self.programs_cut[reason] += 1
+            self.steps_cut[reason] += steps
+
+
 def first_difference(
-    program: Program, kafka: list[Any], nebula: list[Any], excused: Counter[str] | None = None
+    program: Program, kafka: list[Any], nebula: list[Any], tally: Tally | None = None
 ) -> Finding | None:
-    """The first that no row explains. `excused` counts the others, by their rows."""
+    """The first that no row explains. `tally` counts the others."""
+    tally = tally or Tally()
     for at, (step, theirs, ours) in enumerate(zip(program, kafka, nebula, strict=False)):
         for unequal in _unequal(theirs, ours):
             finding = Finding(list(zip(program[:at], kafka, strict=False)), step, *unequal, (theirs, ours))
             excuse = next((each for each in EXCUSES if each.covers(finding)), None)
             if excuse is None:
                 return finding
-            if excused is not None:
-                excused[excuse.row] += 1
+            tally.explained[excuse.row] += 1
             if excuse.parts:
+                tally.cut(excuse.row, len(program) - at - 1)
                 return None
+    tally.cut("chance", len(program) - min(len(kafka), len(nebula)))
     return None

@@ -7,7 +7,9 @@ import java.util.*;
 import java.util.concurrent.*;
 import org.apache.kafka.clients.admin.Admin;
 import org.apache.kafka.clients.admin.NewTopic;
+import org.apache.kafka.clients.consumer.AcknowledgeType;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
+import org.apache.kafka.clients.consumer.KafkaShareConsumer;
 import org.apache.kafka.clients.consumer.OffsetAndMetadata;
 import org.apache.kafka.clients.producer.*;
 import org.apache.kafka.common.TopicPartition;
@@ -67,6 +69,9 @@ public class Driver {
             case "send" -> {
                 return send(order, producer, topic);
             }
+            case "work" -> {
+                return work(order, topic);
+            }
             default -> {
                 return read(order, new TopicPartition(topic, 0));
             }
@@ -114,5 +119,35 @@ public class Driver {
             if (order.get("commit").asBoolean()) consumer.commitSync(Map.of(place, new OffsetAndMetadata(last + 1)));
         }
         return found;
+    }
+
+    static List<Object> work(JsonNode order, String topic) {
+        Map<String, Object> settings = settings(order);
+        settings.putAll(Map.of("group.id", order.get("group").asText(), "share.acknowledgement.mode", "explicit", "fetch.max.wait.ms", 50));
+        Set<List<Long>> seen = new HashSet<>();
+        Set<Long> awaited = new HashSet<>(Set.of(order.get("last").asLong()));
+        List<String> refused = new ArrayList<>();
+        try (var worker = new KafkaShareConsumer<>(settings, new StringDeserializer(), new StringDeserializer())) {
+            worker.subscribe(List.of(topic));
+            long deadline = System.currentTimeMillis() + PATIENT_MS;
+            while (!awaited.isEmpty() && refused.isEmpty() && System.currentTimeMillis() < deadline) {
+                for (var job : worker.poll(Duration.ofMillis(200))) {
+                    long deliveries = job.deliveryCount().orElseThrow();
+                    AcknowledgeType answer = AcknowledgeType.ACCEPT;
+                    if (job.partition() == 0) {
+                        boolean fresh = seen.add(List.of(job.offset(), deliveries)); // a renewed record comes again as it was
+                        String how = order.get("hows").get((int) job.offset() % order.get("hows").size()).asText();
+                        boolean released = how.equals("release") && deliveries <= order.get("fails").asInt();
+                        boolean renewed = how.equals("renew") && fresh;
+                        if (released || renewed || how.equals("reject")) answer = AcknowledgeType.valueOf(how.toUpperCase(Locale.ROOT));
+                        if (renewed || released && deliveries < order.get("limit").asInt()) awaited.add(job.offset());
+                        else awaited.remove(job.offset());
+                    }
+                    worker.acknowledge(job, answer);
+                }
+                worker.commitSync().values().forEach(error -> error.ifPresent(why -> refused.add(why.getClass().getSimpleName())));
+            }
+        }
+        return List.of(seen, refused);
     }
 }
