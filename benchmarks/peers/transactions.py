@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import os
+import struct
 import time
 from collections.abc import Iterator
 from contextlib import closing
 from threading import Event, Thread
 from typing import Any
 
+from crc32c import crc32c
+
 from nebula.ports import HostPort
-from nebula.records.batch import TRANSACTIONAL
+from nebula.records.batch import CRC_FROM, PRODUCER_AT, TRANSACTIONAL
 from nebula.records.record import build_batch
 from nebula.testing.wireclient import WireClient
 from nebula.wire import errors
@@ -38,7 +41,11 @@ class TransactionalProducer:
         self._name, self._topic = name, topic
         self.took_s: list[float] = []
         self.failure: Exception | None = None
-        self._values = [os.urandom(SIZE) for _ in range(RECORDS)]
+        now_ms = int(time.time() * 1000)
+        self._batch = build_batch(
+            [(None, os.urandom(SIZE), (), now_ms) for _ in range(RECORDS)], attributes=TRANSACTIONAL
+        )
+        """Made once, as the other loads' are: the generator shares its cores with the nodes."""
         self._leader = WireClient(leader, PATIENCE_S)
         self._leader.metadata([])  # a server may close connections that say nothing
         with WireClient(broker, PATIENCE_S) as client:
@@ -72,11 +79,9 @@ class TransactionalProducer:
             self.failure = failure
 
     def _transact(self) -> None:
-        number, epoch, now_ms = self._who["producer_id"], self._who["producer_epoch"], int(time.time() * 1000)
-        records = [(None, value, (), now_ms) for value in self._values]
-        batch = build_batch(
-            records, producer_id=number, producer_epoch=epoch, base_sequence=0, attributes=TRANSACTIONAL
-        )
+        number, epoch, batch = self._who["producer_id"], self._who["producer_epoch"], self._batch
+        struct.pack_into(">qhi", batch, PRODUCER_AT.start, number, epoch, 0)
+        struct.pack_into(">I", batch, CRC_FROM - 4, crc32c(batch[CRC_FROM:]))
         data = [{"name": self._topic, "partition_data": [{"index": 0, "records": batch}]}]
         body = {"transactional_id": self._name, "acks": -1, "timeout_ms": 30_000, "topic_data": data}
         self._ask(self._leader, PRODUCE, body)

@@ -57,6 +57,8 @@ class GossipSettings:
     """Times in seconds."""
 
     probe_interval: float = 0.3
+    calm_interval: float = 0.0
+    """Between two probes while all is well, if that is longer."""
     probe_timeout: float = 0.15
     """After this time without an answer, others are asked to ping; after three times as long the target is suspect."""
     indirect: int = 3
@@ -115,6 +117,7 @@ class GossipCluster:
         self._probes: dict[int, Probe] = {}
         self._round: list[NodeName] = []
         self._due = {"probe": now, "join": now, "gossip": now, "pull": now + s.pull_first, "ration": now}
+        self._rest = 0.0
         self._pull_wait = s.pull_first
         self._pulls_left = s.pulls_per_second
         self._outgoing: list[tuple[bytes, HostPort]] = []
@@ -186,12 +189,13 @@ class GossipCluster:
     # ── time ────────────────────────────────────────────────────────────────────────────────────────────────────────
 
     def tick(self, now: float) -> None:
-        """Do what is due at `now`. Call it about every 0.1 s."""
+        """Do what is due at `now`. Call it about every 0.1 s, or after `rest`."""
         gap, self._now = now - self._now, now
         if self._left:
             return
-        if not 0 <= gap <= self.settings.pause:
+        if not 0 <= gap <= self.settings.pause + self._rest:
             self._shift(gap)
+        self._rest = 0.0
         for name in self._table.expire(now, self.settings.dead_kept, self.settings.left_kept):
             self._news.drop(name)
         for probe in list(self._probes.values()):
@@ -199,7 +203,7 @@ class GossipCluster:
         s = self.settings
         if self._is_due("ration", 1.0):
             self._pulls_left = s.pulls_per_second
-        if self._is_due("probe", self.health.scale(s.probe_interval)):
+        if self._is_due("probe", max(self.health.scale(s.probe_interval), s.calm_interval * self.is_calm)):
             self._probe_next()
         if self._is_due("join", s.join_interval if self._table.live() else s.probe_interval):
             self._join()
@@ -211,6 +215,18 @@ class GossipCluster:
             for entry in self._pick(s.fanout):
                 if self._news:
                     self._send(DatagramKind.GOSSIP, entry.member.address)
+
+    @property
+    def is_calm(self) -> bool:
+        """Are there other members, none of them suspect, with nothing to be told and no answer missing?"""
+        if self._news or self._probes or self.health.score:
+            return False
+        return {entry.status for entry in self._table.live()} == {Status.ALIVE}
+
+    def rest(self) -> float:
+        """Seconds for which no tick is needed, as long as it `is_calm`."""
+        self._rest = self._due["probe"] - self._now if self.is_calm else 0.0
+        return self._rest
 
     def _is_due(self, what: str, interval: float) -> bool:
         due = self._now >= self._due[what]
@@ -343,7 +359,7 @@ class GossipCluster:
         """Handle a datagram. Never raises."""
         if self._left:
             return
-        if 0 <= now - self._now <= self.settings.pause:  # the next tick handles a longer gap
+        if 0 <= now - self._now <= self.settings.pause + self._rest:  # the next tick handles a longer gap
             self._now = now
         try:
             message = decode(data)

@@ -21,7 +21,7 @@ extern void free(void *);
 enum {
     MOST_PEERS = 8, MOST_OWED = 256, MOST_PARTS = 256, SLOTS = 1024, BUCKETS = 27, MARKED_EVERY = 16 << 10,
     GATHERED = 8 << 10,       /* batches that are smaller on average are copied together; larger ones are sent and written where they came */
-    NOTED_AFTER = 1 << 20,    /* bytes of a lane after which Python looks at the windows of its followers again */
+    NOTED_AFTER = 1 << 20,    /* bytes of a lane that leads after which Python looks at the windows of its followers again */
     TURN_BYTES = 2 << 20,     /* with so much no more clients are read in a turn */
     CLIENT_FRAME = 4 << 20, PEER_FRAME = 16 << 20,
     CLIENTS_HOLD = 128 << 20, /* in the buffers of all lent clients */
@@ -67,7 +67,7 @@ typedef struct Lane {
     Run run;  /* its `offset` includes what was taken in this turn, and its `room` is what may still be taken */
     struct Lane *next;
     int64_t group, end, size, newest, marked, last, crc, persisted, commit, round, wake_at;
-    int file, lent, leads, caching, peers, owed, in_turn, moved, error;
+    int file, lent, leads, caching, peers, owed, in_turn, moved, synced, error;
     Peer peer[MOST_PEERS];
     int64_t bytes, batches, syncs; PyObject *marks, *unwritten;  /* since the last report */
     Array parts; size_t taken;                                   /* what clients have sent in this turn */
@@ -90,10 +90,11 @@ typedef struct {
 typedef struct { int64_t count[BUCKETS]; double seconds[BUCKETS]; int any; } Timings;
 typedef struct Lanes Lanes;
 
-/* `write` and `sync` return 0 or an errno. `send` returns how many bytes were taken. */
+/* `write` and `sync` return 0 or an errno. `send` returns how many bytes were taken. `hurry` lets the disk begin, and promises nothing. */
 typedef struct {
     int (*write)(Lanes *, int file, const Part *, size_t parts, int64_t at);
-    int (*sync)(Lanes *, const int *files, size_t count);
+    void (*hurry)(int file);
+    int (*sync)(Lanes *, int file);
     size_t (*send)(Lanes *, Stream *, const Part *, size_t parts);
     double (*now)(Lanes *);
 } Hands;
@@ -101,8 +102,9 @@ typedef struct {
 struct Lanes {
     const Hands *hands; PyObject *simulator, *left;
     Lane *slot[SLOTS];
-    Array streams, turn, moved, owing, sending, heard, files, gathered, sealed;
+    Array streams, turn, moved, owing, sending, heard, written, gathered, sealed;
     int64_t most_files, most_bytes; double quick_s; int round_runs;  /* what may be synced here */
+    int cut_at;                                                      /* after so many files the time for syncs was over */
     int wanted, due, failed, without_lane;                           /* Python is wanted; answers may be due; the errno that has ended all */
     size_t held, turn_bytes, turns; double now;
     Timings answered, synced;
@@ -193,7 +195,7 @@ static void wrote(Lanes *all, Lane *lane, const Part *part) {
         lane->size += size_of(h), lane->end += (int64_t)big_endian(h + 23, 4) + 1;
     }
     lane->bytes += (int64_t)part->size;
-    all->wanted |= lane->bytes >= NOTED_AFTER;
+    all->wanted |= lane->leads && lane->bytes >= NOTED_AFTER;
 }
 
 /* Returns 1 if it is written. On a full disk the lane takes nothing more; after any other error none does (durability rule 3). */
@@ -488,39 +490,43 @@ static void write_taken(Lanes *all) {
 
 static int was_written(const Lane *lane) { return lane->taken && !lane->error; }
 
-/* Sync what the turn has written, if the disk is expected to be quick. Returns 0 if that is left to Python's next round, or has failed. */
-static int sync_written(Lanes *all) {
+/* Sync what the turn has written, if the disk is expected to be quick, and for as long as it is. The rest is left to Python's next round. */
+static void sync_written(Lanes *all) {
     int64_t bytes = 0;
-    all->files.size = 0;
+    all->written.size = 0;
     EACH(Lane *, each, all->turn)
-        if (was_written(*each) && !(*each)->caching) PUSH(all->files, int, {(*each)->file}), bytes += (int64_t)(*each)->taken;
-    if (!bytes || is_stopped(all)) return 0;
-    if ((int64_t)COUNT(all->files, int) > all->most_files || bytes >= all->most_bytes) {
+        if (was_written(*each) && !(*each)->caching) PUSH(all->written, Lane *, {*each}), bytes += (int64_t)(*each)->taken;
+    if (!bytes || is_stopped(all)) return;
+    Lane **lanes = (Lane **)all->written.bytes;
+    int count = (int)COUNT(all->written, Lane *), done = 0;
+    if (count > all->most_files || bytes >= all->most_bytes) {
         all->most_files = 0, all->wanted |= !all->round_runs;  /* the end of a round wakes Python anyway */
-        return 0;
+        return;
     }
     double began = all->hands->now(all);
-    if ((all->failed = all->hands->sync(all, (int *)all->files.bytes, COUNT(all->files, int)))) return all->wanted = 1, 0;
-    all->now = all->hands->now(all);
+    for (int i = 0; count > 1 && i < count; i++) all->hands->hurry(lanes[i]->file);
+    do {
+        if ((all->failed = all->hands->sync(all, lanes[done]->file))) { all->wanted = 1; return; }
+        lanes[done++]->synced = 1, all->now = all->hands->now(all);
+    } while (done < count && all->now - began < all->quick_s);
     observe(&all->synced, all->now - began);
-    if (all->now - began >= all->quick_s) all->most_files = 0, all->wanted = 1;
-    return 1;
+    if (all->now - began >= all->quick_s) all->most_files = 0, all->wanted = 1, all->cut_at = done;
 }
 
 static void end_turn(Lanes *all) {
     relay(all);
     answer_clients(all);
     write_taken(all);
-    int synced = sync_written(all);
+    sync_written(all);
     EACH(Lane *, each, all->turn) {
         Lane *lane = *each;
-        if (was_written(lane) && (synced || lane->caching)) {
+        if (was_written(lane) && (lane->synced || lane->caching) && !is_stopped(all)) {
             lane->persisted = lane->end, lane->syncs += !lane->caching;
             int64_t fields[] = {lane->run.term, lane->persisted, lane->round};
             if (lane->leads) count(all, lane);
             else { Part reply = message(lane, REPLY, fields, 3, 0); queue(all, lane->peer->outlet, &reply, 1); }
         }
-        lane->in_turn = 0, lane->taken = 0;
+        lane->in_turn = lane->synced = 0, lane->taken = 0;
     }
     all->turn.size = all->turn_bytes = 0;
     flush(all);
@@ -557,7 +563,7 @@ static PyObject *report(Lanes *all) {
     if (heard) {
         EACH(Lane *, each, all->moved) append(moved, row_of(*each)), free_if_unused(all, *each);
         EACH(Stream *, each, all->heard) append(heard, Py_BuildValue("(id)", (*each)->sender, (*each)->heard)), (*each)->heard = 0;
-        made = Py_BuildValue("(OOONNi)", moved, left, heard, rows_of(&all->answered), rows_of(&all->synced), all->failed);
+        made = Py_BuildValue("(OOONNii)", moved, left, heard, rows_of(&all->answered), rows_of(&all->synced), all->cut_at, all->failed);
     }
     all->moved.size = all->heard.size = 0;
     clear(&moved), clear(&left), clear(&heard);
@@ -578,7 +584,7 @@ static void free_lanes(PyObject *capsule) {
     Lanes *all = PyCapsule_GetPointer(capsule, "lanes");
     EACH(Stream *, each, all->streams) if (*each) free_stream(all, *each);
     for (int i = 0; i < SLOTS; i++) while (all->slot[i]) free_lane(&all->slot[i]);
-    Array *arrays[] = {&all->streams, &all->turn, &all->moved, &all->owing, &all->sending, &all->heard, &all->files, &all->gathered, &all->sealed};
+    Array *arrays[] = {&all->streams, &all->turn, &all->moved, &all->owing, &all->sending, &all->heard, &all->written, &all->gathered, &all->sealed};
     for (size_t i = 0; i < sizeof arrays / sizeof *arrays; i++) free(arrays[i]->bytes);
     free(all);
 }
@@ -712,7 +718,7 @@ static int begin_turns(Lanes *all, const Hands *hands, const int64_t *n) {
     if (all->failed) return PyErr_Format(PyExc_ValueError, "the lanes have failed"), 0;
     all->hands = hands, all->most_files = n[0] > 0 ? n[0] : 0, all->round_runs = n[0] < 0, all->most_bytes = n[1], all->quick_s = (double)n[2] / 1e6;
     if (!(all->left = PyList_New(0))) return 0;
-    all->wanted = 0, all->now = hands->now(all);
+    all->wanted = all->cut_at = 0, all->now = hands->now(all);
     answer_clients(all);
     return 1;
 }
@@ -729,11 +735,9 @@ static int played_write(Lanes *all, int file, const Part *parts, size_t count, i
     return (int)result(PyObject_CallMethod(all->simulator, "write", "iNL", file, joined(parts, count, 0), (long long)at), -1);
 }
 
-static int played_sync(Lanes *all, const int *files, size_t count) {
-    int error = 0;
-    for (size_t i = 0; i < count && !error; i++) error = (int)result(PyObject_CallMethod(all->simulator, "sync", "i", files[i]), -1);
-    return error;
-}
+static void played_hurry(int file) { (void)file; }
+
+static int played_sync(Lanes *all, int file) { return (int)result(PyObject_CallMethod(all->simulator, "sync", "i", file), -1); }
 
 static size_t played_send(Lanes *all, Stream *stream, const Part *parts, size_t count) {
     return (size_t)result(PyObject_CallMethod(all->simulator, "send", "iN", stream->number, joined(parts, count, 0)), 0);
@@ -743,7 +747,7 @@ static double played_now(Lanes *all) { return (double)result(PyObject_CallMethod
 
 /* play(lanes, three numbers of `GroupCommit.in_place`, hands, turns): see `Lanes.play`. */
 CALL(play) {
-    static const Hands played = {played_write, played_sync, played_send, played_now};
+    static const Hands played = {played_write, played_hurry, played_sync, played_send, played_now};
     int64_t n[3];
     Lanes *all = arguments(args, given, 6, n, 3);
     if (!all) return NULL;

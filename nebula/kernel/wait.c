@@ -20,8 +20,9 @@ extern ptrdiff_t os_pwritev(int, const Part *, int, int64_t) __asm__("pwritev");
 extern int os_fdatasync(int) __asm__("fdatasync");
 extern int os_sync_file_range(int, int64_t, int64_t, unsigned) __asm__("sync_file_range");
 extern int os_clock_gettime(int, Moment *) __asm__("clock_gettime");
+extern int os_setitimer(int, const Moment *, Moment *) __asm__("setitimer");
 extern int *os_errno(void) __asm__("__errno_location");
-enum { INTERRUPTED = 4, IO_ERROR = 5, AGAIN = 11, READABLE = 1, WRITABLE = 4, NO_SIGNAL = 0x4000, MONOTONIC = 1, BEGIN_WRITING = 2 };
+enum { INTERRUPTED = 4, IO_ERROR = 5, AGAIN = 11, READABLE = 1, WRITABLE = 4, NO_SIGNAL = 0x4000, MONOTONIC = 1, BEGIN_WRITING = 2, PROFILING = 2 };
 enum { EVENTS = 256, MOST_SENT = 1024, READ_AT_ONCE = 256 << 10, TLS_RECORD = 16 << 10, TLS_WANTS_MORE = 2 };
 
 #define UNLOCKED(statement) do { PyThreadState *thread_ = PyEval_SaveThread(); statement; PyEval_RestoreThread(thread_); } while (0)
@@ -57,18 +58,12 @@ static int real_write(Lanes *all, int file, const Part *parts, size_t count, int
     return (void)all, error;
 }
 
-/* The disk gets all files at once, and then each is waited for. Only fdatasync says whether a file is durable. */
-static int sync_all(const int *files, size_t count) {
-    for (size_t i = 1; i < count; i++) os_sync_file_range(files[i], 0, 0, BEGIN_WRITING);
-    for (size_t i = 0; i < count; i++)
-        while (os_fdatasync(files[i]))
-            if (*os_errno() != INTERRUPTED) return *os_errno();
-    return 0;
-}
+/* This waits for nothing, so it takes no failure away from fdatasync. */
+static void real_hurry(int file) { UNLOCKED(os_sync_file_range(file, 0, 0, BEGIN_WRITING)); }
 
-static int real_sync(Lanes *all, const int *files, size_t count) {
+static int real_sync(Lanes *all, int file) {
     int error;
-    UNLOCKED(error = sync_all(files, count));
+    do UNLOCKED(error = os_fdatasync(file) ? *os_errno() : 0); while (error == INTERRUPTED);
     return (void)all, error;
 }
 
@@ -160,13 +155,17 @@ static void take_events(Lanes *all, const Event *events, int count, PyObject *ot
 
 /* wait_for_python(lanes, three numbers of `GroupCommit.in_place`, epoll, microseconds, when the process has stood still, a list for events) */
 CALL(wait_for_python) {
-    static const Hands real = {real_write, real_sync, real_send, real_now};
+    static const Hands real = {real_write, real_hurry, real_sync, real_send, real_now};
     Event events[EVENTS];
     int64_t n[6];
     Lanes *all = arguments(args, given, 8, n, 6);
     if (!all || !begin_turns(all, &real, n)) return NULL;
     double until = all->now + (double)n[4] / 1e6, stale = (double)n[5] / 1e6;
+    Moment off[2] = {{0, 0}, {0, 0}}, timer[2] = {{0, 0}, {0, 0}};  /* `struct itimerval`: the interval, and what is left of it */
+    int turns = 0;
     do {
+        /* Work in here is no long turn of Python's (`long_turns.py`), whose timer would end the wait again and again. */
+        if (turns < 2 && turns++) os_setitimer(PROFILING, off, timer);
         double left = all->wanted ? 0 : until - all->now;
         int count;
         UNLOCKED(count = os_epoll_wait((int)n[3], events, EVENTS, left > 0 ? (int)(left * 1000 + 0.999) : 0));
@@ -175,6 +174,7 @@ CALL(wait_for_python) {
         if (count <= 0 || all->now > stale) break;
         take_events(all, events, count, args[7]);
     } while (!all->wanted && !is_stopped(all) && all->now < until);
+    if (timer[0].seconds || timer[0].nanoseconds) timer[1] = timer[0], os_setitimer(PROFILING, timer, NULL);
     return report(all);
 }
 

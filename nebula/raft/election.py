@@ -82,6 +82,13 @@ class LeaderElector:
     def _evident(self) -> bool:
         return self._raft.now - self._suspected_at < self._raft.settings.election_timeout
 
+    @property
+    def is_calm(self) -> bool:
+        """Is a leader known, with no evidence against it, and no election due before some heartbeats are missed?"""
+        raft = self._raft
+        soon = self._evident or self._deadline < raft.now + raft.settings.election_timeout / 4
+        return raft.lead is not None or (raft.leader is not None and not soon)
+
     def heard(self) -> None:
         """The leader was heard, so no election is needed."""
         self._heard_at = self._raft.now

@@ -15,6 +15,8 @@ if TYPE_CHECKING:
 
 MAX_UNCOMMITTED = 64 << 20
 """Bytes that a leader accepts beyond the commit: a group that lost its majority must not grow (scenario 38)."""
+LONGEST_BEAT = 0.4
+"""Election timeouts between two heartbeats while records flow. Those have a link of their own, which may be slow."""
 
 
 class Leader:
@@ -24,7 +26,7 @@ class Leader:
         self.raft = raft
         self.peers: dict[Voter, Progress] = {}
         self.round = 0
-        self.beat_at = now
+        self.beat_at = self._beaten = now
         self.check_at = now + raft.settings.election_timeout
         self.target: Voter | None = None
         self.give_up_at = 0.0
@@ -87,12 +89,18 @@ class Leader:
         for progress in self.peers.values():
             progress.tick(now, raft.settings.heartbeat, raft.settings.election_timeout, raft.tail.start())
         if now >= self.beat_at:
-            self.beat_at = now + raft.settings.heartbeat
+            self.beat_at, self._beaten = now + raft.settings.heartbeat, now
             self.beat_now = True
         if now >= self.check_at:
             self._check_quorum(now)
         if self.target is not None and now > self.give_up_at:
             self.target = None
+
+    def spoke(self) -> None:
+        """Every peer was just sent records. They say that this leader lives, so the next heartbeat may wait."""
+        settings = self.raft.settings
+        latest = self._beaten + LONGEST_BEAT * settings.election_timeout
+        self.beat_at = max(self.beat_at, min(self.raft.now + settings.heartbeat, latest))
 
     def resume(self, now: float) -> None:
         """Ticks were left out by agreement: count the silence from now on (see `RaftNode.resume`)."""

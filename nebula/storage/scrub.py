@@ -35,11 +35,14 @@ def scrub(disk: Disk, path: str, segment: Segment) -> Generator[None, None, Scru
             block = file.pread(min(STEP_BYTES, segment.size - at), at)
             size, offset, _newest, _last, count, *_ = follow(block, end.offset, end.term, 0)
             at, end, batches = at + size, Position(end.term, offset), batches + count
-            if not size:  # a control batch, another term, a batch longer than the block, or damage
-                batch = next(walk(file, at, end, segment.size, check=True), None)
-                if batch is None:
+            if not size:  # a control batch, a transaction, another term, a batch longer than the block, or damage
+                before = at
+                for batch in walk(file, at, end, segment.size, check=True):
+                    at, end, batches = at + batch.header.size, batch.end, batches + 1
+                    if at >= before + STEP_BYTES // 2:  # else each of many such batches would cost a block
+                        break
+                if at == before:
                     break
-                at, end, batches = at + batch.header.size, batch.end, batches + 1
             if at >= pause:
                 pause = at + STEP_BYTES // 2
                 yield

@@ -14,7 +14,9 @@ from nebula.kernel import reference
 from nebula.model import Position
 from nebula.raft import codec
 from nebula.raft.messages import Append, AppendReply
+from nebula.records.batch import stamp
 from nebula.records.entries import Run
+from nebula.records.record import build_batch
 from tests.kernel.publishes import NOW, TOPICS, Producer, open_runs, stream
 from tests.kernel.test_kernel import kernel_in_c, some_run
 
@@ -139,6 +141,29 @@ class LaneTests(SynchronousTestCase):
     def test_appends(self) -> None:
         """If this failed, a follower's lane would acknowledge what Python refuses, or lose what it leaves to Python."""
         self.assertIn(sum(compare_appends(kernel_in_c(), random.Random(seed)) for seed in range(400)), range(30, 370))
+
+    def test_syncs_run_out_of_time(self) -> None:
+        """If this failed, a slow disk would keep the reactor for all files of a turn, or lanes would acknowledge the unsynced ones."""
+        kernel, hands = kernel_in_c(), Hands()
+        lanes, frame = kernel.new_lanes(), b"R"
+        self.patch(hands, "microseconds", lambda: 400_000 * (len(hands.files) - len(hands.unsynced)))
+        kernel.watch(lanes, 0, INLET, 7, 0, 0, 0, None, b"", b"")
+        kernel.watch(lanes, 1, OUTLET, 0, 0, 0, 0, None, b"", b"")
+        kernel.set_free(lanes, 1, True)
+        batch = build_batch([(None, b"v", (), NOW)])
+        stamp(batch, 5, 3)
+        append = Append(3, Position(3, 5), Run((batch,), Position(3, 6), len(batch)), Position(3, 2), 4)
+        for group in range(20):
+            kernel.lend(lanes, group, 3, 5, group, 0, 1 << 30, -1, 0, 5, *(0,) * 8, {}, [(7, 1, 0, 0, 0)])
+            message = b"".join(codec.encode(group, append))
+            frame += struct.pack(">I", len(message)) + message
+        moved, *_, cut_at, _errno = kernel.play(
+            lanes, *IN_PLACE, hands, iter([{0: struct.pack(">I", len(frame)) + frame}])
+        )
+        self.assertEqual((cut_at, hands.unsynced), (3, set(range(3, 20))))
+        self.assertEqual([Moved(*row).persisted for row in moved], [6] * 3 + [5] * 17)
+        replies = [b"".join(codec.encode(group, AppendReply(3, Position(3, 6), 4))) for group in range(3)]
+        self.assertEqual(hands.sent[1][5:], b"".join(struct.pack(">I", len(each)) + each for each in replies))
 
     def test_a_failed_sync(self) -> None:
         """If this failed, a publish would be acknowledged after a sync that failed, or after the next one (durability rule 3)."""

@@ -12,13 +12,14 @@ Rules:
    again until there is one.
 
 Small rounds on a quick disk are synced in place, which is cheaper than waking a thread; all others go to one thread of
-this object, so that a slow disk never stops the reactor. Rounds of many files are `Syncs`' business.
+this object, so that a slow disk never stops the reactor. So does the rest of a round that has taken `QUICK_S` in place.
+On the thread, rounds of many files are `Syncs`' business.
 """
 
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import Executor
 
 from twisted.logger import Logger
@@ -30,8 +31,12 @@ from nebula.model import DiskFailed
 from nebula.storage.background import ErrorCallback, Work
 from nebula.storage.disk import NONE_LEFT, PARKED, Syncable, has_none_left
 
-INLINE_FILES = 8
-"""Most files that are synced in place. The reactor waits for one fdatasync after the other."""
+INLINE_FILES, MOST_INLINE = 8, 128
+"""Files of a small round. The reactor waits for one fdatasync after the other, so more of them are synced in place only while the disk
+gets through them in `QUICK_S`."""
+
+REGAINED = 8.0
+"""Files a second by which that limit grows again."""
 
 FEW_FILES = 2
 """Files that the thread syncs one after the other; more of them go to `Syncs`."""
@@ -55,7 +60,7 @@ less by the square after a shorter one."""
 class _Round:
     """Requests that are made durable together."""
 
-    __slots__ = ("_duplicates", "_sync", "_system", "done", "error", "files", "nbytes", "seconds")
+    __slots__ = ("_duplicates", "_sync", "_system", "done", "error", "files", "is_late", "nbytes", "seconds")
 
     def __init__(self, sync: Callable[[int], object], duplicates: int, system: System) -> None:
         self._sync = sync
@@ -68,6 +73,8 @@ class _Round:
         self.done: list[ErrorCallback] = []
         self.error: BaseException | None = None
         self.seconds = 0.0
+        self.is_late = False
+        """The reactor has waited long enough for its first files."""
 
     def add(self, files: Iterable[Syncable], nbytes: int, done: ErrorCallback) -> None:
         for file in files:
@@ -147,6 +154,8 @@ class GroupCommit:
         self._slow = 0
         """A bit for each of the latest small rounds: did it take `QUICK_S`?"""
         self._wary_until = float("-inf")
+        self._cut = float(MOST_INLINE), 0.0
+        """How many files a round in place might have, when the last one ran out of time; and when that was."""
         self._duplicates = duplicates
         self._waiting = self._round()
         self._busy = False
@@ -176,10 +185,12 @@ class GroupCommit:
             return
         files = list(files)
         if files and not (self._busy or self._waiting.done or self.slower_s) and self._is_quick(len(files), nbytes):
-            fds = {file.fileno() for file in files}
-            if min(fds) >= 0:
-                self._sync_at_once(fds, done)
-                return
+            by_number = {file.fileno(): file for file in files}
+            if min(by_number) >= 0:
+                files = self._sync_at_once(by_number, done)
+                if not files:
+                    return
+                self._waiting.is_late = True
         try:
             self._waiting.add(files, nbytes, done)
         except OSError as error:  # no descriptor to sync by: whether the bytes are on disk is not knowable any more
@@ -193,34 +204,45 @@ class GroupCommit:
         """What the lanes may sync by themselves now: so many files, -1 while a round runs (rule 1); less than so many bytes; and
         until a round takes so many microseconds."""
         quick = self._failed is None and not (self._stopped or self.slower_s) and self._is_quick(1, 0)
-        return -1 if self._busy else INLINE_FILES * quick, self._inline_bytes, int(QUICK_S * 1e6)
+        return -1 if self._busy else self._most_files() * quick, self._inline_bytes, int(QUICK_S * 1e6)
 
-    def synced_in_place(self, rounds: Iterable[tuple[float, int]], error: BaseException | None) -> None:
-        """The lanes have synced: so many seconds, so often; the slowest last."""
+    def synced_in_place(self, rounds: Iterable[tuple[float, int]], cut_at: int, error: BaseException | None) -> None:
+        """Rounds were synced in place: so many seconds, so often; the slowest last. That one ran out of time after `cut_at` files, or 0."""
         self._failed = self._failed or error
+        if cut_at:
+            self._cut = 0.75 * cut_at, self._system.monotonic()
         for seconds, count in rounds:
             self.rounds += count
             self.timing.observe(seconds, count)
-            for _ in range(min(count, LATEST)):
-                self._expect(seconds)
+            if (
+                cut_at <= INLINE_FILES or not QUICK_S <= seconds <= LONG_S
+            ):  # else the files were many, and the disk is not slow
+                for _ in range(min(count, LATEST)):
+                    self._expect(seconds)
 
-    def _sync_at_once(self, fds: Collection[int], done: ErrorCallback) -> None:
-        """The commonest round: files that were written to, in place and by their own descriptors."""
-        error, began = None, self._system.monotonic()
-        self._busy = True
+    def _most_files(self) -> int:
+        files, at = self._cut
+        return max(INLINE_FILES, int(min(files + REGAINED * max(0.0, self._system.monotonic() - at), MOST_INLINE)))
+
+    def _sync_at_once(self, files: dict[int, Syncable], done: ErrorCallback) -> list[Syncable]:
+        """The commonest round: files that were written to, in place and by their own descriptors. Returns those for which there was
+        no time; then `done` is not called."""
+        error, began, count, seconds = None, self._system.monotonic(), len(files), 0.0
+        for fd in files if count > 1 else ():
+            self._system.hurry(fd)
         try:
-            for fd in fds:
-                self._sync(fd)
+            while files and seconds < QUICK_S:
+                self._sync(files.popitem()[0])
+                seconds = self._system.monotonic() - began
         except BaseException as failed:  # reported to whoever asked
-            error = self._failed = failed
-        seconds = self._system.monotonic() - began
-        self.rounds += 1
-        self.timing.observe(seconds)
-        self._expect(seconds)
-        self._call(done, error)
-        self._busy = False
-        if self._waiting.done:
+            error, files = failed, {}
+        self.synced_in_place([(seconds, 1)], count - len(files) if seconds >= QUICK_S else 0, error)
+        if not files:
+            self._busy = True
+            self._call(done, error)
+            self._busy = False
             self._run_rounds()
+        return list(files.values())
 
     def _expect(self, seconds: float) -> None:
         """A small round took so long."""
@@ -256,13 +278,14 @@ class GroupCommit:
                 self._thread.give(current)
 
     def _is_inline(self, current: _Round) -> bool:
-        return not current.files or self._is_quick(len(current.files), current.nbytes)
+        few = len(current.files) <= INLINE_FILES and not current.is_late
+        return not current.files or (few and self._is_quick(len(current.files), current.nbytes))
 
     def _is_quick(self, files: int, nbytes: int) -> bool:
         """Is so much expected to be on disk in a moment?"""
-        if nbytes >= self._inline_bytes or files > INLINE_FILES or 2 * self._slow.bit_count() > LATEST:
+        if nbytes >= self._inline_bytes or 2 * self._slow.bit_count() > LATEST:
             return False
-        return self._system.monotonic() >= self._wary_until
+        return self._system.monotonic() >= self._wary_until and (files <= INLINE_FILES or files <= self._most_files())
 
     def _run_inline(self, current: _Round) -> None:
         self._busy = True

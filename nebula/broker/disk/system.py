@@ -85,6 +85,14 @@ def syncfs_from_now(path: str) -> SyncFileSystem | None:
     return call
 
 
+_begin_writing = getattr(ctypes.CDLL(None), "sync_file_range", lambda *_: 0)
+
+
+def hurry(fd: int) -> None:
+    """Let the disk begin with a file that is about to be synced. This promises nothing, and takes no failure away from fdatasync."""
+    _begin_writing(fd, ctypes.c_int64(0), ctypes.c_int64(0), 2)  # all of it; SYNC_FILE_RANGE_WRITE
+
+
 def _kind(fd: int) -> int:
     """`f_type`, the first field of `struct statfs` and a long; where it is not, no known file system is found."""
     room = ctypes.create_string_buffer(512)  # the structure has 120 bytes at most
@@ -164,6 +172,7 @@ class System(Protocol):
     def syncfs_from_now(self, path: str) -> SyncFileSystem | None:
         """See `syncfs.syncfs_from_now`."""
 
+    def hurry(self, fd: int) -> None: ...
     def allowed(self) -> int:
         """How many descriptors this process may have."""
 
@@ -194,7 +203,7 @@ class RealSystem:
     isdir, exists, rmtree = staticmethod(os.path.isdir), staticmethod(os.path.exists), staticmethod(shutil.rmtree)
     syncfs, syncfs_from_now, allowed = staticmethod(syncfs), staticmethod(syncfs_from_now), staticmethod(allowed)
     monotonic, time, sleep = staticmethod(time.monotonic), staticmethod(time.time), staticmethod(time.sleep)
-    get_ident = staticmethod(threading.get_ident)
+    get_ident, hurry = staticmethod(threading.get_ident), staticmethod(hurry)
 
     def flock(self, fd: int) -> None:
         fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)

@@ -23,6 +23,7 @@ from nebula.broker.process.counters import Sample
 from nebula.broker.trust.node_trust import NodeTrust
 from nebula.broker.trust.stage import SecurityStage
 from nebula.gossip import GossipCluster, Member, Seal
+from nebula.gossip.cluster import GossipSettings
 from nebula.gossip.member import Status
 from nebula.gossip.seal import MAGIC
 from nebula.model import NodeName, StartRefused, Voter
@@ -30,6 +31,8 @@ from nebula.ports import Ports
 
 TICK = 0.1
 """Seconds; shorter than a probe's timeout, and cheap."""
+SETTINGS = GossipSettings(calm_interval=1.0)
+"""Fail-over does not wait for gossip (`replicas/presence.py`), so an idle node need not wake for it often."""
 RESOLVED_FOR = 30.0
 """Seconds for which a resolved address is used: a changed DNS entry is found soon, without a lookup per ping."""
 MAX_NAMES = 1024
@@ -42,7 +45,7 @@ def gossip_cluster(
     """What a node that starts says of itself. `cluster`: its id, if the node belongs to one; `seeds`: the members that it asks first."""
     host, port = listeners.gossip
     member = Member(me.node, me.incarnation, host, port, __version__, {"raft": listeners.raft_address[1]})
-    return GossipCluster(member, cluster, list(seeds), rng, clock.seconds(), clock.wall_ms())
+    return GossipCluster(member, cluster, list(seeds), rng, clock.seconds(), clock.wall_ms(), SETTINGS)
 
 
 def gossip_seal(node: NodeName, trust: NodeTrust | None, rng: random.Random) -> Seal | None:
@@ -78,6 +81,8 @@ class GossipProtocol(DatagramProtocol):
         self._on_event = on_event
         self._seconds = seconds
         self._timer: Any = None
+        self._rests = False
+        """The next tick is further off than `TICK`."""
         self._port: Any = None
         self._stopped = False
         self.apart: set[tuple[str, int]] = set()
@@ -134,6 +139,8 @@ class GossipProtocol(DatagramProtocol):
 
     def flush(self) -> None:
         """Send what the cluster wants to say and tell what it found: after any call to `cluster` from outside."""
+        if self._rests and not self.cluster.is_calm:
+            self._wait(0.0)
         for data, (host, port) in self.cluster.outgoing():
             address = self._address(host)
             if address and (host, port) not in self.apart:
@@ -177,11 +184,19 @@ class GossipProtocol(DatagramProtocol):
     # ── inside ──────────────────────────────────────────────────────────────────────────────────────────────────────
 
     def _tick(self) -> None:
-        self._timer = self._reactor.callLater(TICK, self._tick)
-        self.cluster.tick(self._seconds())
+        self._timer = None
+        try:
+            self.cluster.tick(self._seconds())
+        finally:
+            self._wait(self.cluster.rest())
         self.flush()
 
+    def _wait(self, rest: float) -> None:
+        self._cancel()
+        self._timer, self._rests = self._reactor.callLater(max(rest, TICK), self._tick), rest > TICK
+
     def _cancel(self) -> None:
+        self._rests = False
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None

@@ -85,12 +85,14 @@ class Dormancy:
             self._beat_at = now + self._heartbeat
             self._others.beat()
             self._presence.look()
-        if now >= self._look_at:
-            self._look_at = now + LOOK_S
-            self._look()
         for name in list(self._greetings):
             self._greet_some(name)
         self.election_queue.tick()
+
+    @property
+    def has_work(self) -> bool:
+        """Do groups wait for an election, or nodes for a greeting? Each tick takes some of them."""
+        return bool(self._greetings or self.election_queue)
 
     # ── who is there ────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -179,8 +181,12 @@ class Dormancy:
 
     # ── falling asleep ──────────────────────────────────────────────────────────────────────────────────────────────
 
-    def _look(self) -> None:
-        """Ask the other members of groups that have not changed since the last look whether these may sleep."""
+    def look(self) -> None:
+        """Once in `LOOK_S`: ask the other members of groups that have not changed since the last look whether these may sleep."""
+        now = self._clock()
+        if now < self._look_at:
+            return
+        self._look_at = now + LOOK_S
         before, self._still = self._still, {}
         asked: dict[NodeName, list[SleepQuestion]] = {}
         unled: list[Replica] = []

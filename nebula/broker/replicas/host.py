@@ -28,12 +28,12 @@ from nebula.raft.leader import majority
 from nebula.storage import BallotJournal
 
 TICK = 0.02
-"""Seconds between ticks of all groups; a fifth of the heartbeat interval."""
+"""Seconds between ticks of all groups while one of them may need an election; a fifth of the heartbeat interval."""
 TICKED_EASILY, TICK_MOST = 200, 0.05
 """Where more groups are awake, they are ticked less often: a tick of a thousand takes some milliseconds. At most this long
 between two ticks: heartbeats are late by half their interval then, and elections by a twentieth of their timeout."""
-TICK_IDLE = 0.1
-"""At most so long where all partitions sleep: groups and transactions go by the same ticks."""
+TICK_CALM, TICK_IDLE = 0.1, 0.2
+"""At most so long where all is well, and where all partitions sleep too: groups and transactions go by the same ticks."""
 
 UNREACHED = 2.0
 """Election timeouts without a majority in reach until this node gives up the sleeping groups that it leads."""
@@ -53,7 +53,8 @@ class ReplicaHost:
         `repairs`: without them, a replica that is damaged stays closed until the next start."""
         self.ballots = with_room(environment.space, BallotJournal.open, environment.disk, environment.directory)
         self._gave_up = gave_up
-        self._idle_pause = min(max(TICK, settings.heartbeat), TICK_IDLE)
+        self._calm_pause = min(max(TICK, settings.heartbeat), TICK_CALM)
+        self._idle_pause = max(self._calm_pause, min(2 * settings.heartbeat, settings.election_timeout / 5, TICK_IDLE))
         self.level = environment.level
         """What the files of replicas must be readable for. Whoever knows the cluster's state keeps it up to date."""
         self.drain = Drain(
@@ -78,20 +79,20 @@ class ReplicaHost:
 
     @property
     def pause(self) -> float:
-        """Seconds until the next tick. Where only the controller is awake and all is well, nothing is due between its heartbeats."""
-        active = self.replicas.active
-        controller = active.get(CONTROLLER) if len(active) == 1 else None
+        """Seconds until the next tick. Where all is well, nothing is due between heartbeats; an idle node leaves out every other one."""
+        replicas, active = self.replicas, self.replicas.active
         if (
-            controller is not None
-            and controller.leader is not None
-            and not (self.presence.silent or self.replicas.opening)
+            CONTROLLER in active
+            and not (self.presence.silent or replicas.is_changing or self.dormancy.has_work or self.doubted_leaders)
+            and all(replica.raft.elector.is_calm for replica in active.values())
         ):
-            return self._idle_pause
-        return min(TICK * (1 + len(self.replicas.active) / TICKED_EASILY), TICK_MOST)
+            return self._idle_pause if len(active) == 1 else self._calm_pause
+        return min(TICK * (1 + len(active) / TICKED_EASILY), TICK_MOST)
 
     def tick(self, late: float = 0.0) -> None:
         """Let time pass for all replicas. `late`: by how many seconds this tick comes later than it was due."""
         if not self.replicas.step_down_after_pause():
+            self.dormancy.look()  # first: with a heartbeat due no group falls asleep, and one may be due at every tick
             self.replicas.tick(late)
         self.dormancy.tick()
         self.sleeping_reads.tick()
@@ -160,6 +161,9 @@ class DoubtedLeaders:
         self._line: dict[Replica, float] = {}
         """Since when each is doubted, the first one first."""
         self._asked = 0
+
+    def __len__(self) -> int:
+        return len(self._line)
 
     def doubt(self, replicas: Iterable[Replica]) -> None:
         """Doubt those of `replicas` that lead. The only voter of a group cannot lose it."""

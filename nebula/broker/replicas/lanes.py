@@ -35,8 +35,6 @@ CLIENT, INLET, OUTLET = range(3)
 """Kinds of connections. The kernel reads an inlet from another node, and writes an outlet to one."""
 RETURNED, UNSENT, SEALED, FRAME = range(4)
 """What the kernel leaves to Python: a whole connection, bytes to send, bytes to send that TLS has sealed already, a node's frame."""
-RENEWED_AFTER = 1 << 20
-"""Bytes after which a lane is lent anew: a follower whose window is full by then is fed by Python."""
 NEVER = (1 << 63) - 1
 Grants = dict[bytes, dict[int, GroupID]]
 """What a client calls a topic -> the groups of its partitions."""
@@ -119,10 +117,10 @@ class Moved(NamedTuple):
 class Loan:
     """A replica while it is lent."""
 
-    __slots__ = ("fed", "file", "nbytes", "replica")
+    __slots__ = ("fed", "file", "replica")
 
     def __init__(self, replica: Replica, file: RealFile, fed: dict[int, Progress]) -> None:
-        self.replica, self.file, self.nbytes = replica, file, 0
+        self.replica, self.file = replica, file
         self.fed = fed
         """The followers that the kernel sends to, by their numbers as senders."""
 
@@ -228,9 +226,8 @@ class Lanes:
             return None
         admission = replica.admission if replica.admission.configs is wanted[0] else replica.admit(wanted[0])
         oldest, latest = times(admission, self._wall_ms())
-        oldest += int(
-            1000 * (raft.settings.election_timeout + CROWD_BEAT * raft.settings.heartbeat)
-        )  # a loan ends with a heartbeat
+        longest_s = raft.settings.election_timeout + CROWD_BEAT * raft.settings.heartbeat  # a heartbeat ends a loan
+        oldest += int(1000 * longest_s)
         return True, lead.round, replica.log_start, admission.max_bytes, oldest, latest, admission.compacted
 
     def _followers(self, replica: Replica, lead: Leader, fed: dict[int, Progress]) -> list[tuple[int, ...]] | None:
@@ -405,7 +402,7 @@ class Lanes:
 
     def _note(
         self, rows: list[Any], left: list[tuple[int, int, Any]], heard: list[tuple[int, float]], answered: list[tuple[float, int]],
-        synced: list[tuple[float, int]], errno: int,
+        synced: list[tuple[float, int]], cut_at: int, errno: int,
     ) -> None:  # fmt: skip
         """Make Python's state true again (invariant 1). Only then do what the kernel has left."""
         moved = [self._moved(Moved(*row)) for row in rows]
@@ -414,8 +411,10 @@ class Lanes:
         for seconds, count in answered:
             self.timings.observe(seconds, count)
             self.answered += count
+        if not (rows or left or errno):
+            return
         error = OSError(errno, os.strerror(errno)) if errno else None
-        self._syncs.synced_in_place(synced, error)
+        self._syncs.synced_in_place(synced, cut_at, error)
         found = [(what, number, self._lent[number][0], data) for what, number, data in left]
         rests = [(connection, self._release(number)) for what, number, connection, _ in found if what == RETURNED]
         for what, number, connection, data in found:
@@ -455,6 +454,8 @@ class Lanes:
                 replica.produced.add(row.end - before.offset, row.nbytes, row.batches)
                 for progress in loan.fed.values():
                     progress.sent(end, row.nbytes, raft.now)
+                if len(loan.fed) == len(lead.peers):
+                    lead.spoke()
             elif raft.following is not None:
                 raft.following.verified = end
                 raft.elector.heard()
@@ -505,9 +506,8 @@ class Lanes:
             drain.mark(replica)
         elif raft.commit is not raft.applied_end:
             replica.advance(raft.commit)
-        loan.nbytes += row.nbytes
-        if loan.nbytes >= RENEWED_AFTER:
-            self.recall(replica)
+        if any(progress.room() <= 0 for progress in loan.fed.values()):
+            self.recall(replica)  # Python feeds a follower whose window is full
 
 
 def _offset(place: Position, term: Term) -> Offset:

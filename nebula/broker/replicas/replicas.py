@@ -158,8 +158,7 @@ class Replicas(ReplicaListener):
         self._early.forget_before(group)
         if tp is not None:
             self.by_name[tp] = replica
-        if len(self.active) <= 2:
-            self._stirred()
+        self._stirred()
         self.opened(replica)
         for sender, message in self._early.take(group):
             replica.step(sender, message)
@@ -332,6 +331,11 @@ class Replicas(ReplicaListener):
         return self._drain.turns
 
     @property
+    def is_changing(self) -> bool:
+        """Are replicas being opened, or files deleted?"""
+        return self.opening or bool(self._removal)
+
+    @property
     def disk_full(self) -> bool:
         """Do the replicas of this node get no records, for want of room?"""
         return self._drain.space.full
@@ -368,6 +372,7 @@ class Replicas(ReplicaListener):
             listener.closing(replica)
 
     def leader_changed(self, replica: Replica, before: tuple[Term, Voter | None]) -> None:
+        self._stirred()
         for listener in self._listeners:
             listener.leader_changed(replica, before)
 
@@ -388,8 +393,7 @@ class Replicas(ReplicaListener):
             replica.raft.settings = self._settings
             replica.raft.resume(self._clock(), leader is not None and self._presence.lives(leader))
             self.active[replica.group] = replica
-            if len(self.active) <= 2:
-                self._stirred()
+            self._stirred()
 
     def confirmed_asleep(self, replica: Replica) -> Deferred[None] | None:
         return self._confirmed_asleep(replica)

@@ -38,7 +38,7 @@ class Upkeep:
         self.cleaner = Cleaner(jobs, guard, replicas.has)
         self.retention = RetentionRounds(every_s, state, replicas, self.cleaner, clock, consumed)
         self.compaction = CompactionRounds(every_s, state, replicas.me.node, replicas, self.cleaner, clock)
-        self._scrubber = Scrubber(jobs, replicas.groups.values, guard)
+        self._scrubber = Scrubber(jobs, replicas.groups.values, guard, min(every_s, ROUND_S))
         self._producers = ProducerExpiry()
         replicas.listen(self.cleaner)
 
@@ -106,6 +106,8 @@ LEAST = 256 << 10
 BATCH_BYTES = 1 << 10
 """Each batch counts as so many bytes more, because it takes as long as reading them. Else this would be most of the work of a node
 whose producers send single records."""
+ROUND_S = 30.0
+"""A round takes so long at least, or as long as one of retention: a node with few records does not read them every second."""
 SAVED_LOOKS = 4
 """The budget of so many looks may be saved up, so that a segment of the usual size can be read at once."""
 
@@ -122,20 +124,24 @@ class Scrubber:
     log = Logger()
 
     def __init__(
-        self, jobs: JobRunner, partitions: Callable[[], Iterable[Replica]], guard: Guard
+        self, jobs: JobRunner, partitions: Callable[[], Iterable[Replica]], guard: Guard, round_s: float = 0.0
     ) -> None:  # fmt: skip
         self._jobs = jobs
+        self._round_s = round_s
         self._partitions = partitions
         self._guard = guard
         self._segments: Iterator[tuple[Replica, Segment]] = iter(())
         self._busy = False
         self._budget = 0
         """Bytes that may be read; below 0 after a segment larger than that."""
+        self._looks_left = 0.0
+        """Until the next round may begin."""
         self.checked_bytes = 0
 
     def look(self) -> None:
         """Called about once a second: begin with the next segment, if it is time."""
         self._budget = min(self._budget + BYTES_PER_LOOK, BYTES_PER_LOOK * SAVED_LOOKS)
+        self._looks_left -= 1
         if not self._busy:
             self._next()
 
@@ -144,7 +150,8 @@ class Scrubber:
             return
         found = next(self._segments, None)
         if found is None:
-            self._segments = self._all()
+            if self._looks_left <= 0:
+                self._segments, self._looks_left = self._all(), self._round_s
             return
         replica, segment = found
         self._busy = True

@@ -5,7 +5,9 @@ from __future__ import annotations
 import socket
 import tempfile
 import time
+from collections import Counter
 from collections.abc import Sequence
+from termios import FIONREAD
 from typing import Any, cast
 
 from twisted.trial.unittest import SynchronousTestCase
@@ -14,6 +16,7 @@ from nebula import kernel, wire
 from nebula.broker.disk.commit import GroupCommit
 from nebula.broker.kafka import client_sockets
 from nebula.broker.kafka.client_sockets import ClientSockets
+from nebula.broker.kafka.server import queued
 from nebula.broker.network.transport import GatherTransport, listen_tcp
 from nebula.broker.process.epoll import TurnReactor
 from nebula.broker.replicas.lanes import Lanes
@@ -419,6 +422,23 @@ class ClientSocketsTests(SynchronousTestCase):
         self.turn()
         self.assertEqual(([type(error) for error in ended], self.lanes.clients), ([ZeroDivisionError], {}))
         self.flushLoggedErrors(ZeroDivisionError, ValueError)
+
+    def test_nobody_starves(self) -> None:
+        """If this failed, clients that fill every turn with their bytes would keep the same others from ever being read."""
+        clients = self.connect(42)
+        request = clients[0].request(56_000)  # a socket takes it at once, and 38 of them fill a turn
+        for client in clients:  # from then on its lane reads so much at once
+            client.socket.sendall(request)
+            self.turn(4)
+            self.commit()
+        ends, sent = {client: self.reactor_side(client) for client in clients}, Counter[Client]()
+        for _ in range(6):
+            for client, end in ends.items():
+                if not queued(end, FIONREAD):
+                    client.socket.sendall(request)
+                    sent[client] += 1
+            self.turn()
+        self.assertIn(min(sent.values()), range(2, 6))
 
     def test_too_many_in_flight(self) -> None:
         """If this failed, a client could have more answers waiting than it may."""
