@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator
 from dataclasses import astuple, dataclass, replace
+from functools import cache
 from typing import Any
 
 from nebula.cluster import moves
@@ -12,6 +13,7 @@ from nebula.cluster.access.register import Access
 from nebula.cluster.commands import (
     AddPartitions,
     AllocateProducerIds,
+    Command,
     CreateTopic,
     DeleteTopic,
     EditConfigs,
@@ -119,7 +121,11 @@ class ClusterState:
 
         :raises DecodeError: the command is of a newer version, or damaged. The caller must stop.
         """
-        match decode(command):
+        return self.carry_out(decode(command))
+
+    def carry_out(self, command: Command) -> Result:
+        """As `apply`, for a command that is decoded already."""
+        match command:
             case CreateTopic() as create:
                 return self._create(create)
             case DeleteTopic() as delete:
@@ -159,10 +165,9 @@ class ClusterState:
         """New partitions with these replicas. Each gets a new Raft group, founded by the replicas on their present disks."""
         first = self.next_group
         self.next_group += len(assignments)
+        founders = cache(lambda names: tuple(Voter(name, self.nodes[name].incarnation) for name in names))
         return tuple(
-            PartitionPlacement(
-                first + i, names, tuple(Voter(n, self.nodes[n].incarnation) for n in names), term=self.former_term
-            )
+            PartitionPlacement(first + i, names, founders(names), term=self.former_term)
             for i, (_group, names) in enumerate(assignments)
         )
 
@@ -195,9 +200,9 @@ class ClusterState:
         return place is not None and name in self.topics.topics[place[0]].partitions[place[1]].hosts
 
     def _refuse_placement(self, assignments: tuple[ReplicaAssignment, ...]) -> Result | None:
+        fits = cache(lambda names: 0 < len(names) == len(self.nodes.keys() & names))
         for index, (_group, names) in enumerate(assignments):
-            unknown = [n for n in names if n not in self.nodes]
-            if not names or unknown or len(set(names)) != len(names):
+            if not fits(names):
                 text = f"partition {index} cannot have replicas {list(names)}: they must be different nodes of this cluster"
                 return refused("InvalidPlacement", text)
         return None

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from itertools import count
 from typing import Any
 
@@ -71,12 +71,12 @@ class PartitionPlacement:
     @property
     def listed(self) -> tuple[NodeName, ...]:
         """The replicas that clients see: the target first, as Kafka lists them."""
-        return tuple(dict.fromkeys((*self.target, *self.replicas)))
+        return tuple(dict.fromkeys((*self.target, *self.replicas))) if self.target else self.replicas
 
     @property
     def hosts(self) -> tuple[NodeName, ...]:
         """Every node that may have files of this partition."""
-        return tuple(dict.fromkeys((*self.target, *self.replicas, *self.leaving)))
+        return self.replicas if self.settled else tuple(dict.fromkeys((*self.target, *self.replicas, *self.leaving)))
 
     @property
     def settled(self) -> bool:
@@ -122,14 +122,20 @@ class TopicManager:
 
     def add(self, topic: Topic) -> None:
         """Add or replace `topic`, with its own configs over the cluster's."""
-        topic = replace(topic, configs={**self.defaults, **topic.own})
         before = self.by_id.get(topic.topic_id)
         if before is None or len(before.partitions) != len(topic.partitions):
             self.version = next(_VERSIONS)
-        self.topics[topic.name] = self.by_id[topic.topic_id] = topic
+        self._put(topic, topic.partitions, topic.own)
         self._keys[collision_key(topic.name)] = topic.name
         for index, info in enumerate(topic.partitions):
             self.by_group[info.group] = topic.name, index
+
+    def _put(self, topic: Topic, partitions: tuple[PartitionPlacement, ...], own: Mapping[str, str]) -> None:
+        """Replace `topic` by one with the same groups."""
+        configs = {**self.defaults, **own}
+        self.topics[topic.name] = self.by_id[topic.topic_id] = Topic(
+            topic.name, topic.topic_id, partitions, configs, own
+        )
 
     def remove(self, name: str) -> Topic:
         """Forget the topic `name`, which exists."""
@@ -142,18 +148,18 @@ class TopicManager:
 
     def set_configs(self, name: str, configs: Mapping[str, str]) -> None:
         """Replace the configs of the topic `name`, which exists."""
-        self.add(replace(self.topics[name], own=dict(configs)))
+        self._put(self.topics[name], self.topics[name].partitions, dict(configs))
 
     def set_defaults(self, defaults: Mapping[str, str]) -> None:
         """Replace the cluster-wide defaults."""
-        self.defaults = dict(defaults)
-        for topic in list(self.topics.values()):
-            self.add(topic)
+        before, self.defaults = self.defaults, dict(defaults)
+        for topic in list(self.topics.values()) if self.defaults != before else ():
+            self._put(topic, topic.partitions, topic.own)
 
     def set_partition(self, name: str, index: int, info: PartitionPlacement) -> None:
         """Replace one partition of the topic `name`, which exists."""
         topic = self.topics[name]
-        self.add(replace(topic, partitions=(*topic.partitions[:index], info, *topic.partitions[index + 1 :])))
+        self._put(topic, (*topic.partitions[:index], info, *topic.partitions[index + 1 :]), topic.own)
 
     @classmethod
     def from_json(cls, rows: Any) -> TopicManager:

@@ -42,8 +42,8 @@ from nebula.records.record import build_batch, read_records
 
 CONTROLLER_TOPIC = "controller"
 """Directory name of group 0; it is no topic, clients cannot name it."""
-APPLY_BYTES = 1 << 20
-"""Read this much of the controller's log at a time; commands are small, so a turn stays short."""
+APPLY_BYTES = 1 << 14
+"""So much of the controller's log is applied in one turn: some fifty commands, or one large one."""
 
 SEGMENT_BYTES = 1 << 20
 """Of group 0's log: small, so that what a snapshot covers can be deleted soon."""
@@ -77,13 +77,18 @@ class Controller:
         replica: Replica,
         forward: CallPeer,
         any_peer: Callable[[], NodeName | None],
+        later: Callable[[Callable[[], None]], object],
         on_applied: Callable[[Command, Result], None] = lambda _command, _outcome: None,
         on_restored: Callable[[ClusterState], None] = lambda _before: None,
     ) -> None:
-        """:param on_applied: hears of each command that was applied, and of what came of it.
+        """:param later: makes a call in a turn of its own.
+        :param on_applied: hears of each command that was applied, and of what came of it.
         :param on_restored: hears of the state that was replaced by a snapshot of the leader's."""
         self.replica = replica
         self._any_peer = any_peer
+        self._later = later
+        self._resting = False
+        """More is committed than one turn applies, and the next turn was asked for."""
         self.state = ClusterState()
         self.applied: Offset = 0
         self._grown = 0
@@ -106,6 +111,11 @@ class Controller:
     def leader(self) -> NodeName | None:
         leader = self.replica.leader
         return leader.node if leader is not None else None
+
+    @property
+    def knows_all(self) -> bool:
+        """Does this node lead, and has it applied all that was decided?"""
+        return self.replica.serving and self.applied >= self.replica.high_watermark
 
     def submit(self, command: Command) -> Deferred[Result]:
         """Fires with what `ClusterState.apply` returned, here or at the leader.
@@ -198,7 +208,7 @@ class Controller:
 
     def _departed(self, name: NodeName, groups: list[GroupID]) -> list[GroupID]:
         """As the leader, whose state knows all that was decided: those of `groups` that `name` need not hold any more."""
-        if not self.replica.serving:
+        if not self.knows_all:
             raise ControllerUnreachable("the controller moved; try again")
         return self.state.departed(name, groups)
 
@@ -257,14 +267,25 @@ class Controller:
     # ── applying ────────────────────────────────────────────────────────────────────────────────────────────────────
 
     def committed(self, commit: Position) -> None:
-        """Apply all that is committed."""
+        """Apply what is committed. If that is much, the rest follows in the next turns."""
+        until = self._grown + APPLY_BYTES
         while self.applied < commit.offset:
+            if self._resting:
+                return
+            if self._grown >= until:
+                self._resting = True
+                self._later(self._go_on)
+                return
             chunks = self.replica.log.read_records_at(self.applied, APPLY_BYTES, commit.offset)
             if not chunks:
                 return
             for chunk in chunks:
                 self._apply_chunk(chunk)
         self.replica.applied_to(commit)
+
+    def _go_on(self) -> None:
+        self._resting = False
+        self.replica.touch()
 
     def _apply_chunk(self, chunk: Buffer) -> None:
         at = 0
@@ -282,10 +303,11 @@ class Controller:
 
     def _apply(self, offset: Offset, encoded: bytes) -> None:
         try:
-            outcome = self.state.apply(encoded)
+            command = commands.decode(encoded)
         except DecodeError as newer:
             raise InvariantBroken(f"this release of Nebula cannot follow the cluster any more: {newer}") from newer
-        self._on_applied(commands.decode(encoded), outcome)
+        outcome = self.state.carry_out(command)
+        self._on_applied(command, outcome)
         waiting = self._results.pop(offset, None)
         if waiting is not None:
             waiting.callback(outcome)

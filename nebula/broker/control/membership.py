@@ -2,10 +2,9 @@
 
 1. An empty node founds a cluster with others or joins one (`cluster_formation.py`); any other knows its own.
 2. It opens the controller's log (`controller.py`) and holds the replicas that this says (`assigned_replicas.py`).
-3. It registers itself and catches up (`membership.py`). Then it is ready.
+3. It registers itself and catches up (`Registration`). Then it is ready.
 4. From then on it moves the groups that it leads to where they belong (`replica_mover.py`), lets replicas go on alone whose partners are
-lost
-   (`membership.py`), and deletes those that have left (`membership.py`).
+   lost (`LoneReplicas`), and deletes those that have left (`ReplicaRemoval`).
 """
 
 from __future__ import annotations
@@ -47,6 +46,8 @@ UNLED, LED_WITHIN_S = 100, 5.0
 little time their elections would hold each other up, and be begun again and again."""
 REOPENED_A_TURN = 50
 """Most replicas that are opened in one turn after a start. On a busy machine, where each takes ten milliseconds, `TURN_S` counts."""
+HEARD_A_TURN = 500
+"""Leaderships of another node that are noted in one turn."""
 LOOK, LOOK_STARTING = 1.0, 0.05
 """Seconds between the looks at everything that is done now and then; and the same until this node is ready."""
 LOOK_MOVING = 0.1
@@ -129,7 +130,8 @@ class ClusterMembership(ReplicaListener):
             replica = replicas.open(CONTROLLER, CONTROLLER_TOPIC, self._identity.voters, None, SEGMENT_BYTES)
         except OSError as error:  # the disk that ended the last run, most likely
             return host.drain.disk_failed(error)
-        controller = Controller(replica, self._links.call, self._any_member, self._applied, self._restored)
+        later = partial(self._clock.callLater, 0)
+        controller = Controller(replica, self._links.call, self._any_member, later, self._applied, self._restored)
         controller.serve_peers(self._serve)
         self.view.follow(controller)
         replica.prefer(min(replica.members.voters, default=None) == self._identity.me)
@@ -234,7 +236,12 @@ class ClusterMembership(ReplicaListener):
             self._leads(replica)
 
     def _led_elsewhere(self, rows: list[tuple[GroupID, Term, NodeName]]) -> None:
-        """Another node says what it leads."""
+        """Another node says what it leads. One that was just met may name thousands."""
+        rows, rest = rows[:HEARD_A_TURN], rows[HEARD_A_TURN:]
+        if rest:
+            self._clock.callLater(0, self._led_elsewhere, rest)
+        if self._stopped:
+            return
         self.view.hinted(rows)
         for group, term, name in rows:
             self._host.dormancy.led_by(name, group, term)
@@ -588,9 +595,9 @@ class ReplicaRemoval:
         groups = [group for group in gone if not self._leads(state, group)][:AT_ONCE]
         if not groups:
             self.due = bool(gone)
-        elif controller.replica.serving:
+        elif controller.knows_all:
             self._delete(groups, controller)
-        elif controller.leader is not None:
+        elif controller.leader not in (None, me):
             self._asking = True
             asked = self._ask(controller.leader, "departed", [me, groups])
             asked.addCallbacks(self._delete, lambda _gone: None, (controller,)).addBoth(self._over)

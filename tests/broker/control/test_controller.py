@@ -23,6 +23,7 @@ from nebula.cluster.commands import (
     DeleteTopic,
     EditConfigs,
     FinalizeLevel,
+    Reassign,
     RegisterNode,
     SetConfigs,
 )
@@ -36,6 +37,7 @@ from nebula.storage import DamagedLog
 from tests.simulator.disk import SimulatedDisk
 from tests.simulator.host import ME, HostInHand
 from tests.storage.world import PowerCut, StoppableDisk
+from tests.work import growth
 
 
 class Alone(HostInHand):
@@ -47,7 +49,7 @@ class Alone(HostInHand):
         super().__init__(disk, me, space=space)
         replica = self.replicas.open(CONTROLLER, CONTROLLER_TOPIC, voters, None, 2000)
         self.controller = Controller(
-            replica, self._forward, lambda: None,
+            replica, self._forward, lambda: None, self.turns.append,
             on_applied=lambda command, outcome: self.assignment.applied(self.controller.state, command, outcome),
             on_restored=lambda _before: self.assignment.restored(self.controller.state),
         )  # fmt: skip
@@ -96,6 +98,34 @@ def history(node: Alone, rounds: int = 3) -> None:
     for number in range(rounds):
         node.do(create(f"a{number}", 2), create(f"b{number}"), AllocateProducerIds("n1", 10))
         node.do(SetConfigs(f"a{number}", {"retention.ms": str(number)}), DeleteTopic(f"b{number}"))
+
+
+class ManyCommandsTests(SynchronousTestCase):
+    def test_a_turn_applies_some(self) -> None:
+        """If this failed, one request for thousands of topics or users would hold up every node, or some commands would get no result."""
+        node, results = Alone(StoppableDisk()), []
+        for _ in range(2000):
+            node.controller.submit(AllocateProducerIds("n1", 1)).addCallback(results.append)
+        steps = []
+        while node.turns:
+            before = len(results)
+            node.turn()
+            steps.append(len(results) - before)
+            if steps[-1]:
+                self.assertEqual(node.controller.knows_all, len(results) == 2000)
+        self.assertEqual([row["first"] for row in results], list(range(1, 2001)))
+        self.assertLess(max(steps), 300)
+
+    def test_a_move_in_a_large_topic(self) -> None:
+        """If this failed, moving all partitions of a topic would cost by the square of their number."""
+
+        def prepare(size: int) -> Any:
+            state = ClusterState()
+            for command in (RegisterNode("n1", "i", "h", 1), RegisterNode("n2", "i", "h", 2), create("t", size)):
+                state.carry_out(command)
+            return lambda: self.assertEqual(state.carry_out(Reassign("t", 3, ("n2",))), {})
+
+        self.assertLess(growth(prepare, 100), 1.1)
 
 
 class SnapshotTests(SynchronousTestCase):

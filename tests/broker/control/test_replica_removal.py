@@ -59,7 +59,7 @@ class ReplicaRemovalTests(SynchronousTestCase):
         answer: Deferred[Any] = Deferred()
         self.leaving = ReplicaRemoval(self.alone.replicas, lambda *_: answer)
         elsewhere: Any = SimpleNamespace(
-            state=controller.state, replica=SimpleNamespace(serving=False), leader="n2"
+            state=controller.state, knows_all=False, leader="n2"
         )  # another node leads the controller
         self.leaving.look(elsewhere)
         self.alone.do(Reassign("t", 0, ("n1", "n2")))
