@@ -20,6 +20,7 @@ import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
+from itertools import cycle
 from threading import Event, Thread
 from urllib.request import Request, urlopen
 
@@ -54,7 +55,7 @@ def step(cluster: ProcessCluster, what: str) -> Iterator[None]:
         return {each.pid: cpu_s(each.pid) for each in cluster.processes.values() if each.poll() is None}
 
     def ask() -> None:
-        while not over.wait(0.02):
+        while not over.wait(0.1):
             for name in cluster.names:
                 asked = time.monotonic()
                 with suppress(OSError):
@@ -147,6 +148,42 @@ def in_parts(count: int, make: Callable[[range], list[dict[str, int]]]) -> None:
         assert not [row for row in rows if row["error_code"]], rows[:3]
 
 
+def everywhere(
+    cluster: ProcessCluster,
+    count: int,
+    call: int,
+    version: int,
+    body: Callable[[int], dict],
+    row: Callable[[dict], dict],
+) -> None:
+    """Make so many requests, some at a time, each at one node after the other until one takes it."""
+    left, until = list(range(count)), time.monotonic() + PATIENCE_S
+    for name in cycle(cluster.names):
+        asked, left = left, []
+        with ExitStack() as stack:
+            wires = [stack.enter_context(cluster.client(name)) for _ in range(32)]
+            for first in range(0, len(asked), len(wires)):
+                part = list(zip(wires, asked[first : first + len(wires)], strict=False))
+                for wire, number in part:
+                    wire.send(call, version, body(number))
+                left += [number for wire, number in part if row(wire.answer(call, version))["error_code"]]
+        if not left:
+            return
+        assert time.monotonic() < until, f"{len(left)} requests are refused"
+        time.sleep(0.1)
+
+
+def publish(number: int) -> dict:
+    batch = build_batch([(None, b"x" * 100, (), int(time.time() * 1000))])
+    rows = [{"name": f"t{number}", "partition_data": [{"index": 0, "records": batch}]}]
+    return {"acks": -1, "timeout_ms": 60_000, "topic_data": rows}
+
+
+def commit(number: int) -> dict:
+    rows = [{"name": f"t{number}", "partitions": [{"partition_index": 0, "committed_offset": 1}]}]
+    return {"group_id": f"g{number}", "generation_id_or_member_epoch": -1, "member_id": "", "topics": rows}
+
+
 def command(cluster: ProcessCluster, *words: str) -> None:
     login = {"NEBULA_USER": "admin", "NEBULA_PASSWORD_FILE": os.path.join(cluster.directory, "password")}
     environ, program = (
@@ -177,10 +214,16 @@ def names(count: int) -> None:
             in_parts(count, lambda part: wire.call(51, 0, {
                 "deletions": [], "upsertions": [{"name": f"u{i}", **user} for i in part],
             })["results"])  # fmt: skip
-        client = stack.enter_context(NebulaClient(cluster.bootstrap, user="admin", password=PASSWORD))
+        with step(cluster, "each topic gets a record"):
+            everywhere(cluster, count, 0, 9, publish, lambda answer: answer["responses"][0]["partition_responses"][0])
         with step(cluster, f"{count} groups commit an offset"):
-            for number in range(count):
-                client.reset_group(f"g{number}", f"t{number}", 0)
+            with cluster.client("n1") as wire:
+                eventually(
+                    "groups have coordinators",
+                    lambda: not wire.call(10, 1, {"key": "g", "key_type": 0})["error_code"],
+                    PATIENCE_S,
+                )
+            everywhere(cluster, count, 8, 7, commit, lambda answer: answer["topics"][0]["partitions"][0])
         for path in ("/metrics", "/api/cluster", "/api/topics", "/api/groups", "/api/users"):
             with step(cluster, f"GET {path}"):
                 page(cluster, "n1", path)
@@ -193,8 +236,13 @@ def names(count: int) -> None:
                 cluster.restart(name)
         command(cluster, "upgrade", "--yes")
         long_turns(cluster)
+        for name in cluster.names:
+            cluster.stop(name)
         other = stack.enter_context(ProcessCluster(3, password=PASSWORD))
         command(other, "backup", "restore", kept)
+        with NebulaClient(other.bootstrap, user="admin", password=PASSWORD) as client:
+            found = len(client.topics()), len(client.groups()), len(client.users()) - 1, client.offsets(f"t{count - 1}")
+            assert found == (count, count, count, {0: (0, 1)}), found
         long_turns(other)
 
 
@@ -203,34 +251,29 @@ def connections(count: int) -> None:
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
     settings = {"CONNECTIONS": str(count + 100), "CONNECTIONS_EACH": str(count + 100)}
     with ProcessCluster(3, settings=settings) as cluster, ExitStack() as stack:
-        leader, wires = cluster.leader_of("t", 0), []
+        leader, wires = cluster.leader_of("t0", 0), []
         with step(cluster, f"{count} connect, and publish once"):
             for _ in range(count):
                 wires.append(stack.enter_context(cluster.client(leader)))
-                assert not wires[-1].produce("t", 0, [(None, b"x")])["error_code"]
+                assert not wires[-1].produce("t0", 0, [(None, b"x")])["error_code"]
         with step(cluster, "all are idle for 10 s"):
             time.sleep(10)
-        batch = build_batch([(None, b"x" * 100, (), int(time.time() * 1000))])
-        publish = {
-            "acks": -1,
-            "timeout_ms": 60_000,
-            "topic_data": [{"name": "t", "partition_data": [{"index": 0, "records": batch}]}],
-        }
+        one = publish(0)
         wanted = {"partition": 0, "fetch_offset": 2 * count, "partition_max_bytes": 1 << 20}
         fetch = {
             "replica_id": -1,
             "max_wait_ms": 30_000,
             "min_bytes": 1,
-            "topics": [{"topic": "t", "partitions": [wanted]}],
+            "topics": [{"topic": "t0", "partitions": [wanted]}],
         }
         with step(cluster, "all publish at once"):
             for wire in wires:
-                wire.send(0, 9, publish)
+                wire.send(0, 9, one)
             assert not any(wire.answer(0, 9)["responses"][0]["partition_responses"][0]["error_code"] for wire in wires)
         with step(cluster, "all wait for a record, and get it"):
             for wire in wires[1:]:
                 wire.send(1, 4, fetch)
-            wires[0].produce("t", 0, [(None, b"x")])
+            wires[0].produce("t0", 0, [(None, b"x")])
             assert all(wire.answer(1, 4)["responses"][0]["partitions"][0]["records"] for wire in wires[1:])
         long_turns(cluster)
         with step(cluster, "all leave"):
