@@ -96,6 +96,10 @@ class NodeLayout:
         names = disk.listdir(self.partitions)
         return [f"{self.partitions}/{name}" for name in names if name.partition("-")[0] in numbers]
 
+    def groups(self, disk: Disk) -> set[GroupID]:
+        """The groups of `replicas`, without the work for their names."""
+        return {int(found[1]) for found in map(_REPLICA.fullmatch, disk.listdir(self.partitions)) if found}
+
     def replicas(self, disk: Disk) -> list[ReplicaDirectory]:
         """The directories of all partitions' replicas, without the controller's."""
         found = (_REPLICA.fullmatch(name) for name in disk.listdir(self.partitions))

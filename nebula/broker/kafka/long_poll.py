@@ -52,7 +52,7 @@ class LongPoll(Generic[A]):
         self._watched = watched
         for partition in watched:
             partition.watch(self._wake)
-        self._connection.at_close.add(self._release)
+        self._connection.at_close.add(self._left)
         self._timer = self._turns.clock.callLater(min(max_wait_ms, MOST_WAIT_MS) / 1000, self._expire)
         return self._done
 
@@ -88,11 +88,16 @@ class LongPoll(Generic[A]):
     def _cancelled(self, _done: Any) -> None:
         self._release()
 
+    def _left(self) -> None:
+        """The client has gone. The answer that never comes must not keep its connection in memory."""
+        self._release()
+        self._done = Deferred()
+
     def _release(self) -> None:
-        """Wait for nothing any more; also what the end of the connection comes to."""
+        """Wait for nothing any more."""
         for partition in self._watched:
             partition.unwatch(self._wake)
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
-        self._connection.at_close.discard(self._release)
+        self._connection.at_close.discard(self._left)

@@ -33,6 +33,7 @@ from nebula.addresses import is_address, text_of
 from nebula.broker.network.host_names import NamedConnection
 from nebula.broker.network.tls import TLSProtocol
 from nebula.broker.process.limited_warnings import LimitedWarnings
+from nebula.broker.process.reactor import loosen
 from nebula.model import Buffer, DecodeError
 from nebula.wire.frames import BLOCK, FrameReader
 
@@ -190,6 +191,7 @@ class FramedProtocol(Protocol):
         """Lanes forget the descriptor's number, which the next connection may get."""
         self._lost()
         self.recall()
+        loosen(self, getattr(self, "_frames", None))
 
     def makeConnection(self, transport: Any) -> None:
         """Set up before connectionMade, so that subclasses are free to override that."""
@@ -457,6 +459,7 @@ class GatherTransport(tcp.Connection):
         if self._framed is not None:
             self._framed._lost()
         super().connectionLost(reason)
+        self._framed = None
 
 
 def tune_socket(sock: socket.socket) -> None:

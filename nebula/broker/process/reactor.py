@@ -12,6 +12,8 @@ import gc
 import resource
 import sys
 from collections.abc import Callable
+from types import MethodType
+from weakref import proxy
 
 from nebula.broker.process.clock import Clock
 
@@ -21,9 +23,9 @@ M_TRIM_THRESHOLD, M_TOP_PAD, M_MMAP_THRESHOLD = -1, -2, -3
 OLD_GLIBC_MMAP_MAX = 32 << 20
 """Older glibc refuses a higher mmap threshold (HEAP_MAX_SIZE / 2)."""
 
-GC_THRESHOLDS = (20_000, 5, 200)
-"""The hot path makes no cycles. While partitions are made or opened, a collection looks through 100,000 new objects at most, which takes
-some 10 ms; all objects of 20,000 partitions would take 300 ms, and are nearly never looked through."""
+GC_THRESHOLDS = (10_000, 0, 500)
+"""The hot path makes no cycles. While partitions are made or opened, a collection looks through 20,000 new objects at most, which takes
+some 10 ms. All objects of 20,000 partitions would take a second, and are nearly never looked through: see `loosen`."""
 
 SWITCH_S = 0.0001
 """How long a thread that only computes keeps Python from the others. A publish needs Python several times: the reactor wakes, a sync
@@ -59,6 +61,21 @@ def tune_process() -> bool:
     sys.setswitchinterval(SWITCH_S)
     raise_open_files()
     return _tune_malloc()
+
+
+def loosen(owner: object, *parts: object) -> None:
+    """Let `parts` refer to their `owner` weakly from now on, so that all of them are freed with the last reference to it.
+
+    What has lived for a while and ends in a cycle waits for a collection of all objects, which may not come for months.
+    """
+    weak = proxy(owner)
+    for part in parts:
+        for name in getattr(part, "__slots__", None) or list(getattr(part, "__dict__", ())):
+            value = getattr(part, name, None)
+            if value is owner:
+                setattr(part, name, weak)
+            elif type(value) is MethodType and value.__self__ is owner:
+                setattr(part, name, MethodType(value.__func__, weak))
 
 
 def raise_open_files() -> int:

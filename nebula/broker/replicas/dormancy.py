@@ -25,6 +25,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterable
+from functools import cache, partial
 from heapq import heappop, heappush
 from typing import Any
 
@@ -101,7 +102,9 @@ class Dormancy:
             self._greetings.pop(name, None)
             self.election_queue.lost(name)
         if lost:
-            self._doubt(replica for replica in self._replicas.dormant() if not self._has_majority(replica))
+            has_majority = cache(partial(self._presence.reaches_majority, self._replicas.me))
+            led = (replica for replica in self._replicas.dormant() if replica.raft.lead is not None)
+            self._doubt(replica for replica in led if not has_majority(replica.raft.voters))
         for name in back:
             self.greet(name)
 
@@ -155,8 +158,9 @@ class Dormancy:
         """`name` is back: ask it about the sleeping groups that are led here and in which it votes."""
         if name in self._presence.opening:
             return
-        led = (p for p in self._replicas.dormant() if p.leads and any(voter.node == name for voter in p.raft.voters))
-        self._greetings[name] = deque(replica.group for replica in led)
+        votes = cache(lambda voters: any(voter.node == name for voter in voters))
+        led = (replica for replica in self._replicas.dormant() if replica.raft.lead is not None)
+        self._greetings[name] = deque(replica.group for replica in led if votes(replica.raft.voters))
         for group, voters in self._given_up.items():
             if group not in self._replicas.groups and any(voter.node == name for voter in voters):
                 self._tell_given_up(name, group)

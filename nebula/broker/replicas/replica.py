@@ -14,6 +14,7 @@ from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 
 from nebula.broker.process.counters import Traffic
+from nebula.broker.process.reactor import loosen
 from nebula.broker.replicas.appends import Appends
 from nebula.broker.replicas.drain import Drain
 from nebula.broker.replicas.listener import ReplicaListener, StateMachine
@@ -507,6 +508,12 @@ class Replica:
         self._fail_waiting()
         self._wake()
         self.log.close(save)
+
+    def let_go(self) -> None:
+        """Let the memory of a closed replica be freed when nobody holds it any more."""
+        loosen(self, self.lane, self.members, self.appends, self._damage)
+        loosen(self.raft, self.raft.following, self.raft.lead, self.raft.elector)
+        loosen(self.log, self.log.chain)
 
 
 class DamageReports:

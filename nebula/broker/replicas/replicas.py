@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+from collections import deque
 from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import replace
@@ -53,6 +54,8 @@ SAVED_FROM_BYTES, SAVED_AT_A_STOP = 1 << 14, 1000
 """A stop writes a checkpoint only where the next start would read more than this without one: reading less is quicker than the
 checkpoint's three small files. And it writes at most so many, for supervisors kill a node that takes long: the others are at most
 `CHECKPOINT_BYTES` behind, which costs the next start some milliseconds each."""
+CLOSED_AT_ONCE = 200
+"""Sleeping replicas that are closed in the turn of their deletion. The others only stop, and are closed when their files go."""
 CHECKPOINTS_A_LOOK = 8
 """At most so many at once: they wait in one line with the preparation of files."""
 
@@ -81,7 +84,7 @@ class Replicas(ReplicaListener):
         self.me = me
         self._files = ReplicaFiles(environment)
         self._ballots = ballots
-        self._removal = FileRemoval(self._files, ballots)
+        self._removal = FileRemoval(self._files, ballots, environment.clock)
         self._drain = drain
         self._presence = presence
         self._rng = environment.rng
@@ -229,8 +232,8 @@ class Replicas(ReplicaListener):
         """
 
         def delete() -> None:
-            for group in groups:
-                self._delete(group)
+            for number, group in enumerate(groups):
+                self._delete(group, number < CLOSED_AT_ONCE)
             self._removal.look()
 
         self._drain.afterwards(delete)
@@ -242,7 +245,7 @@ class Replicas(ReplicaListener):
         """
         self._drain.afterwards(lambda: self._removal.forget(groups))
 
-    def _delete(self, group: GroupID) -> None:
+    def _delete(self, group: GroupID, at_once: bool) -> None:
         if self._repairs is not None:
             self._repairs.forget(group)
         replica = self.groups.pop(group, None)
@@ -251,8 +254,10 @@ class Replicas(ReplicaListener):
         if replica is not None:
             self.active.pop(group, None)
             self._unname(replica)
-            replica.close(save=False)
-        self._removal.add(group)
+            replica.stopped = True
+        self._removal.add(group, replica)
+        if replica is not None and (at_once or not replica.dormant):
+            self._removal.close(group)
 
     def held(self) -> list[GroupID]:
         """Groups that have something here: open replicas, and files of those that are damaged or could not be opened."""
@@ -318,6 +323,7 @@ class Replicas(ReplicaListener):
                 if replica.raft.lead is None:
                     replica.raft.elector.allow_for_delay(EXCUSED * late)
         now = self._ticked = self._clock()
+        self._removal.let_go(now)
         for replica in list(self.active.values()):
             self._drain.guard(replica, replica.tick, now)
         try:
@@ -426,7 +432,7 @@ class Replicas(ReplicaListener):
 
         Only the group's first choice stands. This costs no more than a pre-vote, which every node refuses that hears a leader.
         """
-        for replica in self.groups.values() if partitions is None else partitions:
+        for replica in list(self.active.values()) if partitions is None else partitions:
             raft = replica.raft
             if replica.first_choice and raft.leader is None and not (replica.led_before or replica.dormant):
                 reached = sum(1 for voter in raft.voters if voter == self.me or connected(voter))
@@ -460,7 +466,8 @@ class Replicas(ReplicaListener):
         self._files.sync_marks()
         saved = 0
         for replica in self._to_save.some():
-            saved += bool(self._drain.guard(replica, replica.save_soon, at_least))
+            if replica.log.behind_checkpoint >= at_least:
+                saved += bool(self._drain.guard(replica, replica.save_soon, at_least))
             if saved == CHECKPOINTS_A_LOOK:
                 return
 
@@ -496,6 +503,7 @@ class Replicas(ReplicaListener):
                     replica.save()
         for replica in self.groups.values():
             replica.close(save=False)
+        self._removal.close_all()
         self._files.close()
 
 
@@ -559,6 +567,8 @@ def _size(row: EarlyMessage) -> int:
 
 AT_ONCE = 50
 """Directories in one turn: each takes about a millisecond, and ten on a disk that is busy."""
+LET_GO_S, LET_GO_AT_ONCE = 30.0, 100
+"""Seconds after which nothing that a closed replica had begun is under way any more, and how many are freed in one tick."""
 
 
 class FileRemoval:
@@ -568,11 +578,13 @@ class FileRemoval:
     A process that ends meanwhile leaves the others. The next start finds them, and that they are not to be here.
     """
 
-    def __init__(self, files: ReplicaFiles, ballots: BallotJournal) -> None:
+    def __init__(self, files: ReplicaFiles, ballots: BallotJournal, clock: Callable[[], float]) -> None:
+        self._clock = clock
+        self._closed: deque[tuple[float, Replica]] = deque()
         self._files = files
         self._ballots = ballots
-        self._waiting: dict[GroupID, None] = {}
-        """Groups whose files are still here, oldest first."""
+        self._waiting: dict[GroupID, Replica | None] = {}
+        """Groups whose files are still here, oldest first, and their replicas until these are closed."""
         self._forgotten: set[GroupID] = set()
         """Groups whose ballots go when no files wait: a replica without its ballot must not be found at a start."""
 
@@ -582,9 +594,27 @@ class FileRemoval:
     def __len__(self) -> int:
         return len(self._waiting)
 
-    def add(self, group: GroupID) -> None:
-        """The group's replica is closed, and its files are to go."""
-        self._waiting[group] = None
+    def add(self, group: GroupID, replica: Replica | None) -> None:
+        """The group's replica has stopped, if there was one, and its files are to go."""
+        self._waiting[group] = replica or self._waiting.get(group)
+
+    def close(self, group: GroupID) -> None:
+        """Close the replica of a group that waits here, unless that was done."""
+        replica, self._waiting[group] = self._waiting[group], None
+        if replica is not None:
+            replica.close(save=False)
+            self._closed.append((self._clock() + LET_GO_S, replica))
+
+    def close_all(self) -> None:
+        for group in list(self._waiting):
+            self.close(group)
+
+    def let_go(self, now: float) -> None:
+        """Give back the memory of replicas that were closed a while ago."""
+        for _ in range(LET_GO_AT_ONCE):
+            if not self._closed or self._closed[0][0] > now:
+                return
+            self._closed.popleft()[1].let_go()
 
     def forget(self, groups: Iterable[GroupID]) -> None:
         """This node's ballots in these groups are to go, too."""
@@ -607,6 +637,8 @@ class FileRemoval:
             self._remove([group])
 
     def _remove(self, groups: list[GroupID]) -> None:
+        for group in groups:
+            self.close(group)
         if groups:
             self._files.remove(groups)
         for group in groups:
@@ -639,7 +671,7 @@ class ReplicaFiles:
 
     def groups(self) -> set[GroupID]:
         """Groups that have any files here, also of half a creation or deletion."""
-        return {found.group for found in self._layout.replicas(self._disk)}
+        return self._layout.groups(self._disk)
 
     def open(self, group: GroupID, name: str, voters: tuple[Voter, ...] | None, segment_bytes: int) -> NebulaLog:
         """Open a replica's log. If there is none, create it, with `voters` as the group's first members.

@@ -57,26 +57,13 @@ class Observer(ReplicaListener):
             cause=self._silent(old.node) if old is not None and leader is None else None,
         )  # fmt: skip
         if replica.leads and replica.place is not None:
-            self._await_publish(replica)
+            replica.watch(FirstPublish(replica, self.events))
 
     def _silent(self, name: NodeName) -> str | None:
         silence = self._silence(name)
         if silence == float("inf"):
             return f"the process of {name} has ended"
         return None if silence is None else f"{silence:.3f} s since {name} was heard"
-
-    def _await_publish(self, replica: Replica) -> None:
-        """Tell of the first record that a new leader commits, if it comes soon: for clients the change of leaders is over then."""
-        term, end, began = replica.term, replica.end.offset, monotonic()
-
-        def moved() -> None:
-            late = monotonic() - began > SOON_S
-            if late or not replica.leads or replica.term != term or replica.high_watermark > end:
-                replica.unwatch(moved)
-                if not late and replica.leads and replica.term == term:
-                    self.events.tell("node", "publishes", group=replica.name, term=term, offset=end)
-
-        replica.watch(moved)
 
     def gossiped(self, name: NodeName, what: str) -> None:
         """Gossip reports a change of a member."""
@@ -118,6 +105,24 @@ class Observer(ReplicaListener):
                 counts[sample[0]] += 1
                 if counts[sample[0]] <= MAX_ROWS:
                     yield sample
+
+
+class FirstPublish:
+    """Tells of the first record that a new leader commits, if it comes soon: for clients the change of leaders is over then."""
+
+    __slots__ = ("_began", "_end", "_events", "_replica", "_term")
+
+    def __init__(self, replica: Replica, events: EventLog) -> None:
+        self._replica, self._events = replica, events
+        self._term, self._end, self._began = replica.term, replica.end.offset, monotonic()
+
+    def __call__(self) -> None:
+        replica = self._replica
+        in_vain = monotonic() - self._began > SOON_S or not replica.leads or replica.term != self._term
+        if in_vain or replica.high_watermark > self._end:
+            replica.unwatch(self)
+            if not in_vain:
+                self._events.tell("node", "publishes", group=replica.name, term=self._term, offset=self._end)
 
 
 EventKind = Literal["node", "raft", "gossip", "group", "console"]

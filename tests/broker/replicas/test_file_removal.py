@@ -2,9 +2,14 @@
 
 from __future__ import annotations
 
+import gc
+import weakref
+
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.replicas.replicas import AT_ONCE
+from nebula.broker.replicas import replicas
+from nebula.broker.replicas.listener import ReplicaListener
+from nebula.broker.replicas.replicas import AT_ONCE, LET_GO_S
 from nebula.model import TopicPartition
 from nebula.records.batch import read_header
 from nebula.records.record import build_batch
@@ -55,6 +60,37 @@ class FileRemovalTests(SynchronousTestCase):
         for _ in range(2):
             self.node.tick()
         self.assertEqual((self.left(), len(self.node.ballots.ballots)), (0, 0))
+
+    def test_sleepers_are_closed_with_their_files(self) -> None:
+        """If this failed, a turn would close thousands of logs, one of them would take records meanwhile, or some would stay open."""
+        self.patch(replicas, "CLOSED_AT_ONCE", AT_ONCE)
+        closed, listener, held = [], ReplicaListener(), list(self.node.replicas.groups.values())
+        listener.closing = closed.append
+        self.node.replicas.listen(listener)
+        for replica in held[:-1]:
+            replica.rest()
+        self.node.replicas.delete(*self.groups)
+        self.assertEqual(closed, [*held[:AT_ONCE], held[-1]])
+        self.assertFalse([replica for replica in held if replica.leads])
+        self.node.tick()
+        self.assertEqual(len(closed), 2 * AT_ONCE + 1)
+        self.node.replicas.close()
+        self.assertCountEqual(closed, held)
+
+    def test_their_memory_comes_back(self) -> None:
+        """If this failed, a node whose topics come and go would grow until all its objects are looked through, which takes a second."""
+        gc.disable()
+        self.addCleanup(gc.enable)
+        kept = self.node.replicas.groups[1]
+        parts = [
+            weakref.ref(part) for p in self.node.replicas.groups.values() for part in (p, p.raft, p.log, p.log.chain)
+        ]
+        self.node.replicas.delete(*self.groups)
+        for _ in range(5):
+            self.node.now += LET_GO_S
+            self.node.tick()
+        self.assertEqual([part() for part in parts if part()], [kept, kept.raft, kept.log, kept.log.chain])
+        self.assertEqual((kept.leads, kept.members.voters), (False, kept.raft.voters))
 
     def test_one_comes_back_before_its_turn(self) -> None:
         """Broken: a replica that is moved back here has the old log, which it may take for complete, or loses its new one."""
