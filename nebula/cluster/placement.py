@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import cache
 from typing import Any, TypeVar
 
 from nebula.model import NodeName
@@ -78,12 +79,16 @@ def place(
     leads = {name: load.get(name, 0) for name in nodes}
     holds = dict.fromkeys(nodes, 0)
     placed = []
+
+    @cache
+    def ring(leader: NodeName, turned: int) -> list[NodeName]:
+        start = (nodes.index(leader) + 1 + turned) % len(nodes)
+        return [name for name in (*nodes[start:], *nodes[:start]) if name != leader]
+
+    chosen = cache(lambda leader, *others: (leader, *choose(others, rf - 1, racks, (leader,))))
     for index in range(partitions):
-        leader = min(nodes, key=lambda name: (leads[name], holds[name]))
-        start = nodes.index(leader) + 1 + index // len(nodes)
-        ring = [nodes[(start + i) % len(nodes)] for i in range(len(nodes))]
-        others = sorted((name for name in ring if name != leader), key=lambda name: holds[name])
-        replicas = (leader, *choose(others, rf - 1, racks, (leader,)))
+        leader = nodes[min(zip(leads.values(), holds.values(), range(len(nodes)), strict=True))[2]]
+        replicas = chosen(leader, *sorted(ring(leader, index // len(nodes) % len(nodes)), key=holds.__getitem__))
         leads[leader] += 1
         for name in replicas:
             holds[name] += 1

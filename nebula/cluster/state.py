@@ -6,6 +6,7 @@ import json
 from collections.abc import Iterator
 from dataclasses import astuple, dataclass, replace
 from functools import cache
+from itertools import islice
 from typing import Any
 
 from nebula.cluster import moves
@@ -31,12 +32,20 @@ from nebula.cluster.configs import BadConfig, restored, validated
 from nebula.cluster.group_configs import GROUPS
 from nebula.cluster.json_forms import from_json
 from nebula.cluster.results import Result, refused
-from nebula.cluster.topics import BadTopicName, PartitionPlacement, Topic, TopicManager, topic_row, validate_name
+from nebula.cluster.topics import (
+    BadTopicName,
+    PartitionPlacement,
+    Topic,
+    TopicManager,
+    partition_row,
+    topic_row,
+    validate_name,
+)
 from nebula.levels import FIRST, FOURTH, NEWEST, SECOND, THIRD, Level
 from nebula.model import DecodeError, GroupID, NodeName, Voter
 from nebula.ports import Ports
 
-TOPICS_A_PART = 1000
+PARTITIONS_A_PART = 1000
 SNAPSHOT_VERSIONS = range(1, 3)
 """Version 2 names the finalized level, which is the third at least. Releases that do not know it refuse the snapshot."""
 MAX_ID_BLOCK = 1_000_000
@@ -71,8 +80,21 @@ class NodeInfo:
         return self.raft or (self.host, Ports.of(self.port).raft)
 
 
+_ENCODER = json.JSONEncoder(sort_keys=True, separators=(",", ":"))
+
+
 def _json(value: Any) -> bytes:
-    return json.dumps(value, sort_keys=True, separators=(",", ":")).encode()
+    return _ENCODER.encode(value).encode()
+
+
+def _topic_pieces(topics: list[Topic]) -> Iterator[bytes]:
+    """The JSON of the topics' rows, a piece for each partition: one topic may have thousands."""
+    comma = b""
+    for topic in topics:
+        before, last = comma + _json([topic.name, topic.topic_id])[:-1] + b",[", topic.partitions[-1]
+        for info in topic.partitions:
+            yield before + _json(partition_row(info)) + (b"],%b]" % _json(dict(topic.own)) if info is last else b"")
+            before = comma = b","
 
 
 def _node_row(info: NodeInfo) -> list[Any]:
@@ -337,7 +359,7 @@ class ClusterState:
     def encoded_parts(self) -> Iterator[bytes]:
         """The snapshot in parts, each of which takes some milliseconds. It has the state as it was when the first was taken."""
         topics = [topic for _name, topic in sorted(self.topics.topics.items())]
-        many = len(topics) > TOPICS_A_PART and self.level > FIRST
+        many = len(self.topics.by_group) > PARTITIONS_A_PART and self.level > FIRST
         state = {
             "version": SNAPSHOT_VERSIONS[self.level >= THIRD],
             "level": self.level,
@@ -361,9 +383,9 @@ class ClusterState:
             return
         before, key, behind = _json(state).rpartition(b'"topics":[')  # only the version follows it
         yield before + key
-        for first in range(0, len(topics), TOPICS_A_PART):
-            rows = _json(list(map(topic_row, topics[first : first + TOPICS_A_PART])))[1:-1]
-            yield b"," + rows if first else rows
+        pieces = _topic_pieces(topics)
+        while part := b"".join(islice(pieces, PARTITIONS_A_PART)):
+            yield part
         yield behind
 
     @classmethod

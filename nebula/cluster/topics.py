@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections import Counter
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from itertools import count
@@ -110,6 +111,8 @@ class TopicManager:
         """Raft group -> its partition, as topic and number."""
         self.defaults: Mapping[str, str] = {}
         """The cluster-wide defaults, under the names of topic configs."""
+        self.leads: Counter[NodeName] = Counter()
+        """How many partitions each node is to lead."""
         self._keys: dict[str, str] = {}
         self.version = next(_VERSIONS)
         """Another number whenever a topic is made, is deleted or gets partitions."""
@@ -125,6 +128,8 @@ class TopicManager:
         before = self.by_id.get(topic.topic_id)
         if before is None or len(before.partitions) != len(topic.partitions):
             self.version = next(_VERSIONS)
+        self.leads.subtract(_preferred(before.partitions if before is not None else ()))
+        self.leads.update(_preferred(topic.partitions))
         self._put(topic, topic.partitions, topic.own)
         self._keys[collision_key(topic.name)] = topic.name
         for index, info in enumerate(topic.partitions):
@@ -140,6 +145,7 @@ class TopicManager:
     def remove(self, name: str) -> Topic:
         """Forget the topic `name`, which exists."""
         topic, self.version = self.topics.pop(name), next(_VERSIONS)
+        self.leads.subtract(_preferred(topic.partitions))
         del self.by_id[topic.topic_id]
         del self._keys[collision_key(name)]
         for info in topic.partitions:
@@ -159,6 +165,8 @@ class TopicManager:
     def set_partition(self, name: str, index: int, info: PartitionPlacement) -> None:
         """Replace one partition of the topic `name`, which exists."""
         topic = self.topics[name]
+        self.leads[topic.partitions[index].goal[0]] -= 1
+        self.leads[info.goal[0]] += 1
         self._put(topic, (*topic.partitions[:index], info, *topic.partitions[index + 1 :]), topic.own)
 
     @classmethod
@@ -170,11 +178,15 @@ class TopicManager:
         )
 
 
+def _preferred(partitions: Iterable[PartitionPlacement]) -> Counter[NodeName]:
+    return Counter([info.goal[0] for info in partitions])
+
+
 def topic_row(topic: Topic) -> list[Any]:
     """A topic as a snapshot has it."""
-    return [topic.name, topic.topic_id, list(map(_row, topic.partitions)), dict(sorted(topic.own.items()))]
+    return [topic.name, topic.topic_id, list(map(partition_row, topic.partitions)), dict(sorted(topic.own.items()))]
 
 
-def _row(info: PartitionPlacement) -> list[Any]:
+def partition_row(info: PartitionPlacement) -> list[Any]:
     row = [info.group, list(info.replicas), list(map(list, info.founders)), list(info.target), list(info.leaving)]
     return [*row, info.term] if info.term else row

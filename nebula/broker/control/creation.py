@@ -165,11 +165,7 @@ class TopicCreation:
 
 def leaders(state: ClusterState) -> dict[NodeName, int]:
     """How many partitions each registered node is to lead."""
-    load = dict.fromkeys(state.nodes, 0)
-    for topic in state.topics.topics.values():
-        for info in topic.partitions:
-            load[info.goal[0]] = load.get(info.goal[0], 0) + 1
-    return load
+    return {name: state.topics.leads[name] for name in state.nodes}
 
 
 def spread(state: ClusterState, count: int, replication: int, load: dict[NodeName, int]) -> tuple[ReplicaNodes, ...]:

@@ -12,12 +12,14 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.control.assigned_replicas import AssignedReplicas
 from nebula.broker.control.controller import CONTROLLER_TOPIC, Controller, ControllerUnreachable
+from nebula.broker.control.creation import leaders
 from nebula.broker.disk.space import Room
 from nebula.broker.replicas.environment import CONTROLLER
 from nebula.broker.replicas.replica import Replica
 from nebula.cluster import state as cluster_state
 from nebula.cluster.access.users import DropCredential
 from nebula.cluster.commands import (
+    AddPartitions,
     AllocateProducerIds,
     CreateTopic,
     DeleteTopic,
@@ -37,7 +39,7 @@ from nebula.storage import DamagedLog
 from tests.simulator.disk import SimulatedDisk
 from tests.simulator.host import ME, HostInHand
 from tests.storage.world import PowerCut, StoppableDisk
-from tests.work import growth
+from tests.work import growth, lines_run
 
 
 class Alone(HostInHand):
@@ -115,6 +117,29 @@ class ManyCommandsTests(SynchronousTestCase):
                 self.assertEqual(node.controller.knows_all, len(results) == 2000)
         self.assertEqual([row["first"] for row in results], list(range(1, 2001)))
         self.assertLess(max(steps), 300)
+
+    def test_a_snapshot_of_large_topics(self) -> None:
+        """If this failed, one part of a snapshot would hold a whole topic, or the parts would not make the same bytes."""
+        state = ClusterState()
+        state.carry_out(RegisterNode("n1", "i", "h", 1, founded=NEWEST))
+        for command in (create("a", 25), create("b"), create("c", 14), SetConfigs("a", {"retention.ms": "5"})):
+            state.carry_out(command)
+        (whole,) = state.encoded_parts()
+        self.patch(cluster_state, "PARTITIONS_A_PART", 10)
+        parts = list(state.encoded_parts())
+        self.assertEqual((len(parts), b"".join(parts)), (6, whole))
+
+    def test_who_leads_how_many(self) -> None:
+        """If this failed, each new topic would look at all others, or be led by a node that has most to do."""
+        state = ClusterState()
+        for command in (
+            RegisterNode("n1", "i", "h", 1), RegisterNode("n2", "i", "h", 2), create("a", 5), create("b", 2),
+            AddPartitions("a", 5, ((0, ("n2", "n1")),)), Reassign("a", 0, ("n2",)), Reassign("a", 1, ("n2",)), Reassign("a", 1, ()),
+            Reassign("b", 0, ("n2",)), DeleteTopic("b"), SetConfigs("a", {"retention.ms": "5"}),
+        ):  # fmt: skip
+            self.assertNotIn("error", state.carry_out(command))
+        self.assertEqual([leaders(state), leaders(ClusterState.decode(state.encode()))], [{"n1": 4, "n2": 2}] * 2)
+        self.assertLess(lines_run(lambda: leaders(state)), 6)
 
     def test_a_move_in_a_large_topic(self) -> None:
         """If this failed, moving all partitions of a topic would cost by the square of their number."""
@@ -198,7 +223,7 @@ class SnapshotTests(SynchronousTestCase):
             RegisterNode("n1", "disk-1", "h", 1, founded=NEWEST), *(create(f"topic-{number}") for number in range(9))
         )
         before, calls = node.state.encode(), 1
-        self.patch(cluster_state, "TOPICS_A_PART", 2)
+        self.patch(cluster_state, "PARTITIONS_A_PART", 2)
         while not node.controller.compact(1):
             node.do(DeleteTopic(f"topic-{9 - calls}"), create(f"new-{calls}"))
             calls += 1
