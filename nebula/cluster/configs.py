@@ -9,6 +9,7 @@ docs use, so whoever reads a stored value may compare it.
 from __future__ import annotations
 
 import difflib
+import re
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 
@@ -124,191 +125,126 @@ _PARSERS: dict[str, Callable[[Definition, str], ConfigValue]] = {
     "double": _real,
 }
 
-_ALL = (
-    Definition(
-        name="segment.bytes", type="int", default=str(8 << 20), low=1024, high=INT32_MAX,
-        doc="Size at which a log begins a new segment file; retention deletes whole segments.",
-    ),
-    Definition(
-        name="segment.ms", type="long", default="604800000", low=1,
-        doc="Age at which a log begins a new segment file even if it is not full.",
-    ),
-    Definition(
-        name="retention.ms", type="long", default="604800000", low=-1,
-        doc="How long records are kept; -1 for ever. Records that a live consumer group has not read yet are kept longer.",
-    ),
-    Definition(
-        name="retention.bytes", type="long", default="-1", low=-1,
-        doc="About how many bytes each partition keeps; -1 for no limit. Only whole segments are deleted.",
-    ),
-    Definition(
-        name="nebula.retention.segments", type="long", default="-1", low=-1,
-        doc="How many segment files each partition keeps, the one in use included; -1 or 0 for no limit.",
-    ),
-    Definition(
-        name="nebula.retention.groups", type="boolean", default="true", choices=("false", "true"),
-        doc="Keep records that a live consumer group has not read yet, whatever their age. A group counts in each partition"
-        " where it has committed an offset.",
-    ),
-    Definition(
-        name="nebula.retention.group.bytes", type="long", default=str(1 << 30), low=-1,
-        doc="How many bytes each partition keeps only because a group has not read them; -1 for no limit. The oldest are"
-        " deleted first.",
-    ),
-    Definition(
-        name="nebula.retention.group.idle.ms", type="long", default="604800000",
-        doc="How long after its last commit a group without members counts as live.",
-    ),
-    Definition(
-        name="nebula.retention.consumed", type="boolean", default="false", choices=("false", "true"),
-        doc="Delete records once every group that commits offsets here has read them, without waiting for retention.ms or"
-        " retention.bytes.",
-    ),
-    Definition(
-        name="max.message.bytes", type="int", default="1048588", high=MAX_BATCH,
-        doc="Largest record batch that is accepted, after compression.",
-    ),
-    Definition(
-        name="min.insync.replicas", type="int", default="1", low=1, high=INT32_MAX,
-        doc="How many replicas must have a publish on disk before it is answered, whatever its acks. A majority"
-        " always must, and never more than the partition has. If too few replicas can be reached, the publish is refused.",
-    ),
-    Definition(
-        name="message.timestamp.type", type="string", default="CreateTime", choices=("CreateTime", "LogAppendTime"),
-        doc="Whether a record carries the producer's time or the time of its append.",
-    ),
-    Definition(
-        name="message.timestamp.before.max.ms", type="long", default=str(INT64_MAX),
-        doc="How far in the past a producer's timestamp may lie.",
-    ),
-    Definition(
-        name="message.timestamp.after.max.ms", type="long", default="3600000",
-        doc="How far in the future a producer's timestamp may lie.",
-    ),
-    Definition(
-        name="compression.type", type="string", default="producer",
-        choices=("producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"),
-        doc="How batches are stored: as the producer sent them, or in the format named here. The leader then compresses"
-        " those that come in another one.",
-    ),
-    Definition(
-        name="cleanup.policy", type="list", default="delete", choices=("compact", "delete"),
-        doc="delete: old records are deleted. compact: of each key the newest record is kept, so every record needs a key."
-        " Both can be set together; with neither, records are kept for ever.",
-    ),
-    Definition(
-        name="delete.retention.ms", type="long", default="86400000",
-        doc="How long compaction keeps a tombstone (a record without a value, which deletes its key) after its first pass.",
-    ),
-    Definition(
-        name="min.cleanable.dirty.ratio", type="double", default="0.5", high=1,
-        doc="Which part of a log must be uncompacted before it is compacted again.",
-    ),
-    Definition(
-        name="min.compaction.lag.ms", type="long", default="0",
-        doc="How long compaction leaves a new record alone.",
-    ),
-    Definition(
-        name="max.compaction.lag.ms", type="long", default=str(INT64_MAX), low=1,
-        doc="How long a record may stay uncompacted. A log with an older one is compacted whatever min.cleanable.dirty.ratio"
-        " says, and a segment that has this age ends. It cannot be less than min.compaction.lag.ms.",
-    ),
-    Definition(
-        name="unclean.leader.election.enable", type="boolean", default="false", choices=("false",),
-        doc="Only false: a leader that lacks committed records cannot be elected here.",
-    ),
-    Definition(
-        name="write.caching", type="boolean", default="false", choices=("false", "true"),
-        doc="true: a publish is answered when a majority has it in the page cache, about a second before it is on disk. If a"
-        " majority loses power at once, acknowledged records may be lost, and the high watermark then goes back. Never used"
-        " for internal topics.",
-    ),
-    Definition(
-        name="nebula.restoring", type="boolean", default="false", choices=("false", "true"), since=THIRD,
-        doc="Set by `nebula backup restore` while it fills the topic: only batches of a backup are taken, each at the offset"
-        " that it had. Producers try again until that is over.",
-    ),
-    Definition(
-        name="errors.deadletterqueue.group.enable", type="boolean", default="false", choices=("true", "false"), since=THIRD,
-        doc="Whether share groups may write their dead letters to the topic.",
-    ),
-    *(
-        Definition(
-            name=f"confluent.{part}.schema.validation", type="boolean", default="false", choices=("true", "false"), since=FOURTH,
-            doc=f"Whether each {part} that is not null must name a schema of the subject TOPIC-{part} in the registry.",
-        )
-        for part in ("key", "value")
-    ),
-)  # fmt: skip
-
-_NONE = " Without effect: "
-_NO_TIERS = "Accepted because tools copy it." + _NONE + "there is no tiered storage."
-
-_FOR_TOOLS = (
-    Definition(
-        name="compression.gzip.level", type="int", default="-1", low=-1, high=9,
-        doc="gzip's level where the leader compresses; -1 for the library's choice.",
-    ),
-    Definition(
-        name="compression.lz4.level", type="int", default="9", low=1, high=17,
-        doc="lz4's level where the leader compresses.",
-    ),
-    Definition(
-        name="compression.zstd.level", type="int", default="3", low=-131072, high=22,
-        doc="zstd's level where the leader compresses.",
-    ),
-    Definition(
-        name="file.delete.delay.ms", type="long", default="60000",
-        doc="Kafka's wait before a deleted file is removed." + _NONE + "files are removed at once, readers keep theirs open.",
-    ),
-    Definition(
-        name="flush.messages", type="long", default=str(INT64_MAX), low=1,
-        doc="Kafka's messages between fsyncs." + _NONE + "nothing is acknowledged before a majority has synced it.",
-    ),
-    Definition(
-        name="flush.ms", type="long", default=str(INT64_MAX),
-        doc="Kafka's time between fsyncs." + _NONE + "nothing is acknowledged before a majority has synced it.",
-    ),
-    Definition(
-        name="follower.replication.throttled.replicas", type="list", default="",
-        doc="Set and removed by kafka-reassign-partitions." + _NONE + "replicas that catch up are bounded by a window.",
-    ),
-    Definition(
-        name="leader.replication.throttled.replicas", type="list", default="",
-        doc="Set and removed by kafka-reassign-partitions." + _NONE + "replicas that catch up are bounded by a window.",
-    ),
-    Definition(
-        name="index.interval.bytes", type="int", default="4096", high=INT32_MAX,
-        doc="Bytes between entries of an offset index." + _NONE + "the log's index has its own spacing.",
-    ),
-    Definition(
-        name="preallocate", type="boolean", default="false", choices=("false", "true"),
-        doc="Reserve a segment's space in advance." + _NONE + "Nebula always does, from a partition's second segment on.",
-    ),
-    Definition(
-        name="segment.index.bytes", type="int", default="10485760", low=4, high=INT32_MAX,
-        doc="Size of an index file." + _NONE + "indexes are as large as they need to be.",
-    ),
-    Definition(
-        name="segment.jitter.ms", type="long", default="0",
-        doc="Spread of the times at which segments begin." + _NONE + "segments begin when a batch comes, not all at once.",
-    ),
-    Definition(
-        name="remote.storage.enable", type="boolean", default="false", choices=("false",),
-        doc="Only false: there is no tiered storage.",
-    ),
-    *(
-        Definition(name=name, type="long", default="-2", low=-2, since=FOURTH, doc=_NO_TIERS)
-        for name in ("local.retention.bytes", "local.retention.ms")
-    ),
-    *(
-        Definition(name=name, type="boolean", default="false", choices=("false", "true"), since=FOURTH, doc=_NO_TIERS)
-        for name in ("remote.log.copy.disable", "remote.log.delete.on.disable")
-    ),
-)  # fmt: skip
+# `NAME TYPE` and the other fields of `Definition` open an entry, and its doc follows. An int goes up to 2**31 - 1 unless it says otherwise,
+# a boolean may be false or true, and `max` is the largest long.
+_TABLE = f"""
+segment.bytes int default=8388608 low=1024
+  Size at which a log begins a new segment file; retention deletes whole segments.
+segment.ms long default=604800000 low=1
+  Age at which a log begins a new segment file even if it is not full.
+retention.ms long default=604800000 low=-1
+  How long records are kept; -1 for ever. Records that a live consumer group has not read yet are kept longer.
+retention.bytes long default=-1 low=-1
+  About how many bytes each partition keeps; -1 for no limit. Only whole segments are deleted.
+nebula.retention.segments long default=-1 low=-1
+  How many segment files each partition keeps, the one in use included; -1 or 0 for no limit.
+nebula.retention.groups boolean default=true
+  Keep records that a live consumer group has not read yet, whatever their age. A group counts in each partition where it has committed an
+  offset.
+nebula.retention.group.bytes long default=1073741824 low=-1
+  How many bytes each partition keeps only because a group has not read them; -1 for no limit. The oldest are deleted first.
+nebula.retention.group.idle.ms long default=604800000
+  How long after its last commit a group without members counts as live.
+nebula.retention.consumed boolean default=false
+  Delete records once every group that commits offsets here has read them, without waiting for retention.ms or retention.bytes.
+max.message.bytes int default=1048588 high={MAX_BATCH}
+  Largest record batch that is accepted, after compression.
+min.insync.replicas int default=1 low=1
+  How many replicas must have a publish on disk before it is answered, whatever its acks. A majority always must, and never more than the
+  partition has. If too few replicas can be reached, the publish is refused.
+message.timestamp.type string default=CreateTime choices=CreateTime,LogAppendTime
+  Whether a record carries the producer's time or the time of its append.
+message.timestamp.before.max.ms long default=max
+  How far in the past a producer's timestamp may lie.
+message.timestamp.after.max.ms long default=3600000
+  How far in the future a producer's timestamp may lie.
+compression.type string default=producer choices=producer,uncompressed,gzip,snappy,lz4,zstd
+  How batches are stored: as the producer sent them, or in the format named here. The leader then compresses those that come in another
+  one.
+cleanup.policy list default=delete choices=compact,delete
+  delete: old records are deleted. compact: of each key the newest record is kept, so every record needs a key. Both can be set together;
+  with neither, records are kept for ever.
+delete.retention.ms long default=86400000
+  How long compaction keeps a tombstone (a record without a value, which deletes its key) after its first pass.
+min.cleanable.dirty.ratio double default=0.5 high=1
+  Which part of a log must be uncompacted before it is compacted again.
+min.compaction.lag.ms long default=0
+  How long compaction leaves a new record alone.
+max.compaction.lag.ms long default=max low=1
+  How long a record may stay uncompacted. A log with an older one is compacted whatever min.cleanable.dirty.ratio says, and a segment that
+  has this age ends. It cannot be less than min.compaction.lag.ms.
+unclean.leader.election.enable boolean default=false choices=false
+  Only false: a leader that lacks committed records cannot be elected here.
+write.caching boolean default=false
+  true: a publish is answered when a majority has it in the page cache, about a second before it is on disk. If a majority loses power at
+  once, acknowledged records may be lost, and the high watermark then goes back. Never used for internal topics.
+nebula.restoring boolean default=false since={THIRD}
+  Set by `nebula backup restore` while it fills the topic: only batches of a backup are taken, each at the offset that it had. Producers
+  try again until that is over.
+errors.deadletterqueue.group.enable boolean default=false choices=true,false since={THIRD}
+  Whether share groups may write their dead letters to the topic.
+confluent.key.schema.validation boolean default=false choices=true,false since={FOURTH}
+  Whether each key that is not null must name a schema of the subject TOPIC-key in the registry.
+confluent.value.schema.validation boolean default=false choices=true,false since={FOURTH}
+  Whether each value that is not null must name a schema of the subject TOPIC-value in the registry.
+"""
+_FOR_TOOLS = f"""
+compression.gzip.level int default=-1 low=-1 high=9
+  gzip's level where the leader compresses; -1 for the library's choice.
+compression.lz4.level int default=9 low=1 high=17
+  lz4's level where the leader compresses.
+compression.zstd.level int default=3 low=-131072 high=22
+  zstd's level where the leader compresses.
+file.delete.delay.ms long default=60000
+  Kafka's wait before a deleted file is removed. Without effect: files are removed at once, readers keep theirs open.
+flush.messages long default=max low=1
+  Kafka's messages between fsyncs. Without effect: nothing is acknowledged before a majority has synced it.
+flush.ms long default=max
+  Kafka's time between fsyncs. Without effect: nothing is acknowledged before a majority has synced it.
+follower.replication.throttled.replicas list default=
+  Set and removed by kafka-reassign-partitions. Without effect: replicas that catch up are bounded by a window.
+leader.replication.throttled.replicas list default=
+  Set and removed by kafka-reassign-partitions. Without effect: replicas that catch up are bounded by a window.
+index.interval.bytes int default=4096
+  Bytes between entries of an offset index. Without effect: the log's index has its own spacing.
+preallocate boolean default=false
+  Reserve a segment's space in advance. Without effect: Nebula always does, from a partition's second segment on.
+segment.index.bytes int default=10485760 low=4
+  Size of an index file. Without effect: indexes are as large as they need to be.
+segment.jitter.ms long default=0
+  Spread of the times at which segments begin. Without effect: segments begin when a batch comes, not all at once.
+remote.storage.enable boolean default=false choices=false
+  Only false: there is no tiered storage.
+local.retention.bytes long default=-2 low=-2 since={FOURTH}
+  Accepted because tools copy it. Without effect: there is no tiered storage.
+local.retention.ms long default=-2 low=-2 since={FOURTH}
+  Accepted because tools copy it. Without effect: there is no tiered storage.
+remote.log.copy.disable boolean default=false since={FOURTH}
+  Accepted because tools copy it. Without effect: there is no tiered storage.
+remote.log.delete.on.disable boolean default=false since={FOURTH}
+  Accepted because tools copy it. Without effect: there is no tiered storage.
+"""
 """Configs that tools and frameworks set or copy by themselves."""
 
-DEFINITIONS: dict[str, Definition] = {definition.name: definition for definition in (*_ALL, *_FOR_TOOLS)}
+
+def _defined(entry: str) -> Definition:
+    head, *doc = entry.split("\n  ")
+    name, kind, *rest = head.split()
+    said = dict(each.split("=") for each in rest)
+    choices = said.get("choices", "false,true" if kind == "boolean" else "")
+    return Definition(
+        name=name,
+        type=kind,
+        default=str(INT64_MAX) if said["default"] == "max" else said["default"],
+        doc=" ".join(doc),
+        low=int(said.get("low", 0)),
+        high=int(said.get("high", INT32_MAX if kind == "int" else INT64_MAX)),
+        choices=tuple(choices.split(",")) if choices else (),
+        since=int(said.get("since", FIRST)),
+    )
+
+
+DEFINITIONS = {each.name: each for each in map(_defined, re.findall(r"^\S.*(?:\n  .*)+", _TABLE + _FOR_TOOLS, re.M))}
 
 
 def find(name: str, known: Mapping[str, Definition] = DEFINITIONS) -> Definition:
