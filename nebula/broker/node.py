@@ -49,9 +49,9 @@ from nebula.broker.network.peers import Peers, raft_factory
 from nebula.broker.process.attached import Attached
 from nebula.broker.process.counters import Stalls
 from nebula.broker.process.long_turns import LongTurns
-from nebula.broker.process.reactor import at_turn_end
 from nebula.broker.process.repeated import Repeated
 from nebula.broker.process.signals import stop
+from nebula.broker.process.turns import at_turn_end
 from nebula.broker.replicas.environment import CONTROLLER, ReplicaEnvironment
 from nebula.broker.replicas.host import TICK, ReplicaHost
 from nebula.broker.replicas.lanes import Lanes
@@ -286,13 +286,17 @@ class NebulaNode(MultiService):
             traffic,
         )
         readers = ConsoleUsers(self.broker.rights, self.broker.logins)
-        self.rest = RestService(self.broker, self.clock, self.calls.serve, self._thread, readers.reader, caller)
+        self.rest = RestService(
+            self.view, self.broker.rights, self.settings, self.broker.schemas, self.broker.topics, self.peers, self.broker.calls,
+            self.clock, self.calls.serve, self._thread, readers.reader, caller,
+        )  # fmt: skip
         hide = not self.settings.console_values
         searcher = PartitionSearcher(self.replicas, self.searches, hide, self.rest.registry)
         self.console = Console(
-            self.broker, reporter, group_reports, searcher, readers, self.calls, self.peers, self.broker.calls, self.publisher,
-            lambda what, text: self.observer.events.tell("console", what, cause=text), memory.past,
-            Chaos(lambda: self.breaker),
+            reporter, group_reports, searcher, readers, self.calls, self.peers, self.broker.calls, self.publisher, cluster=self.view,
+            identity=self.identity, settings=self.settings, rights=self.broker.rights, turns=self.broker.turns, wall_ms=self.broker.wall_ms,
+            hand_over=self.replicas.hand_over, tell=lambda what, text: self.observer.events.tell("console", what, cause=text),
+            past=memory.past, chaos=Chaos(lambda: self.breaker),
         )  # fmt: skip
         self._notes = Repeated(self.clock, lambda _late: memory.flush(), lambda: 1.0)
         self._beats = Repeated(self.clock, lambda _late: traffic.beat(), lambda: STEP_S)

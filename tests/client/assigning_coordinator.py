@@ -10,9 +10,11 @@ from nebula.cluster.groups import GroupError
 from nebula.cluster.groups.assigned import ConsumedTopic, MembershipAnswer
 from nebula.cluster.groups.assigned.group import committing_member, may_commit
 from nebula.cluster.groups.consumer import ConsumerGroup, ConsumerGroupSettings, ConsumerHeartbeat, TopicIdPartition
+from nebula.cluster.groups.group_error import OnSaved
 from nebula.wire import errors
 from tests.client.coordinator import Coordinator
 from tests.client.world import FakeLink, World
+from tests.cluster.outcomes import asked
 
 
 class AssigningCoordinator(Coordinator):
@@ -54,8 +56,8 @@ class AssigningCoordinator(Coordinator):
     def assign(self, task: Any, then: Callable[[Any], None]) -> None:
         then(task.run())
 
-    def save(self, group: Any, rows: Sequence[tuple[bytes, bytes | None]], then: Callable[[int], None]) -> None:
-        then(0)
+    def save(self, group: Any, rows: Sequence[tuple[bytes, bytes | None]], then: OnSaved) -> None:
+        then(None)
 
     def downgrade(self, group: ConsumerGroup) -> None:
         """No member is a classic one."""
@@ -85,7 +87,7 @@ class AssigningCoordinator(Coordinator):
                 TopicIdPartition(bytes(row["topic_id"]), number) for row in owned for number in row["partitions"]
             ),
         )  # fmt: skip
-        self.members.heartbeat(ask, self.world.loop.now, lambda answer: link.answer(request, _answered(answer)))
+        asked(self.members.heartbeat, ask, self.world.loop.now, lambda answer: link.answer(request, _answered(answer)))
         if ask.pattern:
             found = frozenset(topic for topic, _ in self.world.logs if topic.startswith(ask.pattern.strip("^.*")))
             self.members.resolved(ask.pattern, found, self.world.loop.now)
@@ -107,10 +109,12 @@ class AssigningCoordinator(Coordinator):
         return 0 if member and all(may_commit(member, each, epoch) for each in places) else errors.STALE_MEMBER_EPOCH
 
 
-def _answered(answer: MembershipAnswer[TopicIdPartition]) -> dict[str, Any]:
+def _answered(answer: MembershipAnswer[TopicIdPartition] | GroupError) -> dict[str, Any]:
+    if isinstance(answer, GroupError):
+        return {"error_code": answer.kafka_code, "error_message": str(answer), "member_id": None, "assignment": None}
     rows = [{"topic_id": place.topic_id, "partitions": [place.partition]} for place in answer.assigned or ()]
     return {
-        "error_code": answer.error, "error_message": answer.text or None, "member_id": answer.member_id,
+        "error_code": 0, "error_message": None, "member_id": answer.member_id,
         "member_epoch": answer.epoch, "heartbeat_interval_ms": 1000,
         "assignment": None if answer.assigned is None else {"topic_partitions": rows},
     }  # fmt: skip

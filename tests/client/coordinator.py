@@ -8,8 +8,10 @@ from typing import Any
 
 from nebula import wire
 from nebula.cluster.groups import Group, GroupError, GroupSettings, JoinAnswer, JoinRequest, RebalanceLog, SyncAnswer
+from nebula.cluster.groups.group_error import OnSaved
 from nebula.wire import errors
 from tests.client.world import FakeLink, World
+from tests.cluster.outcomes import asked, refusal
 
 KEYS = (8, 9, 10, 11, 12, 13, 14)
 
@@ -45,8 +47,8 @@ class Coordinator:
     def new_id(self) -> str:
         return f"m{next(self._ids)}"
 
-    def persist(self, group: Group, then: Callable[[int], None]) -> None:
-        then(0)
+    def persist(self, group: Group, then: OnSaved) -> None:
+        then(None)
 
     def alarm(self, group: Group, at: float) -> None:
         """All groups are ticked all the time."""
@@ -74,20 +76,20 @@ class Coordinator:
             return True
         group = self.group(body["group_id"])
         if request.api_key == 11:
-            group.join(self._ask(request), now, lambda joined: link.answer(request, _joined(joined)))
+            asked(group.join, self._ask(request), now, lambda joined: link.answer(request, _joined(joined)))
         elif request.api_key == 14:
             parts = {row["member_id"]: bytes(row["assignment"]) for row in body["assignments"]}
             kind = body["protocol_type"], body["protocol_name"]
-            group.sync(
-                body["member_id"], body["group_instance_id"], body["generation_id"], kind, parts, now,
+            asked(
+                group.sync, body["member_id"], body["group_instance_id"], body["generation_id"], kind, parts, now,
                 lambda synced: link.answer(request, _synced(synced)),
             )  # fmt: skip
         elif request.api_key == 12:
-            code = group.heartbeat(body["member_id"], body["group_instance_id"], body["generation_id"], now)
+            code = refusal(group.heartbeat, body["member_id"], body["group_instance_id"], body["generation_id"], now)
             link.answer(request, {"error_code": code})
         elif request.api_key == 13:
             for row in body["members"]:
-                group.leave(row["member_id"], row["group_instance_id"], now)
+                refusal(group.leave, row["member_id"], row["group_instance_id"], now)
             link.answer(request, {"error_code": 0, "members": []})
         else:
             link.answer(request, self._offsets(request, group))
@@ -129,9 +131,17 @@ class Coordinator:
         return {"topics": topics, "error_code": 0}
 
 
-def _joined(joined: JoinAnswer) -> dict[str, Any]:
+def _joined(joined: JoinAnswer | GroupError) -> dict[str, Any]:
+    if isinstance(joined, GroupError):
+        return {
+            "error_code": joined.kafka_code,
+            "generation_id": -1,
+            "leader": "",
+            "member_id": joined.member_id,
+            "members": [],
+        }
     return {
-        "error_code": joined.error, "generation_id": joined.generation, "protocol_type": joined.protocol_type,
+        "error_code": 0, "generation_id": joined.generation, "protocol_type": joined.protocol_type,
         "protocol_name": joined.protocol, "leader": joined.leader, "member_id": joined.member_id,
         "members": [
             {"member_id": name, "group_instance_id": instance, "metadata": data}
@@ -140,5 +150,7 @@ def _joined(joined: JoinAnswer) -> dict[str, Any]:
     }  # fmt: skip
 
 
-def _synced(synced: SyncAnswer) -> dict[str, Any]:
-    return {"error_code": synced.error, "assignment": synced.assignment}
+def _synced(synced: SyncAnswer | GroupError) -> dict[str, Any]:
+    if isinstance(synced, GroupError):
+        return {"error_code": synced.kafka_code, "assignment": b""}
+    return {"error_code": 0, "assignment": synced.assignment}

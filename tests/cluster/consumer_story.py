@@ -7,6 +7,7 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from nebula.cluster.groups import GroupError
 from nebula.cluster.groups.assigned import ConsumedTopic, MembershipAnswer
 from nebula.cluster.groups.consumer import (
     CONSUMER_RECORDS,
@@ -17,6 +18,8 @@ from nebula.cluster.groups.consumer import (
     PartitionAssignment,
     TopicIdPartition,
 )
+from nebula.cluster.groups.group_error import OnSaved
+from tests.cluster.outcomes import asked
 
 Batch = Sequence[tuple[bytes, bytes | None]]
 
@@ -69,12 +72,12 @@ class Coordinator:
         else:
             self.beside.append((task, then))
 
-    def save(self, group: ConsumerGroup, rows: Batch, then: Callable[[int], None]) -> None:
+    def save(self, group: ConsumerGroup, rows: Batch, then: OnSaved) -> None:
         if self.refuses:
-            then(self.refuses)
+            then(GroupError(self.refuses))
         elif self.at_once:
             self.batches.append(rows)
-            then(0)
+            then(None)
         else:
             self.in_flight.append((rows, then))
 
@@ -82,7 +85,7 @@ class Coordinator:
         """Commit the oldest batch that is in flight."""
         rows, then = self.in_flight.pop(0)
         self.batches.append(rows)
-        then(0)
+        then(None)
 
     def downgrade(self, group: ConsumerGroup) -> None:
         """No story has classic members."""
@@ -127,7 +130,7 @@ class ConsumerStory(SynchronousTestCase):
     def ask(self, member_id: str, epoch: int, **more: Any) -> list[MembershipAnswer]:
         """The answers to a heartbeat; none while it waits."""
         answers: list[MembershipAnswer] = []
-        self.group.heartbeat(ConsumerHeartbeat(member_id, epoch, **more), self.host.time, answers.append)
+        asked(self.group.heartbeat, ConsumerHeartbeat(member_id, epoch, **more), self.host.time, answers.append)
         return answers
 
     def beat(self, member_id: str, epoch: int, **more: Any) -> MembershipAnswer:

@@ -6,8 +6,17 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.cluster.groups import Cause, Group, GroupSettings, JoinAnswer, JoinRequest, RebalanceLog, SyncAnswer
+from nebula.cluster.groups import (
+    Cause,
+    Group,
+    GroupSettings,
+    JoinAnswer,
+    JoinRequest,
+    RebalanceLog,
+    SyncAnswer,
+)
 from nebula.cluster.groups.classic.group import record
+from tests.cluster.outcomes import asked, refusal
 
 
 class World:
@@ -27,7 +36,7 @@ class World:
     def persist(self, group: Group, then: Any) -> None:
         self._story.stored.append(record(group, 7))
         if self._story.at_once:
-            then(0)
+            then(None)
         else:
             self._story.waiting.append(then)
 
@@ -59,7 +68,7 @@ class Story(SynchronousTestCase):
     def joined_with(self, ask: JoinRequest) -> list[JoinAnswer]:
         """The answers to a request; none while it waits."""
         answers: list[JoinAnswer] = []
-        self.group.join(ask, self.now, answers.append)
+        asked(self.group.join, ask, self.now, answers.append)
         return answers
 
     def join(self, member_id: str = "", instance: str | None = None, **more: Any) -> list[JoinAnswer]:
@@ -72,14 +81,14 @@ class Story(SynchronousTestCase):
 
     def sync(self, joined: JoinAnswer, assignments: dict[str, bytes] | None = None, **more: Any) -> list[SyncAnswer]:
         answers: list[SyncAnswer] = []
-        self.group.sync(
-            joined.member_id, more.get("instance"), more.get("generation", joined.generation),
+        asked(
+            self.group.sync, joined.member_id, more.get("instance"), more.get("generation", joined.generation),
             more.get("protocol", (None, None)), assignments or {}, self.now, answers.append,
         )  # fmt: skip
         return answers
 
     def beat(self, joined: JoinAnswer, generation: int | None = None) -> int:
-        return self.group.heartbeat(joined.member_id, None, generation or joined.generation, self.now)
+        return refusal(self.group.heartbeat, joined.member_id, None, generation or joined.generation, self.now)
 
     def later(self, seconds: float) -> None:
         self.now += seconds

@@ -11,6 +11,7 @@ from nebula.cluster.groups.assigned import MembershipAnswer
 from nebula.cluster.groups.consumer import ConsumerGroup, ConsumerGroupSettings, ConsumerHeartbeat, TopicIdPartition
 from nebula.wire import errors
 from tests.cluster.consumer_story import Coordinator
+from tests.cluster.outcomes import asked, code
 
 SETTINGS = ConsumerGroupSettings()
 AGAIN = (errors.FENCED_MEMBER_EPOCH, errors.UNKNOWN_MEMBER_ID)
@@ -38,9 +39,9 @@ class Reader:
         return ConsumerHeartbeat(self.member_id, self.epoch, owned=owned, **more)
 
     def hear(self, answer: MembershipAnswer) -> None:
-        if answer.error:
+        if code(answer):
             self.said = None
-            if answer.error in AGAIN:
+            if code(answer) in AGAIN:
                 self.epoch, self.reads, self.wanted = 0, frozenset(), frozenset()
             return
         self.epoch = answer.epoch
@@ -117,7 +118,7 @@ class World:
 
     def send(self, ask: ConsumerHeartbeat) -> list[MembershipAnswer]:
         answers: list[MembershipAnswer] = []
-        self.group.heartbeat(ask, self.host.time, answers.append)
+        asked(self.group.heartbeat, ask, self.host.time, answers.append)
         for task, then in self.host.beside or ():
             then(task.run())
         self.host.beside = [] if self.host.beside is not None else None

@@ -10,6 +10,7 @@ from nebula.cluster.groups.assigned.group import check_reader, committing_member
 from nebula.cluster.groups.consumer import CONSUMER_RECORDS, ConsumerGroupSettings, RecordKind
 from nebula.wire import errors
 from tests.cluster.consumer_story import ConsumerStory, places
+from tests.cluster.outcomes import code
 
 ALL, FIRST, SECOND = places("t", 0, 1, 2, 3), places("t", 0, 1), places("t", 2, 3)
 
@@ -30,16 +31,16 @@ class RebalanceTests(ConsumerStory):
 
     def test_as_kafka_answers(self) -> None:
         """Broken: clients that know Kafka hear other epochs, or two members read one partition."""
-        self.assertEqual(self.join("a"), MembershipAnswer(0, "", "a", 2, ALL))
-        self.assertEqual(self.join("b"), MembershipAnswer(0, "", "b", 2, ()))
+        self.assertEqual(self.join("a"), MembershipAnswer("a", 2, ALL))
+        self.assertEqual(self.join("b"), MembershipAnswer("b", 2, ()))
         self.assertEqual(self.group.state, "Assigning")
         self.later(1)
         self.assertEqual(self.group.state, "Reconciling")
-        self.assertEqual(self.beat("b", 2), MembershipAnswer(0, "", "b", 3, None))
-        self.assertEqual(self.beat("a", 2), MembershipAnswer(0, "", "a", 2, FIRST))
+        self.assertEqual(self.beat("b", 2), MembershipAnswer("b", 3, None))
+        self.assertEqual(self.beat("a", 2), MembershipAnswer("a", 2, FIRST))
         self.assertEqual(self.beat("b", 3).assigned, None, "its last owner has not given it up")
-        self.assertEqual(self.beat("a", 2, owned=frozenset(FIRST)), MembershipAnswer(0, "", "a", 3, None))
-        self.assertEqual(self.beat("b", 3), MembershipAnswer(0, "", "b", 3, SECOND))
+        self.assertEqual(self.beat("a", 2, owned=frozenset(FIRST)), MembershipAnswer("a", 3, None))
+        self.assertEqual(self.beat("b", 3), MembershipAnswer("b", 3, SECOND))
         self.assertEqual(self.group.state, "Stable")
 
     def test_nothing_new_is_told_as_null(self) -> None:
@@ -49,21 +50,21 @@ class RebalanceTests(ConsumerStory):
         full = {"topics": frozenset(("t",)), "rebalance_ms": 60_000, "owned": frozenset(ALL)}
         self.assertEqual(self.beat("a", 2, **full).assigned, ALL)
         self.later(2)
-        self.assertEqual(self.beat("a", 2, topics=frozenset()), MembershipAnswer(0, "", "a", 2, ()))
+        self.assertEqual(self.beat("a", 2, topics=frozenset()), MembershipAnswer("a", 2, ()))
 
     def test_a_lost_answer(self) -> None:
         """Broken: one lost answer costs a member all its partitions."""
         self.two()
         self.beat("b", -1)
         self.later(2)
-        self.assertEqual(self.beat("a", 3), MembershipAnswer(0, "", "a", 4, ALL))
+        self.assertEqual(self.beat("a", 3), MembershipAnswer("a", 4, ALL))
         again = {"topics": frozenset(("t",)), "rebalance_ms": 60_000, "owned": frozenset(FIRST)}
-        self.assertEqual(self.beat("a", 3, **again), MembershipAnswer(0, "", "a", 4, ALL))
-        self.assertEqual(self.beat("a", 3).error, errors.FENCED_MEMBER_EPOCH, "it does not say what it reads")
+        self.assertEqual(self.beat("a", 3, **again), MembershipAnswer("a", 4, ALL))
+        self.assertEqual(code(self.beat("a", 3)), errors.FENCED_MEMBER_EPOCH, "it does not say what it reads")
         strange = frozenset(places("t", 9))
-        self.assertEqual(self.beat("a", 3, owned=strange).error, errors.FENCED_MEMBER_EPOCH)
+        self.assertEqual(code(self.beat("a", 3, owned=strange)), errors.FENCED_MEMBER_EPOCH)
         for epoch in (2, 5):
-            self.assertEqual(self.beat("a", epoch, owned=frozenset()).error, errors.FENCED_MEMBER_EPOCH)
+            self.assertEqual(code(self.beat("a", epoch, owned=frozenset())), errors.FENCED_MEMBER_EPOCH)
 
     def test_silence(self) -> None:
         """Broken: a dead member's partitions are read by nobody."""
@@ -71,8 +72,8 @@ class RebalanceTests(ConsumerStory):
         self.later(30)
         self.beat("a", 3)
         self.later(16)
-        self.assertEqual(self.beat("a", 3), MembershipAnswer(0, "", "a", 4, ALL))
-        self.assertEqual(self.beat("b", 3).error, errors.UNKNOWN_MEMBER_ID)
+        self.assertEqual(self.beat("a", 3), MembershipAnswer("a", 4, ALL))
+        self.assertEqual(code(self.beat("b", 3)), errors.UNKNOWN_MEMBER_ID)
 
     def test_a_member_that_gives_nothing_up(self) -> None:
         """Broken: a member that hangs in its own code keeps partitions from all others for ever."""
@@ -81,9 +82,9 @@ class RebalanceTests(ConsumerStory):
         self.join("b")
         self.beat("a", 2)
         self.later(9)
-        self.assertEqual(self.beat("a", 2).error, 0)
+        self.assertEqual(code(self.beat("a", 2)), 0)
         self.later(1)
-        self.assertEqual(self.beat("a", 2).error, errors.UNKNOWN_MEMBER_ID)
+        self.assertEqual(code(self.beat("a", 2)), errors.UNKNOWN_MEMBER_ID)
         self.assertEqual(self.beat("b", 3).assigned, ALL)
 
     def test_topics_change(self) -> None:
@@ -91,30 +92,30 @@ class RebalanceTests(ConsumerStory):
         self.join("a", "t", "later")
         self.later(2)
         self.host.set_topic("t", 5)
-        self.assertEqual(self.beat("a", 2), MembershipAnswer(0, "", "a", 3, places("t", 0, 1, 2, 3, 4)))
+        self.assertEqual(self.beat("a", 2), MembershipAnswer("a", 3, places("t", 0, 1, 2, 3, 4)))
         self.later(2)
         self.host.set_topic("later", 1)
         self.assertEqual(len(self.beat("a", 3).assigned or ()), 6)
         self.host.set_topic("other", 1)
-        self.assertEqual(self.beat("a", 4), MembershipAnswer(0, "", "a", 4, None))
+        self.assertEqual(self.beat("a", 4), MembershipAnswer("a", 4, None))
 
     def test_the_assignor_that_most_want(self) -> None:
         """Broken: members have no say in who reads what."""
         self.join("a", assignor="range")
         self.assertEqual(self.group.assignor, "range")
         refused = self.join("b", assignor="sticky")
-        self.assertEqual(refused.error, errors.UNSUPPORTED_ASSIGNOR)
-        self.assertIn("uniform, range", refused.text)
+        self.assertEqual(code(refused), errors.UNSUPPORTED_ASSIGNOR)
+        self.assertIn("uniform, range", str(refused))
         self.assertNotIn("b", self.group.roster.members)
 
     def test_static_members(self) -> None:
         """Broken: each restart of a static member moves partitions, or two processes have one name."""
         self.join("a", instance_id="i")
-        self.assertEqual(self.join("b", instance_id="i").error, errors.UNRELEASED_INSTANCE_ID)
-        self.assertEqual(self.beat("a", -2, instance_id="i"), MembershipAnswer(0, "", "a", -2))
-        self.assertEqual(self.join("b", instance_id="i"), MembershipAnswer(0, "", "b", 2, ALL))
-        self.assertEqual(self.beat("a", 2, instance_id="i").error, errors.FENCED_INSTANCE_ID)
-        self.assertEqual((self.beat("b", -1, instance_id="i").error, self.group.state), (0, "Empty"))
+        self.assertEqual(code(self.join("b", instance_id="i")), errors.UNRELEASED_INSTANCE_ID)
+        self.assertEqual(self.beat("a", -2, instance_id="i"), MembershipAnswer("a", -2))
+        self.assertEqual(self.join("b", instance_id="i"), MembershipAnswer("b", 2, ALL))
+        self.assertEqual(code(self.beat("a", 2, instance_id="i")), errors.FENCED_INSTANCE_ID)
+        self.assertEqual((code(self.beat("b", -1, instance_id="i")), self.group.state), (0, "Empty"))
 
     def test_a_paused_member_that_stays_away(self) -> None:
         """Broken: a static member that never comes back keeps its partitions for ever."""
@@ -152,19 +153,19 @@ class RebalanceTests(ConsumerStory):
             (-2, {}, "InstanceId"),
         ):  # fmt: skip
             refused = self.beat("a", epoch, **fields)
-            self.assertEqual(refused.error, errors.INVALID_REQUEST)
-            self.assertIn(text, refused.text)
-        self.assertEqual(self.beat("", 0, **whole).error, errors.INVALID_REQUEST)
-        self.assertEqual(self.beat("a", 1).error, errors.UNKNOWN_MEMBER_ID)
+            self.assertEqual(code(refused), errors.INVALID_REQUEST)
+            self.assertIn(text, str(refused))
+        self.assertEqual(code(self.beat("", 0, **whole)), errors.INVALID_REQUEST)
+        self.assertEqual(code(self.beat("a", 1)), errors.UNKNOWN_MEMBER_ID)
         self.assertEqual((self.group.state, self.host.batches), ("Empty", []))
 
     def test_limits(self) -> None:
         """Broken: clients can fill the coordinator's memory."""
         self.group = type(self.group)("g", ConsumerGroupSettings(max_size=1, member_bytes_max=100), self.host)
-        self.assertEqual(self.join("a", "x" * 101).error, errors.INVALID_REQUEST)
+        self.assertEqual(code(self.join("a", "x" * 101)), errors.INVALID_REQUEST)
         self.join("a")
-        self.assertEqual(self.join("b").error, errors.GROUP_MAX_SIZE_REACHED)
-        self.assertEqual(self.join("a").error, 0)
+        self.assertEqual(code(self.join("b")), errors.GROUP_MAX_SIZE_REACHED)
+        self.assertEqual(code(self.join("a")), 0)
         self.beat("a", -1)
         self.assertEqual((self.host.nbytes, self.group.nbytes), (0, 0))
 
@@ -214,9 +215,9 @@ class CommitTests(ConsumerStory):
         self.join("a")
         check_reader(self.group, None, -1)
         check_reader(self.group, "a", 2)
-        for member_id, epoch, code in (("a", 1, errors.STALE_MEMBER_EPOCH), ("b", 2, errors.UNKNOWN_MEMBER_ID)):
+        for member_id, epoch, expected in (("a", 1, errors.STALE_MEMBER_EPOCH), ("b", 2, errors.UNKNOWN_MEMBER_ID)):
             refused = self.assertRaises(GroupError, check_reader, self.group, member_id, epoch)
-            self.assertEqual(refused.kafka_code, code)
+            self.assertEqual(refused.kafka_code, expected)
 
 
 class LogTests(ConsumerStory):
@@ -240,16 +241,16 @@ class LogTests(ConsumerStory):
         joined, again = self.ask("a", 0, **whole), self.ask("a", 0, **whole)
         self.assertEqual((joined, again, len(self.host.in_flight)), ([], [], 1))
         self.host.commit()
-        self.assertEqual((joined, again), ([MembershipAnswer(0, "", "a", 2, ALL)],) * 2)
+        self.assertEqual((joined, again), ([MembershipAnswer("a", 2, ALL)],) * 2)
 
     def test_what_could_not_be_written(self) -> None:
         """Broken: a full disk for a moment, and the log never hears of a member that reads."""
         self.host.refuses = errors.COORDINATOR_NOT_AVAILABLE
-        self.assertEqual(self.join("a").error, errors.COORDINATOR_NOT_AVAILABLE)
+        self.assertEqual(code(self.join("a")), errors.COORDINATOR_NOT_AVAILABLE)
         self.host.refuses = 0
-        self.assertEqual(self.beat("a", 2), MembershipAnswer(0, "", "a", 2, ALL))
+        self.assertEqual(self.beat("a", 2), MembershipAnswer("a", 2, ALL))
         self.restart()
-        self.assertEqual(self.beat("a", 2), MembershipAnswer(0, "", "a", 2, ALL))
+        self.assertEqual(self.beat("a", 2), MembershipAnswer("a", 2, ALL))
 
     def test_the_next_coordinator(self) -> None:
         """Broken: partitions move, or have two readers, whenever a coordinator dies."""
@@ -281,7 +282,7 @@ class LogTests(ConsumerStory):
     def test_an_assignment_that_is_out_of_date(self) -> None:
         """Broken: a member that left meanwhile is given partitions that nobody reads then."""
         self.host.beside = []
-        self.assertEqual(self.join("a"), MembershipAnswer(0, "", "a", 1, ()))
+        self.assertEqual(self.join("a"), MembershipAnswer("a", 1, ()))
         self.join("b")
         (task, then), *others = self.host.beside
         self.assertEqual((len(task.members), others), (1, []))
@@ -296,4 +297,4 @@ class LogTests(ConsumerStory):
         """Broken: a coordinator that was deposed still tells members what to read."""
         self.join("a")
         self.group.abandon(errors.NOT_COORDINATOR)
-        self.assertEqual(self.beat("a", 2).error, errors.NOT_COORDINATOR)
+        self.assertEqual(code(self.beat("a", 2)), errors.NOT_COORDINATOR)

@@ -6,11 +6,12 @@ import struct
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.cluster.groups import Cause, GroupError, JoinAnswer, JoinRequest, RebalanceLog, SyncAnswer
+from nebula.cluster.groups import Cause, GroupError, JoinAnswer, JoinRequest, RebalanceLog
 from nebula.cluster.groups.classic.member import topics_of
 from nebula.cluster.groups.rebalances import NOTES, OF_ONE_GROUP, REMEMBERED
 from nebula.wire import errors
 from tests.cluster.group_story import Story
+from tests.cluster.outcomes import asked, code, codes, refusal
 
 
 def subscription(*topics: str, rest: bytes = b"") -> bytes:
@@ -28,7 +29,7 @@ class BadMemberTests(Story):
         self.assertEqual(self.join(self.group.leader or ""), [])
         other = next(m for m in (first, second) if m.member_id != self.group.leader)
         (again,) = self.join(other.member_id)
-        leader = JoinAnswer(0, self.group.leader or "", again.generation)
+        leader = JoinAnswer(self.group.leader or "", again.generation, "consumer", "range")
         self.sync(leader, {})
         self.assertEqual(self.group.state, "Stable")
         for _ in range(13):
@@ -42,12 +43,12 @@ class BadMemberTests(Story):
     def test_megabytes_of_metadata(self) -> None:
         """Broken: one member fills the coordinator's memory, or stops its group from ever being stored."""
         (first,) = self.stable(1)
-        self.assertEqual(self.join(metadata=b"m" * 3_000_000)[0].error, errors.MESSAGE_TOO_LARGE)
-        self.assertEqual(self.join(instance="i" * 3_000_000)[0].error, errors.MESSAGE_TOO_LARGE)
+        self.assertEqual(code(self.join(metadata=b"m" * 3_000_000)[0]), errors.MESSAGE_TOO_LARGE)
+        self.assertEqual(code(self.join(instance="i" * 3_000_000)[0]), errors.MESSAGE_TOO_LARGE)
         self.assertEqual((self.group.state, self.beat(first)), ("Stable", 0))
         self.group = self.make(0.0, group_bytes_max=100)
         self.join(metadata=b"m" * 60)
-        self.assertEqual(self.join(metadata=b"m" * 60)[0].error, errors.MESSAGE_TOO_LARGE)
+        self.assertEqual(code(self.join(metadata=b"m" * 60)[0]), errors.MESSAGE_TOO_LARGE)
 
     def test_thousands_of_topics(self) -> None:
         """If this failed, a consumer of 4,500 topics could join its group, and would be refused for good at the next rebalance. Then
@@ -56,20 +57,20 @@ class BadMemberTests(Story):
         (joined,) = self.join(protocols=both, metadata=b"t" * 211_520)
         self.sync(joined, {joined.member_id: b"a" * 283_510})
         (again,) = self.join(joined.member_id, protocols=both, metadata=b"o" * 495_020)
-        self.assertEqual(again.error, 0)
+        self.assertEqual(code(again), 0)
         (synced,) = self.sync(again, {joined.member_id: b"a" * 283_510})
-        self.assertEqual(synced.error, 0)
+        self.assertEqual(code(synced), 0)
 
     def test_who_was_taken_may_come_back_with_what_it_owns(self) -> None:
         """If this failed, a group that new members filled to its limit would lose one of them at every rebalance."""
         self.group = self.make(0.0, group_bytes_max=140)
         (first,) = self.join(metadata=b"m" * 60)
         second = self.join(metadata=b"m" * 60)
-        self.assertEqual(self.join(metadata=b"m" * 60)[0].error, errors.MESSAGE_TOO_LARGE)
+        self.assertEqual(code(self.join(metadata=b"m" * 60)[0]), errors.MESSAGE_TOO_LARGE)
         (again,) = self.join(first.member_id, metadata=b"m" * 120)
-        self.assertEqual((again.error, second[0].error), (0, 0))
+        self.assertEqual((code(again), code(second[0])), (0, 0))
         (too_much,) = self.join(first.member_id, metadata=b"m" * 300)
-        self.assertEqual(too_much.error, errors.MESSAGE_TOO_LARGE)
+        self.assertEqual(code(too_much), errors.MESSAGE_TOO_LARGE)
 
     def test_too_large_an_assignment(self) -> None:
         """Broken: a group whose leader assigns too much rebalances for ever."""
@@ -79,8 +80,8 @@ class BadMemberTests(Story):
         (first,) = self.join(first.member_id)
         waiting = self.sync(second[0])
         answer = self.sync(first, {first.member_id: b"x" * 200})
-        self.assertEqual(answer, [SyncAnswer(errors.MESSAGE_TOO_LARGE)])
-        self.assertEqual(waiting, [SyncAnswer(errors.REBALANCE_IN_PROGRESS)])
+        self.assertEqual(codes(answer), [errors.MESSAGE_TOO_LARGE])
+        self.assertEqual(codes(waiting), [errors.REBALANCE_IN_PROGRESS])
         (alone,) = self.join(second[0].member_id)
         self.assertEqual((alone.leader, len(alone.members)), (alone.member_id, 1))
 
@@ -90,7 +91,7 @@ class BadMemberTests(Story):
         third = self.join()
         self.assertEqual(self.join(first.member_id), [])
         self.later(10.1)
-        self.assertEqual((third[0].error, set(self.group.members)), (0, {first.member_id, third[0].member_id}))
+        self.assertEqual((code(third[0]), set(self.group.members)), (0, {first.member_id, third[0].member_id}))
         self.assertIn(f"member {second.member_id} silent for 10.1 s", self.rebalances.newest()[0].notes)
 
     def test_an_id_that_nobody_uses(self) -> None:
@@ -117,9 +118,14 @@ class BadMemberTests(Story):
         first, second = self.stable(2)
         left: list[int] = []
         ask = JoinRequest(first.member_id, None, "c", "/h", 10_000, 60_000, "consumer", (("range", b"m"),), False)
-        self.group.join(ask, self.now, lambda joined: left.append(self.group.leave(joined.member_id, None, self.now)))
+        asked(
+            self.group.join,
+            ask,
+            self.now,
+            lambda joined: left.append(refusal(self.group.leave, joined.member_id, None, self.now)),
+        )
         answer = self.join(second.member_id)
-        self.assertEqual((left, len(answer), answer[0].error), ([0], 1, 0))
+        self.assertEqual((left, len(answer), code(answer[0])), ([0], 1, 0))
         self.assertEqual((list(self.group.members), answer[0].generation), ([second.member_id], self.group.generation))
         self.assertEqual(self.sync(answer[0], {second.member_id: b"all"})[0].assignment, b"all")
 
@@ -151,11 +157,11 @@ class CommitTests(Story):
         self.assertFalse(self.group.seal())
         self.group.leave(member.member_id, None, self.now)
         self.assertTrue(self.group.seal())
-        self.assertEqual(self.join()[0].error, errors.COORDINATOR_NOT_AVAILABLE)
+        self.assertEqual(code(self.join()[0]), errors.COORDINATOR_NOT_AVAILABLE)
         self.assertEqual(self.code("", -1), errors.COORDINATOR_NOT_AVAILABLE)
-        self.assertEqual(self.group.heartbeat("x", None, 1, self.now), errors.COORDINATOR_NOT_AVAILABLE)
+        self.assertEqual(refusal(self.group.heartbeat, "x", None, 1, self.now), errors.COORDINATOR_NOT_AVAILABLE)
         self.group.unseal()
-        self.assertEqual(self.join()[0].error, 0)
+        self.assertEqual(code(self.join()[0]), 0)
 
 
 class StaticTests(Story):
@@ -170,7 +176,7 @@ class StaticTests(Story):
         """Broken: cooperative members say what they own, so every restart of one would be a rebalance of all."""
         self.settled(subscription("t", rest=b"owned partitions"))
         (back,) = self.join(instance="i1", metadata=subscription("t"))
-        self.assertEqual((back.error, back.generation, self.group.state), (0, 1, "Stable"))
+        self.assertEqual((code(back), back.generation, self.group.state), (0, 1, "Stable"))
 
     def test_back_with_other_topics(self) -> None:
         """Broken: a static member that is deployed with one more topic never reads it."""
@@ -192,13 +198,13 @@ class StaticTests(Story):
         (first,) = self.join(instance="i1")
         (back,) = self.join(instance="i1")
         self.assertEqual((self.group.state, back.generation), ("CompletingRebalance", 2))
-        self.assertEqual(self.sync(first, instance="i1"), [SyncAnswer(errors.FENCED_INSTANCE_ID)])
+        self.assertEqual(codes(self.sync(first, instance="i1")), [errors.FENCED_INSTANCE_ID])
 
     def test_back_with_another_assignor(self) -> None:
         """Broken: a static member that is alone can never change its assignor."""
         self.settled(b"")
         (back,) = self.join(instance="i1", protocols=["sticky"])
-        self.assertEqual((back.error, back.protocol), (0, "sticky"))
+        self.assertEqual((code(back), back.protocol), (0, "sticky"))
 
     def test_away_for_a_rebalance(self) -> None:
         """Broken: a static member loses its place because others rebalance while it restarts."""
@@ -207,7 +213,7 @@ class StaticTests(Story):
         self.later(5)
         self.assertEqual(second, [])
         self.later(5.1)  # its session, not more
-        self.assertEqual((second[0].error, list(self.group.members)), (0, [second[0].member_id]))
+        self.assertEqual((code(second[0]), list(self.group.members)), (0, [second[0].member_id]))
         self.assertNotIn(first.member_id, self.group.members)
 
 

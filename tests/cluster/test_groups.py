@@ -15,6 +15,7 @@ from nebula.cluster.groups.classic.member import called
 from nebula.model import DecodeError
 from nebula.wire import errors
 from tests.cluster.group_story import Story
+from tests.cluster.outcomes import code, codes, refusal
 from tests.strategies import CHARACTERS
 
 
@@ -24,9 +25,9 @@ class LifeTests(Story):
     def test_one_member(self) -> None:
         """Broken: a single consumer never gets its partitions."""
         (joined,) = self.join()
-        self.assertEqual((joined.error, joined.generation, joined.protocol), (0, 1, "range"))
+        self.assertEqual((code(joined), joined.generation, joined.protocol), (0, 1, "range"))
         self.assertEqual((joined.leader, joined.members), (joined.member_id, ((joined.member_id, None, b"m"),)))
-        self.assertEqual(self.sync(joined, {joined.member_id: b"mine"}), [SyncAnswer(0, "consumer", "range", b"mine")])
+        self.assertEqual(self.sync(joined, {joined.member_id: b"mine"}), [SyncAnswer("consumer", "range", b"mine")])
         self.assertEqual((self.group.state, self.beat(joined)), ("Stable", 0))
 
     def test_the_second_waits_for_the_first(self) -> None:
@@ -48,7 +49,7 @@ class LifeTests(Story):
         self.at_once = False
         answer = self.sync(joined, {joined.member_id: b"mine"})
         self.assertEqual((answer, self.group.state), ([], "CompletingRebalance"))
-        self.waiting.pop()(0)
+        self.waiting.pop()(None)
         self.assertEqual(answer[0].assignment, b"mine")
 
     def test_an_assignment_that_cannot_be_committed(self) -> None:
@@ -56,20 +57,20 @@ class LifeTests(Story):
         (joined,) = self.join()
         self.at_once = False
         answer = self.sync(joined, {joined.member_id: b"mine"})
-        self.waiting.pop()(errors.NOT_COORDINATOR)
-        self.assertEqual(answer, [SyncAnswer(errors.NOT_COORDINATOR)])
+        self.waiting.pop()(GroupError(errors.NOT_COORDINATOR))
+        self.assertEqual(codes(answer), [errors.NOT_COORDINATOR])
         self.assertEqual(self.group.state, "PreparingRebalance")
 
     def test_leaving(self) -> None:
         """Broken: partitions of a member that left stay unread until its session ends."""
         first, second = self.stable(2)
-        self.assertEqual(self.group.leave(second.member_id, None, self.now), 0)
+        self.assertEqual(refusal(self.group.leave, second.member_id, None, self.now), 0)
         self.assertEqual(self.beat(first), errors.REBALANCE_IN_PROGRESS)
         (again,) = self.join(first.member_id)
         self.assertEqual(len(again.members), 1)
-        self.assertEqual(self.group.leave(again.member_id, None, self.now), 0)
+        self.assertEqual(refusal(self.group.leave, again.member_id, None, self.now), 0)
         self.assertEqual((self.group.state, self.group.protocol), ("Empty", None))
-        self.assertEqual(self.group.leave("nobody", None, self.now), errors.UNKNOWN_MEMBER_ID)
+        self.assertEqual(refusal(self.group.leave, "nobody", None, self.now), errors.UNKNOWN_MEMBER_ID)
 
     def test_silence_and_its_cause(self) -> None:
         """Broken: a dead member keeps its partitions, or nobody can say why there was a rebalance."""
@@ -107,7 +108,7 @@ class LifeTests(Story):
         for _ in range(13):
             self.later(5)
             self.beat(second)
-        self.assertEqual(third[0].error, 0)
+        self.assertEqual(code(third[0]), 0)
         self.assertEqual(set(self.group.members), {first.member_id, third[0].member_id})
 
     def test_killed_while_the_group_forms(self) -> None:
@@ -148,7 +149,7 @@ class LifeTests(Story):
         (follower,) = [joined for (joined,) in waits if joined.member_id != joined.leader]
         answer = self.sync(follower)
         self.later(61)
-        self.assertEqual(answer, [SyncAnswer(errors.REBALANCE_IN_PROGRESS)])
+        self.assertEqual(codes(answer), [errors.REBALANCE_IN_PROGRESS])
         self.assertNotIn(follower.leader, self.group.members)
 
     def test_the_first_generation_waits_for_more(self) -> None:
@@ -169,15 +170,15 @@ class LifeTests(Story):
         self.join(first.member_id, protocols=["a", "b"])
         self.assertEqual(second[0].protocol, "b")
         third = self.join(protocols=["c"])
-        self.assertEqual(third[0].error, errors.INCONSISTENT_GROUP_PROTOCOL)
-        self.assertEqual(self.join(kind="connect", protocols=["b"])[0].error, errors.INCONSISTENT_GROUP_PROTOCOL)
-        self.assertEqual(self.join(protocols=[])[0].error, errors.INCONSISTENT_GROUP_PROTOCOL)
+        self.assertEqual(code(third[0]), errors.INCONSISTENT_GROUP_PROTOCOL)
+        self.assertEqual(code(self.join(kind="connect", protocols=["b"])[0]), errors.INCONSISTENT_GROUP_PROTOCOL)
+        self.assertEqual(code(self.join(protocols=[])[0]), errors.INCONSISTENT_GROUP_PROTOCOL)
 
     def test_joining_again_unchanged(self) -> None:
         """Broken: a lost answer costs a rebalance of everybody."""
         _first, second = self.stable(2)
         (answer,) = self.join(second.member_id)
-        self.assertEqual((answer.error, answer.generation), (0, second.generation))
+        self.assertEqual((code(answer), answer.generation), (0, second.generation))
         self.assertEqual(self.join(self.group.leader or ""), [])  # a leader may have seen new partitions
         self.assertEqual(self.group.state, "PreparingRebalance")
 
@@ -186,13 +187,13 @@ class LifeTests(Story):
         (first,) = self.stable(1)
         waiting = self.join()
         self.group.abandon(errors.NOT_COORDINATOR)
-        self.assertEqual(waiting[0].error, errors.NOT_COORDINATOR)
+        self.assertEqual(code(waiting[0]), errors.NOT_COORDINATOR)
         body = formats.read_group(self.stored[-1])
         self.assertEqual(body["current_state_timestamp"], 7)
         again = self.make(0.0)
         restore(again, body, self.now)
         self.assertEqual((again.state, again.generation, list(again.members)), ("Stable", 1, [first.member_id]))
-        self.assertEqual(again.heartbeat(first.member_id, None, 1, self.now), 0)
+        self.assertEqual(refusal(again.heartbeat, first.member_id, None, 1, self.now), 0)
         again.tick(self.now + 11)
         self.assertEqual(again.state, "Empty")
 
@@ -204,15 +205,15 @@ class RefusalTests(Story):
         """Broken: a member that slept commits or reads for a generation that has ended."""
         (first,) = self.stable(1)
         self.assertEqual(self.beat(first, 7), errors.ILLEGAL_GENERATION)
-        self.assertEqual(self.sync(first, generation=7), [SyncAnswer(errors.ILLEGAL_GENERATION)])
-        self.assertEqual(self.sync(JoinAnswer(0, "x", 1)), [SyncAnswer(errors.UNKNOWN_MEMBER_ID)])
-        self.assertEqual(self.join("x")[0].error, errors.UNKNOWN_MEMBER_ID)
-        self.assertEqual(self.sync(first, protocol=("consumer", "other"))[0].error, errors.INCONSISTENT_GROUP_PROTOCOL)
-        self.assertEqual(self.sync(first, protocol=("connect", None))[0].error, errors.INCONSISTENT_GROUP_PROTOCOL)
-        for member, generation, code in ((first.member_id, 7, 22), ("x", 1, 25), ("", -1, 25)):
+        self.assertEqual(codes(self.sync(first, generation=7)), [errors.ILLEGAL_GENERATION])
+        self.assertEqual(codes(self.sync(JoinAnswer("x", 1, "consumer", "range"))), [errors.UNKNOWN_MEMBER_ID])
+        self.assertEqual(code(self.join("x")[0]), errors.UNKNOWN_MEMBER_ID)
+        self.assertEqual(code(self.sync(first, protocol=("consumer", "other"))[0]), errors.INCONSISTENT_GROUP_PROTOCOL)
+        self.assertEqual(code(self.sync(first, protocol=("connect", None))[0]), errors.INCONSISTENT_GROUP_PROTOCOL)
+        for member, generation, expected in ((first.member_id, 7, 22), ("x", 1, 25), ("", -1, 25)):
             with self.assertRaises(GroupError) as caught:
                 self.group.check_commit(member, None, generation, self.now)
-            self.assertEqual(caught.exception.kafka_code, code)
+            self.assertEqual(caught.exception.kafka_code, expected)
         self.group.check_commit(first.member_id, None, 1, self.now)
 
     def test_no_commit_while_the_assignment_is_made(self) -> None:
@@ -229,20 +230,20 @@ class RefusalTests(Story):
     def test_sessions_and_sizes(self) -> None:
         """Broken: one client makes a group that lives for ever, or of a million members."""
         for session in (5_999, 1_800_001):
-            self.assertEqual(self.join(session=session)[0].error, errors.INVALID_SESSION_TIMEOUT)
+            self.assertEqual(code(self.join(session=session)[0]), errors.INVALID_SESSION_TIMEOUT)
         self.group = self.make(0.0, max_size=1)
         self.join()
-        self.assertEqual(self.join()[0].error, errors.GROUP_MAX_SIZE_REACHED)
+        self.assertEqual(code(self.join()[0]), errors.GROUP_MAX_SIZE_REACHED)
 
     def test_an_id_first(self) -> None:
         """Broken: a client that times out in its first join leaves a member behind each time (KIP-394)."""
         (told,) = self.join(require_id=True)
-        self.assertEqual((told.error, self.group.members), (errors.MEMBER_ID_REQUIRED, {}))
+        self.assertEqual((code(told), self.group.members), (errors.MEMBER_ID_REQUIRED, {}))
         (joined,) = self.join(told.member_id, require_id=True)
-        self.assertEqual((joined.error, joined.member_id), (0, told.member_id))
+        self.assertEqual((code(joined), joined.member_id), (0, told.member_id))
         (other,) = self.join(require_id=True)
         self.later(11)
-        self.assertEqual(self.join(other.member_id)[0].error, errors.UNKNOWN_MEMBER_ID)
+        self.assertEqual(code(self.join(other.member_id)[0]), errors.UNKNOWN_MEMBER_ID)
 
     def test_garbage_records(self) -> None:
         """Broken: one strange record keeps all groups of a partition from loading."""
@@ -260,20 +261,20 @@ class StaticTests(Story):
         (first,) = self.join(instance="i1")
         self.sync(first, {first.member_id: b"mine"}, instance="i1")
         (back,) = self.join(instance="i1")
-        self.assertEqual((back.error, back.generation, self.group.state), (0, 1, "Stable"))
+        self.assertEqual((code(back), back.generation, self.group.state), (0, 1, "Stable"))
         self.assertNotEqual(back.member_id, first.member_id)
         self.assertEqual((back.leader, back.skip_assignment), (back.member_id, True))
         self.assertEqual(self.sync(back, instance="i1")[0].assignment, b"mine")
-        self.assertEqual(self.group.heartbeat(first.member_id, "i1", 1, self.now), errors.FENCED_INSTANCE_ID)
-        self.assertEqual(self.sync(first, instance="i1"), [SyncAnswer(errors.FENCED_INSTANCE_ID)])
+        self.assertEqual(refusal(self.group.heartbeat, first.member_id, "i1", 1, self.now), errors.FENCED_INSTANCE_ID)
+        self.assertEqual(codes(self.sync(first, instance="i1")), [errors.FENCED_INSTANCE_ID])
 
     def test_left_by_instance(self) -> None:
         """Broken: a tool cannot remove a static member that will not come back."""
         (first,) = self.join(instance="i1")
         self.sync(first, {}, instance="i1")
-        self.assertEqual(self.group.leave("", "i1", self.now), 0)
+        self.assertEqual(refusal(self.group.leave, "", "i1", self.now), 0)
         self.assertEqual(self.group.state, "Empty")
-        self.assertEqual(self.group.leave("", "i1", self.now), errors.UNKNOWN_MEMBER_ID)
+        self.assertEqual(refusal(self.group.leave, "", "i1", self.now), errors.UNKNOWN_MEMBER_ID)
 
 
 class FormatTests(SynchronousTestCase):

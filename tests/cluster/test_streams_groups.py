@@ -21,6 +21,7 @@ from nebula.cluster.groups.streams.topology import (
 )
 from nebula.wire import errors
 from tests.cluster.consumer_story import Coordinator
+from tests.cluster.outcomes import asked, code
 
 LOG = InternalTopic("log", 0, 0, (("cleanup.policy", "compact"),))
 BETWEEN = InternalTopic("between", 0, 0, ())
@@ -55,7 +56,7 @@ class StreamsStory(SynchronousTestCase):
 
     def beat(self, member_id: str, epoch: int, **more: Any) -> MembershipAnswer[StreamsTask]:
         answers: list[MembershipAnswer[StreamsTask]] = []
-        self.group.heartbeat(StreamsHeartbeat(member_id, epoch, **more), self.host.time, answers.append)
+        asked(self.group.heartbeat, StreamsHeartbeat(member_id, epoch, **more), self.host.time, answers.append)
         (answer,) = answers
         return answer
 
@@ -86,15 +87,15 @@ class TaskTests(StreamsStory):
 
     def test_tasks_move_one_by_one(self) -> None:
         """Broken: two instances run one task, or one stops all its tasks when another joins."""
-        self.assertEqual(self.join("a"), MembershipAnswer(0, "", "a", 2, active(0, 1, 2, 3)))
-        self.assertEqual(self.join("b"), MembershipAnswer(0, "", "b", 3, ()))
-        self.assertEqual(self.beat("a", 2), MembershipAnswer(0, "", "a", 2, active(0, 1)))
+        self.assertEqual(self.join("a"), MembershipAnswer("a", 2, active(0, 1, 2, 3)))
+        self.assertEqual(self.join("b"), MembershipAnswer("b", 3, ()))
+        self.assertEqual(self.beat("a", 2), MembershipAnswer("a", 2, active(0, 1)))
         self.assertEqual((self.group.state, self.beat("b", 3).assigned), ("Reconciling", None))
         self.assertEqual(self.beat("a", 2, owned=frozenset(active(0, 1))).epoch, 3)
-        self.assertEqual(self.beat("b", 3), MembershipAnswer(0, "", "b", 3, active(2, 3)))
+        self.assertEqual(self.beat("b", 3), MembershipAnswer("b", 3, active(2, 3)))
         self.assertEqual(self.group.state, "Stable")
-        self.assertEqual(self.beat("b", -1).error, 0)
-        self.assertEqual(self.beat("a", 3), MembershipAnswer(0, "", "a", 4, active(0, 1, 2, 3)))
+        self.assertEqual(code(self.beat("b", -1)), 0)
+        self.assertEqual(self.beat("a", 3), MembershipAnswer("a", 4, active(0, 1, 2, 3)))
 
     def test_the_next_coordinator_goes_on(self) -> None:
         """Broken: the death of a node costs all instances their tasks, or tasks are given out twice."""
@@ -134,7 +135,7 @@ class TaskTests(StreamsStory):
     def test_the_first_waits_for_others(self) -> None:
         """Broken: instances that start together move each other's tasks, and restore their state twice."""
         self.group = StreamsGroup("g", StreamsGroupSettings(initial_delay_s=3.0), self.host)
-        self.assertEqual(self.join("a"), MembershipAnswer(0, "", "a", 1, ()))
+        self.assertEqual(self.join("a"), MembershipAnswer("a", 1, ()))
         self.assertEqual(self.statuses("a"), [StreamsStatus.ASSIGNMENT_DELAYED])
         self.join("b")
         self.host.time += 3
@@ -144,12 +145,12 @@ class TaskTests(StreamsStory):
     def test_lost_tasks(self) -> None:
         """Broken: an answer that did not arrive leaves tasks that nobody runs."""
         self.join("a")
-        self.assertEqual(self.beat("x", 2).text, "Member x is not a member of group g.")
+        self.assertEqual(str(self.beat("x", 2)), "Member x is not a member of group g.")
         self.assertEqual(self.beat("a", 2).assigned, None)
         self.assertEqual(self.beat("a", 2, owned=frozenset(), rebalance_ms=60_000).assigned, active(0, 1, 2, 3))
-        self.assertEqual(self.beat("a", 2, owned=frozenset(active(4))).error, errors.INVALID_REQUEST)
+        self.assertEqual(code(self.beat("a", 2, owned=frozenset(active(4)))), errors.INVALID_REQUEST)
         self.assertEqual(
-            self.beat("a", 2, owned=frozenset(tasks(TaskRole.ACTIVE, 0, of="x"))).error, errors.INVALID_REQUEST
+            code(self.beat("a", 2, owned=frozenset(tasks(TaskRole.ACTIVE, 0, of="x")))), errors.INVALID_REQUEST
         )
 
     def test_shutdown(self) -> None:
@@ -253,18 +254,18 @@ class TopologyTests(StreamsStory):
         outside = part("0", "t", copartitioned=(Copartitioned((1,), ()),))
         fixed = part("0", "t", changelogs=(LOG._replace(partitions=3),))
         for wrong in (loop, outside, fixed, part("0"), part("0", "t", repartitions=(BETWEEN,))):
-            self.assertEqual(self.join("a", StreamsTopology(0, (wrong,))).error, errors.STREAMS_INVALID_TOPOLOGY, wrong)
+            self.assertEqual(code(self.join("a", StreamsTopology(0, (wrong,)))), errors.STREAMS_INVALID_TOPOLOGY, wrong)
         many = tuple(part(str(number), "t", sinks=(f"between-{number}",)) for number in range(501))
-        self.assertIn("it may have 500", self.join("a", StreamsTopology(0, many)).text)
+        self.assertIn("it may have 500", str(self.join("a", StreamsTopology(0, many))))
         twice = StreamsTopology(0, COUNTS.subtopologies * 2)
-        self.assertEqual(self.join("a", twice).error, errors.STREAMS_INVALID_TOPOLOGY)
+        self.assertEqual(code(self.join("a", twice)), errors.STREAMS_INVALID_TOPOLOGY)
         self.assertTrue(self.group.blank)
 
     def test_another_topology(self) -> None:
         """Broken: instances with different code share a group, and read each other's state."""
         self.join("a", COUNTS._replace(epoch=1))
-        self.assertEqual(self.join("b", StreamsTopology(1, (part("0", "t"),))).error, errors.INVALID_REQUEST)
-        self.assertEqual(self.join("b").error, 0)
+        self.assertEqual(code(self.join("b", StreamsTopology(1, (part("0", "t"),)))), errors.INVALID_REQUEST)
+        self.assertEqual(code(self.join("b")), 0)
         self.assertIn(StreamsStatus.STALE_TOPOLOGY, self.statuses("b"))
         for name in "ab":
             self.beat(name, -1)

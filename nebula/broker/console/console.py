@@ -40,14 +40,17 @@ from nebula.broker.console.search import Search, asked
 from nebula.broker.console.tables import BadQuestion, moment, near, number, one, patch
 from nebula.broker.console.topics import TopicAnswers, no_topic
 from nebula.broker.console.traffic_history import joined
+from nebula.broker.control.identity import Identity
 from nebula.broker.control.links import Links
+from nebula.broker.control.view import ClusterView
 from nebula.broker.kafka.calls import Calls
 from nebula.broker.kafka.connection import ANONYMOUS, Caller
-from nebula.broker.kafka.host import ServiceHost
 from nebula.broker.kafka.publish import InProcessPublisher
+from nebula.broker.kafka.rights import Authorizer
 from nebula.broker.network.peer_calls import PeerCalls
 from nebula.broker.process.clock import within
-from nebula.broker.process.turns import Pace
+from nebula.broker.process.turns import Pace, Turns
+from nebula.broker.settings import NodeSettings
 from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
 from nebula.cluster.topics import INTERNAL
 from nebula.errors.words import counted
@@ -75,13 +78,15 @@ class Console:
     """One node's. It fits `nebula.http`'s `ConsoleSource` by shape. Whoever asks is a `Caller`, which `reader` gives."""
 
     def __init__(
-        self, broker: ServiceHost, reporter: NodeReporter, group_reports: GroupReports, searcher: PartitionSearcher,
-        readers: ConsoleUsers, calls: PeerCalls, links: Links, kafka: Calls, publisher: InProcessPublisher,
+        self, reporter: NodeReporter, group_reports: GroupReports, searcher: PartitionSearcher, readers: ConsoleUsers, calls: PeerCalls,
+        links: Links, kafka: Calls, publisher: InProcessPublisher, *, cluster: ClusterView, identity: Identity, settings: NodeSettings,
+        rights: Authorizer, turns: Turns, wall_ms: Callable[[], int], hand_over: Callable[[], object],
         tell: Callable[[str, str], object], past: Callable[[int, int], Deferred[ArchivedPeriod]], chaos: Chaos,
     ) -> None:  # fmt: skip
-        """:param links: those to the other nodes. :param tell: notes an event: its type, and what was done by whom.
-        :param past: what this node remembers of a time."""
-        self._broker = broker
+        """:param links: those to the other nodes. :param hand_over: gives this node's leaderships away.
+        :param tell: notes an event: its type, and what was done by whom. :param past: what this node remembers of a time."""
+        self._cluster, self._identity, self._settings, self._authorizer = cluster, identity, settings, rights
+        self._links, self._turns, self._clock, self._wall_ms = links, turns, turns.clock, wall_ms
         self._tell = tell
         self._chaos = chaos
         self._calls = calls
@@ -93,28 +98,26 @@ class Console:
         calls.serve("past", past, (int, int))
         calls.serve("span", searcher.span, SPAN)
         calls.serve("look", searcher.look, LOOK)
-        calls.serve("needed", lambda: needed(broker.rights), None)
+        calls.serve("needed", lambda: needed(rights), None)
         events = MergedEvents()
-        self._snapshot = ClusterSnapshot(
-            broker.cluster.me.node, lambda: broker.cluster.state, broker.reactor.seconds, broker.cluster.is_there
-        )
+        self._snapshot = ClusterSnapshot(cluster.me.node, lambda: cluster.state, self._clock.seconds, cluster.is_there)
         permissions = PermissionAnswers(
-            self._snapshot, broker.rights, broker.reactor, lambda node: self._ask_briefly(node, "needed", None)
+            self._snapshot, rights, self._clock, lambda node: self._ask_briefly(node, "needed", None)
         )
         self._answers = AnswersByPath(
             self._snapshot, events, links, self._ask_briefly, self._rights, self._me, readers,
-            lambda node, since, until: within(broker.reactor, LONG_S, self._ask(node, "past", [int(since * 1000), int(until * 1000)])),
-            broker, permissions, chaos,
+            lambda node, since, until: within(self._clock, LONG_S, self._ask(node, "past", [int(since * 1000), int(until * 1000)])),
+            identity, turns, wall_ms, permissions, chaos,
         )  # fmt: skip
         self._followers = LiveStreams(events, self._answer)
         self._rounds = ReportRounds(
-            self._snapshot, lambda name, params: self._ask(name, "account", params), broker.reactor, broker.turns, events.add,
+            self._snapshot, lambda name, params: self._ask(name, "account", params), self._clock, turns, events.add,
             self._followers.told,
         )  # fmt: skip
         self._searches = 0
-        internal_calls = InternalCalls(broker.cluster, broker.reactor, kafka, self._ask)
+        internal_calls = InternalCalls(cluster, self._clock, kafka, self._ask)
         calls.serve("errand", internal_calls.here, ERRAND)
-        calls.serve("yield", broker.replicas.hand_over, None)
+        calls.serve("yield", hand_over, None)
         self._actions = Actions(
             self._snapshot, internal_calls, publisher, self._span,
             NodeRemoval(self._snapshot, internal_calls, self._hand_over, readers.check),
@@ -123,49 +126,49 @@ class Console:
 
     async def _leader(self, group: GroupID) -> NodeName | None:
         """Who leads a group; one that was made just now is given a moment."""
-        cluster = self._broker.cluster
+        cluster = self._cluster
         await cluster.wait_until(lambda: cluster.live_leader(group)[0] is not None, PATIENCE_S)
         return cluster.live_leader(group)[0]
 
     def _hand_over(self, name: NodeName) -> Awaitable[object]:
-        return patiently(self._broker.reactor, lambda: self._ask(name, "yield", None))
+        return patiently(self._clock, lambda: self._ask(name, "yield", None))
 
     def _span(self, topic: str, index: int, from_ms: int, to_ms: int) -> Awaitable[tuple[Offset, Offset, int]]:
         """Where the records of a time range are, as the leader of their partition has it."""
-        cluster = self._broker.cluster
+        cluster = self._cluster
 
         def ask() -> Deferred[tuple[Offset, Offset, int]]:
             known = cluster.topic(topic)
             leader = cluster.live_leader(known.partitions[index].group)[0] if known is not None else None
             return self._ask(leader or cluster.me.node, "span", [topic, index, from_ms, to_ms])
 
-        return patiently(self._broker.reactor, ask)
+        return patiently(self._clock, ask)
 
     def _ask(self, name: NodeName, call: str, params: object) -> Deferred[Any]:
         """Ask a node, which may be this one."""
-        if name == self._broker.cluster.me.node:
+        if name == self._cluster.me.node:
             return self._calls.answer(call, params)
-        return self._broker.peers.call(name, call, params)
+        return self._links.call(name, call, params)
 
     def _ask_briefly(self, name: NodeName, call: str, params: object) -> Deferred[Any]:
-        return within(self._broker.reactor, PATIENCE_S, self._ask(name, call, params))
+        return within(self._clock, PATIENCE_S, self._ask(name, call, params))
 
     def _rights(self, reader: Caller) -> ConsoleRights:
         """What the reader may do here."""
-        settings, user = self._broker.settings, reader.principal.removeprefix("User:")
+        settings, user = self._settings, reader.principal.removeprefix("User:")
         return {
             "writes": settings.console == "write", "values": settings.console_values, "chaos": self._chaos.there,
-            "user": None if reader.principal == ANONYMOUS else user, "open": not self._broker.rights.guarded,
+            "user": None if reader.principal == ANONYMOUS else user, "open": not self._authorizer.guarded,
         }  # fmt: skip
 
     def _me(self, reader: Caller) -> ReaderAnswer:
         """The same, and how the reader's programs connect."""
-        settings, nodes = self._broker.settings, self._snapshot.news.values()
+        settings, nodes = self._settings, self._snapshot.news.values()
         own = settings.listen_clients[0].startswith(("ssl:", "tls:")) if settings.listen_clients else False
         topics, groups = (self._readers.sees_any(reader, kind) for kind in (Resource.TOPIC, Resource.GROUP))
         return {
             **self._rights(reader), "sees_topics": topics, "sees_groups": groups,
-            "tls": own or (self._broker.identity.guarded and settings.client_tls == "auto"),
+            "tls": own or (self._identity.guarded and settings.client_tls == "auto"),
             "addresses": [address for node in nodes if node.about for address in node.about["client_addresses"][:1]],
         }  # fmt: skip
 
@@ -224,21 +227,21 @@ class Console:
         """
         name = one(query, "topic")
         self._readers.check(reader, Operation.READ, Resource.TOPIC, name)
-        topic = self._broker.cluster.topic(name)
+        topic = self._cluster.topic(name)
         if topic is None:
             with self._readers.without_suggestions(reader):
                 raise no_topic(name, self._snapshot)
-        wish = asked(query, len(topic.partitions), self._broker.wall_ms())
+        wish = asked(query, len(topic.partitions), self._wall_ms())
         if self._searches >= MOST_SEARCHES:
             raise BadQuestion(f"{self._searches} searches go on already.", "Wait for one to end, or stop one.", 503)
 
         def ask(index: int, call: str, params: list[object]) -> Deferred[Any]:
             self._readers.check(reader, Operation.READ, Resource.TOPIC, name)  # a live search may outlast the right
             here = self._searcher.has(name, index)
-            leader = None if here else self._broker.cluster.live_leader(topic.partitions[index].group)[0]
-            return self._ask(leader or self._broker.cluster.me.node, call, [name, index, *params])
+            leader = None if here else self._cluster.live_leader(topic.partitions[index].group)[0]
+            return self._ask(leader or self._cluster.me.node, call, [name, index, *params])
 
-        return self._counted(Search(ask, self._broker.reactor, wish).lines())
+        return self._counted(Search(ask, self._turns, wish).lines())
 
     async def _counted(self, lines: AsyncIterator[SearchLine]) -> AsyncIterator[SearchLine]:
         self._searches += 1
@@ -253,7 +256,7 @@ class Console:
 
         :raises BadQuestion: this node's console changes nothing, the reader may not do that, or it cannot be done.
         """
-        if self._broker.settings.console != "write":
+        if self._settings.console != "write":
             raise BadQuestion(
                 "This node's console changes nothing.", "Start the node with --console write, or use the command.", 403
             )
@@ -286,7 +289,7 @@ class AnswersByPath:
     def __init__(
         self, snapshot: ClusterSnapshot, events: MergedEvents, links: Links, ask: AskNode,
         rights: Callable[[Caller], ConsoleRights], me: Callable[[Caller], ReaderAnswer], readers: ConsoleUsers,
-        past: ReadArchive, broker: ServiceHost, permissions: PermissionAnswers, chaos: Chaos,
+        past: ReadArchive, identity: Identity, turns: Turns, wall_ms: Callable[[], int], permissions: PermissionAnswers, chaos: Chaos,
     ) -> None:  # fmt: skip
         """:param rights: what a reader may do. :param me: the same, and how to connect.
         :param past: asks a node for its past."""
@@ -294,12 +297,12 @@ class AnswersByPath:
         self._events = events
         self._rights = rights
         self._readers = readers
-        self._broker = broker
+        self._identity, self._wall_ms = identity, wall_ms
         self._groups = GroupAnswers(snapshot, lambda node, group: ask(node, "group", group))
         self._cluster = ClusterAnswers(snapshot, links, events.gone)
         self._topics = TopicAnswers(snapshot, self._groups.readers)
         history, raft = HistoryAnswers(snapshot, past, time.time), RaftAnswers(snapshot)
-        pace = partial(Pace, broker.turns)
+        pace = partial(Pace, turns)
         self._pages: ApiPages = {
             "cluster": lambda _query, reader: self._overview(reader),
             "me": lambda _query, reader: me(reader),
@@ -343,7 +346,7 @@ class AnswersByPath:
         else:
             hint = near(path[0], self._pages) or "The manual lists the paths of the console's API."
             raise BadQuestion(f"There is no /api/{'/'.join(path)}.", hint, 404)
-        now: AnswerMoment = {"at": self._broker.wall_ms() / 1000, "last_event": self._events.place}
+        now: AnswerMoment = {"at": self._wall_ms() / 1000, "last_event": self._events.place}
         return {**now, **answer}
 
     async def _topic(self, name: str, reader: Caller) -> TopicAnswer:
@@ -356,7 +359,7 @@ class AnswersByPath:
     def _overview(self, reader: Caller) -> ClusterAnswer:
         snapshot = self._snapshot
         return {
-            "cluster": self._broker.identity.cluster, "seen_from": snapshot.me, "version": __version__, **self._cluster.cluster(),
+            "cluster": self._identity.cluster, "seen_from": snapshot.me, "version": __version__, **self._cluster.cluster(),
             "history": joined(news.beats for news in snapshot.news.values()), "worst_lag": self._groups.worst(),
             "groups_incomplete": self._groups.incomplete() or self._groups.unmeasured(),
             "lately": lately(self._events.events()), "console": self._rights(reader),

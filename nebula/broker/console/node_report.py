@@ -14,8 +14,6 @@ from collections.abc import Awaitable, Callable, Hashable, Iterable, Mapping, Se
 from itertools import takewhile
 from typing import Generic, NamedTuple, NotRequired, TypedDict, TypeVar
 
-from twisted.internet.defer import Deferred
-
 from nebula import __version__, kernel, wire
 from nebula.addresses import text_of
 from nebula.broker.console.traffic_history import TrafficHistory
@@ -26,7 +24,7 @@ from nebula.broker.network.gossip import GossipProtocol
 from nebula.broker.network.peers import Peers
 from nebula.broker.process.clock import Clock
 from nebula.broker.process.counters import Stalls
-from nebula.broker.process.turns import Pace, Turns
+from nebula.broker.process.turns import Pace, Turns, Waiters
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas
 from nebula.broker.settings import SETTABLE, NodeSettings
@@ -118,7 +116,7 @@ class NodeReporter:
         self._gathered = float("-inf")
         self._look = 0
         """The number of the latest look at all replicas."""
-        self._waiting: list[Deferred[None]] = []
+        self._waiting = Waiters[None]()
 
     async def account(self, life: str, replicas: int, groups: int, event: int, beat: int) -> NodeAccount:
         """The news since these serial numbers of `life`."""
@@ -140,15 +138,12 @@ class NodeReporter:
 
     async def _gather(self) -> None:
         """Go through all replicas. Who asks meanwhile waits for the same round."""
-        mine: Deferred[None] = Deferred()
-        self._waiting.append(mine)
+        mine = self._waiting.add()
         if len(self._waiting) == 1:
             try:
                 await self._go_through()
             finally:
-                waiting, self._waiting = self._waiting, []
-                for each in waiting:
-                    each.callback(None)
+                self._waiting.fire(None)
         await mine
 
     async def _go_through(self) -> None:

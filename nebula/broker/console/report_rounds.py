@@ -5,14 +5,14 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import Deferred, succeed
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from nebula.broker.console.cluster_snapshot import ClusterSnapshot
 from nebula.broker.console.node_report import FRESH_S, NodeAccount
 from nebula.broker.process.clock import Clock, Timer
-from nebula.broker.process.turns import Pace, Turns
+from nebula.broker.process.turns import Pace, Turns, Waiters
 from nebula.model import NebulaError, NodeName
 
 EVERY_S = 1.0
@@ -44,7 +44,7 @@ class ReportRounds:
         self._awaited: set[NodeName] = set()
         """Those of them that this round waits for."""
         self._enough: Deferred[None] = Deferred()
-        self._waiting: list[Deferred[None]] = []
+        self._waiting = Waiters[None]()
         self._wanted_until = self._ended = float("-inf")
         self._going = self._stopped = self._outdated = False
         self._timer: Timer | None = None
@@ -53,13 +53,9 @@ class ReportRounds:
 
     def fresh(self) -> Deferred[None]:
         """Fires when the snapshot is of now: at once if a round ended within the last second."""
-        done: Deferred[None] = Deferred()
         now = self._clock.seconds()
         self._wanted_until = now + IDLE_S
-        if now - self._ended < EVERY_S + PATIENCE_S:
-            done.callback(None)
-        else:
-            self._waiting.append(done)
+        done = succeed(None) if now - self._ended < EVERY_S + PATIENCE_S else self._waiting.add()
         self._start()
         return done
 
@@ -108,9 +104,7 @@ class ReportRounds:
 
     def _tell(self) -> None:
         self._ended = self._clock.seconds()
-        waiting, self._waiting = self._waiting, []
-        for done in waiting:
-            done.callback(None)
+        self._waiting.fire(None)
 
     async def _round(self) -> None:
         """Ask all who have answered, and wait a little for them."""

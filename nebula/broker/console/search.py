@@ -15,7 +15,8 @@ from typing import Any, NamedTuple
 
 from nebula.broker.console.partition_search import PART_BYTES, RecordFilter, SearchedPiece
 from nebula.broker.console.tables import BadQuestion, moment, number, one
-from nebula.broker.process.clock import Clock, pause
+from nebula.broker.process.clock import pause
+from nebula.broker.process.turns import Turns
 from nebula.http.answers.records import RecordRow, SearchLine
 from nebula.http.source import Query
 from nebula.model import NebulaError, Offset
@@ -122,9 +123,9 @@ def asked(query: Query, partitions: int, now_ms: int) -> SearchRequest:
 class Search:
     """One search."""
 
-    def __init__(self, ask: AskPartition, clock: Clock, wish: SearchRequest) -> None:
+    def __init__(self, ask: AskPartition, turns: Turns, wish: SearchRequest) -> None:
         self._ask = ask
-        self._clock = clock
+        self._turns, self._clock = turns, turns.clock
         self._wish = wish
         self._wanted = wish.wanted
         self._newest = wish.newest
@@ -193,7 +194,7 @@ class Search:
     async def _part(self, index: int, since: Offset | None = None) -> SearchedPartition:
         """A partition from the beginning of the time range on, or from an offset on."""
         if index % AT_ONCE == AT_ONCE - 1:
-            await pause(self._clock)
+            await self._turns.next()
         first = self._wish.offset if since is None else since
         low, high, each = await self._ask(index, "span", [self._wanted.from_ms, self._wanted.to_ms])
         return SearchedPartition(

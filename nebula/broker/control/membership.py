@@ -25,7 +25,7 @@ from nebula.broker.control.replica_mover import ReplicaMover
 from nebula.broker.control.view import ClusterView
 from nebula.broker.disk.space import Room
 from nebula.broker.process.clock import Clock
-from nebula.broker.process.reactor import at_turn_end
+from nebula.broker.process.turns import at_turn_end
 from nebula.broker.replicas.environment import CONTROLLER, CallPeer, Hello, ServeCall
 from nebula.broker.replicas.host import ReplicaHost
 from nebula.broker.replicas.listener import ReplicaListener

@@ -15,7 +15,7 @@ from nebula.broker.control.cluster_listener import ClusterListener
 from nebula.broker.control.controller import Controller, ControllerUnreachable
 from nebula.broker.control.links import Links
 from nebula.broker.process.clock import Clock
-from nebula.broker.process.reactor import at_turn_end
+from nebula.broker.process.turns import at_turn_end
 from nebula.broker.replicas.environment import CONTROLLER
 from nebula.broker.replicas.listener import ReplicaListener
 from nebula.broker.replicas.presence import Presence

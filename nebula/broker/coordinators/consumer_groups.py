@@ -1,8 +1,7 @@
 """The groups that this node coordinates. They are loaded from their log before anything about them is answered.
 
 `Coordinators` finds the `GroupShard` of a group, which has the groups of one partition of ``__consumer_offsets``. `GroupShards` is what all
-shards share. Calls hear of every refusal by a `GroupError`: raised, or as the failure of a Deferred. The groups themselves know no
-Deferred, and are told by an error code whether their records are committed.
+shards share. Calls hear of every refusal by a `GroupError`: raised, or as the failure of a Deferred (`replied`).
 """
 
 from __future__ import annotations
@@ -20,7 +19,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from nebula.broker.control.view import ClusterView
-from nebula.broker.coordinators.shard import CoordinatedTopic, KeyedRow, OnCommit, Shard, Shards
+from nebula.broker.coordinators.shard import CoordinatedTopic, KeyedRow, Shard, Shards
 from nebula.broker.coordinators.share_states import ShareGroupStates
 from nebula.broker.process.clock import DatedClock
 from nebula.broker.process.counters import Sample
@@ -47,6 +46,7 @@ from nebula.cluster.groups.assigned.member import AnyPlace, MemberHeartbeat, Mem
 from nebula.cluster.groups.classic.group import DEAD, EMPTY, record
 from nebula.cluster.groups.consumer import ConsumerGroup, ConsumerGroupSettings
 from nebula.cluster.groups.description import describe_assigned_group
+from nebula.cluster.groups.group_error import GroupReply, OnSaved
 from nebula.cluster.groups.migration import classic_record, upgraded_members
 from nebula.cluster.groups.offsets import PartitionKey, expired
 from nebula.cluster.groups.rebalances import EpochHistory
@@ -59,6 +59,7 @@ from nebula.wire import errors
 
 AnyGroup = Group | AssignedGroup[Any, Any, Any]
 """A group of any protocol."""
+T = TypeVar("T")
 NewGroup = TypeVar("NewGroup", bound=AnyGroup)
 SHARE_SETTINGS = ShareGroupSettings()
 GROUP = 1_000
@@ -281,12 +282,12 @@ class GroupShard(Shard):
 
     # ── writing ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
-    def persist(self, group: Group, then: OnCommit) -> None:
+    def persist(self, group: Group, then: OnSaved) -> None:
         """Commit a group's metadata."""
         group.since_ms = self.wall_ms()
         self.save(group, [(formats.group_key(group.name), record(group, group.since_ms))], then)
 
-    def save(self, group: AnyGroup, rows: Sequence[KeyedRow], then: OnCommit) -> None:
+    def save(self, group: AnyGroup, rows: Sequence[KeyedRow], then: OnSaved) -> None:
         """Commit records of a group, and delete those that another one has left under its name."""
         if isinstance(group, AssignedGroup):
             self._epochs.look(group, self.now())
@@ -295,36 +296,22 @@ class GroupShard(Shard):
         def stored(code: int) -> None:
             if code and outdated:
                 self._outdated[group.name] = outdated
-            then(code)
+            then(GroupError(code) if code else None)
 
         self.write([*((key, None) for key in outdated), *rows], stored)
 
     def _written(self, rows: Sequence[KeyedRow], producer: ProducerEpoch | None = None) -> Deferred[None]:
-        done: Deferred[None] = Deferred()
-        self.write(rows, partial(_settle, done), producer)
-        return done
+        return replied(lambda reply: self.write(rows, lambda code: reply(GroupError(code) if code else None), producer))
 
     def heartbeat(
         self, group: AssignedGroup[Any, Any, AnyPlace], ask: MemberHeartbeat[Any, AnyPlace]
     ) -> Deferred[MembershipAnswer[AnyPlace]]:
         """Fires with the answer when all that it tells is committed. :raises GroupError: (as failure) the member is refused."""
-        done: Deferred[MembershipAnswer[AnyPlace]] = Deferred()
+        return replied(partial(group.heartbeat, ask, self.now())).addBoth(self._tidied, group)
 
-        def reply(answer: MembershipAnswer[AnyPlace]) -> None:
-            self.tidy(group)
-            if answer.error:
-                done.errback(GroupError(answer.error, answer.text))
-            else:
-                done.callback(answer)
-
-        group.heartbeat(ask, self.now(), reply)
-        return done
-
-    def saved(self, group: ShareGroup) -> Deferred[None]:
-        """Fires when all that the group did until now is committed. :raises GroupError: (as failure) it is not."""
-        done: Deferred[None] = Deferred()
-        group.save(partial(_settle, done))
-        return done
+    def _tidied(self, outcome: T, group: AnyGroup) -> T:
+        self.tidy(group)
+        return outcome
 
     def begin_states(self, group: ShareGroup, rows: Sequence[NewState], then: Callable[[Sequence[int]], None]) -> None:
         """As in `ShareGroupHost`."""
@@ -395,7 +382,7 @@ class GroupShard(Shard):
         if gone:
             self.states.end(group, [place for place in group.begun_places() if place.topic_id in topic_ids])
             group.end_topics(gone)
-            self.saved(group).addErrback(_passed)
+            replied(group.save).addErrback(_passed)
         return len(gone)
 
     def delete(self, group: AnyGroup) -> Deferred[None]:
@@ -699,11 +686,14 @@ def _expire(shard: GroupShard, group: AnyGroup) -> Generator[int, None, bool]:
     return len(old) == EXPIRED_MAX and not refused
 
 
-def _settle(done: Deferred[None], code: int) -> None:
-    if code:
-        done.errback(GroupError(code))
-    else:
-        done.callback(None)
+def replied(request: Callable[[GroupReply[T]], None]) -> Deferred[T]:
+    """Make a request of a group, which knows no Deferreds. :raises GroupError: (as failure) it is refused, at once or later."""
+    done: Deferred[T] = Deferred()
+    try:
+        request(lambda outcome: done.errback(outcome) if isinstance(outcome, GroupError) else done.callback(outcome))
+    except GroupError as refused:
+        done.errback(refused)
+    return done
 
 
 def _passed(failure: Failure, refused: list[Failure] | None = None) -> None:

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import islice
 from typing import NamedTuple
 
-from twisted.internet.defer import Deferred, TimeoutError
+from twisted.internet.defer import Deferred, TimeoutError, succeed
 from twisted.logger import Logger
 
 from nebula.broker.control.links import Links
@@ -21,7 +21,7 @@ from nebula.broker.coordinators.consumer_groups import Coordinators
 from nebula.broker.coordinators.share_states import ShareStates
 from nebula.broker.process.clock import DatedClock, within
 from nebula.broker.process.counters import Sample
-from nebula.broker.process.turns import Pace, Turns
+from nebula.broker.process.turns import Pace, Turns, Waiters
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas
 from nebula.cluster.groups.share import ShareGroup
@@ -87,7 +87,7 @@ class LagWatch:
         self._told = False
         self._going = False
         """A round is under way."""
-        self._waiting: list[Deferred[None]] = []
+        self._waiting = Waiters[None]()
         self.measured_at = float("-inf")
         """When the latest round was over, in the clock's seconds."""
 
@@ -103,19 +103,16 @@ class LagWatch:
 
     def _over(self, _none: None) -> None:
         self._going, self.measured_at = False, self._clock.seconds()
-        waiting, self._waiting = self._waiting, []
-        for done in waiting:
-            done.callback(None)
+        self._waiting.fire(None)
 
     def settled(self, seconds: float) -> Deferred[None]:
         """Fires when `rows` has answers of now, or after so many seconds."""
         self.rows()
-        done: Deferred[None] = Deferred()
         if not self._going:
-            done.callback(None)
-            return done
-        self._waiting.append(done)
-        return within(self._clock, seconds, done).addErrback(lambda late: late.trap(TimeoutError) and None)
+            return succeed(None)
+        return within(self._clock, seconds, self._waiting.add()).addErrback(
+            lambda late: late.trap(TimeoutError) and None
+        )
 
     def samples(self) -> Iterator[Sample]:
         """The metrics about lag."""

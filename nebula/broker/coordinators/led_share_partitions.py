@@ -14,6 +14,7 @@ from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.share_states import ShareStates
 from nebula.broker.process.clock import DatedClock, pause
 from nebula.broker.process.counters import Sample
+from nebula.broker.process.turns import Waiters
 from nebula.broker.replicas.replica import Replica
 from nebula.cluster.group_configs import RESET, in_effect, share_settings
 from nebula.cluster.partition_transactions import AbortedTransaction
@@ -178,7 +179,7 @@ class LedSharePartition:
         self._stored_version = 0
         """The version of the machine that the stored state is of."""
         self._writing = False
-        self._waiting: list[Deferred[int]] = []
+        self._waiting = Waiters[int]()
         """Who waits for the next write."""
         self._watchers: dict[Callable[[], None], None] = {}
         self._load()
@@ -274,8 +275,7 @@ class LedSharePartition:
 
     async def _begin(self, machine: SharePartition) -> None:
         """Store where the group begins, before anybody gets a record."""
-        done: Deferred[int] = Deferred()
-        self._waiting.append(done)
+        done = self._waiting.add()
         self._writing = True
         await self._write(machine)
         await done
@@ -286,8 +286,7 @@ class LedSharePartition:
             return succeed(self.ended or errors.NOT_LEADER_OR_FOLLOWER)
         if self.machine.version == self._stored_version and not self._writing:
             return succeed(0)
-        done: Deferred[int] = Deferred()
-        self._waiting.append(done)
+        done = self._waiting.add()
         if not self._writing:
             self._writing = True
             Deferred.fromCoroutine(self._write(self.machine)).addErrback(self._failed)
@@ -295,7 +294,7 @@ class LedSharePartition:
 
     async def _write(self, machine: SharePartition) -> None:
         while self._waiting and not self.ended:
-            waiting, self._waiting = self._waiting, []
+            waiting, self._waiting = self._waiting, Waiters()
             version = machine.version
             self._state = self._state._replace(
                 leader_epoch=self.term, serial=self._state.serial + 1, start=machine.start, settled=machine.settled,
@@ -307,8 +306,7 @@ class LedSharePartition:
                 self.end(code)
                 break
             self._stored_version, self._written_at = version, self._clock.seconds()
-            for done in waiting:
-                done.callback(0)
+            waiting.fire(0)
         self._writing = False
         self._bury_given_up(machine)
 
@@ -349,9 +347,7 @@ class LedSharePartition:
     def end(self, code: int) -> None:
         """It is of no use any more. Whoever waits is told `code`."""
         self.ended = self.ended or code
-        waiting, self._waiting = self._waiting, []
-        for done in waiting:
-            done.callback(code)
+        self._waiting.fire(code)
         self.moved()
 
     # ── what members do ─────────────────────────────────────────────────────────────────────────────────────────────

@@ -76,7 +76,7 @@ from nebula.broker.kafka.rights import (
 )
 from nebula.broker.kafka.rows import NO_ROWS, Rows, parts
 from nebula.broker.process.audit import Audit
-from nebula.broker.process.clock import Clock
+from nebula.broker.process.turns import Turns
 from nebula.broker.replicas.replicas import Replicas
 from nebula.cluster.access.acls import Operation, Resource
 from nebula.wire import errors
@@ -383,11 +383,11 @@ class Calls:
         replicas: Replicas,
         rights: Authorizer,
         quotas: ClientQuotas,
-        reactor: Clock,
+        turns: Turns,
     ) -> None:
         """:param owners: one object of each class in `apis`."""
         self._cluster, self._replicas = cluster, replicas
-        self._rights, self._quotas, self._reactor = rights, quotas, reactor
+        self._rights, self._quotas, self._turns = rights, quotas, turns
         self._methods = {number: bound(call.method, owners) for number, call in CALLS.items()}
 
     def dispatch(self, request: wire.Request, caller: Caller) -> Any:
@@ -421,7 +421,7 @@ class Calls:
             return judge(call.needs, answered, CheckedRequest(rights, caller, version, body, call.rows))
 
         answer = judged if call.needs and rights.guarded else answered
-        return call.rows.in_slices(self._reactor, request, answer) if call.rows.slice else answer(request.body)
+        return call.rows.in_slices(self._turns, request, answer) if call.rows.slice else answer(request.body)
 
 
 def bound(method: CallMethod, owners: Sequence[object]) -> Callable[[Any, int, Caller], Any]:

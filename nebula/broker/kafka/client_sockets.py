@@ -20,7 +20,7 @@ from nebula.broker.kafka.quotas import ClientQuotas
 from nebula.broker.kafka.refusals import code_of
 from nebula.broker.kafka.rights import Authorizer
 from nebula.broker.process.clock import Clock
-from nebula.broker.process.reactor import at_turn_end
+from nebula.broker.process.turns import at_turn_end
 from nebula.broker.replicas.lanes import CLIENT, NEVER, Grants, Lanes, LentConnection, Owed, Released
 from nebula.broker.replicas.replicas import Replicas
 from nebula.cluster.access.acls import Operation, Resource

@@ -118,7 +118,7 @@ class ServiceHost:
             self.schemas,
         )
         owners = produce, *self._owners(serve, listeners, report, order, awaited)
-        self.calls = Calls(owners, cluster, replicas, self.rights, self.quotas, reactor)
+        self.calls = Calls(owners, cluster, replicas, self.rights, self.quotas, self.turns)
         self.server = NodeServer(
             reactor, self.calls.dispatch, produce.produce_single, runs=self.runs, lanes=lanes, log_in=self.logins.begin,
             limits=client_limits(settings.connections, settings.connections_each, self.quotas.connect),

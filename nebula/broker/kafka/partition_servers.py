@@ -12,9 +12,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from twisted.internet.defer import Deferred, maybeDeferred
-from twisted.python.failure import Failure
-
 from nebula.addresses import plain_if_address
 from nebula.broker.control.links import Addresses, Links
 from nebula.broker.control.view import ClusterView
@@ -155,23 +152,17 @@ def epoch_end(replica: Replica, epoch: int) -> tuple[int, int]:
     return (term, end) if term >= 0 or epoch < 0 else (epoch, replica.end.offset)
 
 
-def confirm_leadership(
-    replica: Replica, row: AnswerRow, unsure: Callable[[AnswerRow], object] = lambda _row: None
-) -> Deferred[None]:
-    """Fires when it is certain that `row` holds the word of the partition's leader. If this node was replaced, the row says that.
+async def confirm_leadership(replica: Replica, row: AnswerRow) -> None:
+    """Wait until it is certain that `row` holds the word of the partition's leader. If this node was replaced, the row says that.
 
     A leader that was cut off from the others does not know for a second that another one has newer records. If it said that a
     consumer's place is not there, the consumer would begin anew, or leave records out (scenario 63).
-
-    :param unsure: takes out of the row, besides the error, what is not the leader's word.
     """
-
-    def replaced(failure: Failure) -> None:
-        failure.trap(NotLeading)
-        unsure(row)
+    try:
+        await replica.confirmed()
+    except NotLeading:
+        row.pop("diverging_epoch", None)
         row["error_code"] = errors.NOT_LEADER_OR_FOLLOWER
-
-    return maybeDeferred(replica.confirmed).addErrback(replaced)
 
 
 AGAIN_S, LASTS_S = 20.0, 60.0

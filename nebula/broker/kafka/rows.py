@@ -11,7 +11,7 @@ one thing (a commit of offsets, a fetch), are not taken apart.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
 from itertools import islice
 from typing import Any
 
@@ -19,7 +19,7 @@ from twisted.internet.defer import Deferred, gatherResults, maybeDeferred
 
 from nebula import wire
 from nebula.broker.kafka.refusals import CallRefused, CloseConnection, code_of
-from nebula.broker.process.clock import Clock, pause
+from nebula.broker.process.turns import Turns
 from nebula.wire import errors
 
 AT_ONCE = 100
@@ -68,6 +68,11 @@ def parts(
     return refuse
 
 
+def all_done(steps: Iterable[Coroutine[Any, Any, None]]) -> Deferred[list[None]]:
+    """Begin all steps now, side by side. Fires when the last one is done."""
+    return gatherResults([Deferred.fromCoroutine(step) for step in steps], consumeErrors=True)
+
+
 async def each_row(asked: Sequence[Any], act: Callable[[Any], Awaitable[Any]], refuse: Refuse) -> list[Any]:
     """The answer's rows, in order. `act` carries one out, and may return more fields for it. What it raises refuses that row alone."""
     rows: list[Any] = [None] * len(asked)
@@ -80,7 +85,7 @@ async def each_row(asked: Sequence[Any], act: Callable[[Any], Awaitable[Any]], r
             except Exception as error:  # `code_of` logs those that nobody expects
                 rows[at] = refuse(row, code_of(error), str(error) or None)
 
-    await gatherResults([Deferred.fromCoroutine(work()) for _ in range(min(AT_ONCE, len(asked)))])
+    await all_done(work() for _ in range(min(AT_ONCE, len(asked))))
     return rows
 
 
@@ -147,13 +152,13 @@ class Rows:
             ]
         }
 
-    def in_slices(self, clock: Clock, request: wire.Request, call: RowsAnswer) -> Any:
+    def in_slices(self, turns: Turns, request: wire.Request, call: RowsAnswer) -> Any:
         """What `call(request.body)` answers; at once if it is short."""
         if len(self.listed(request.body)[1]) > self.slice:
-            return Deferred.fromCoroutine(self._in_turns(clock, request, call))
+            return Deferred.fromCoroutine(self._in_turns(turns, request, call))
         return call(request.body)
 
-    async def _in_turns(self, clock: Clock, request: wire.Request, call: RowsAnswer) -> dict[str, Any]:
+    async def _in_turns(self, turns: Turns, request: wire.Request, call: RowsAnswer) -> dict[str, Any]:
         (field, asked), count, size, data = self.listed(request.body), 0, 0, []
         answer: dict[str, Any] = {}
         for start in range(0, len(asked), self.slice):
@@ -165,7 +170,7 @@ class Rows:
             if size > MAX_BYTES:
                 raise CloseConnection
             answer = answer or part
-            await pause(clock)
+            await turns.next()
         return {**answer, self.answered: wire.Encoded(count, data)}
 
 

@@ -1,8 +1,4 @@
-"""The `nebula` reactor, a hook for the end of a turn of any reactor, and settings of the process.
-
-Work is done once per turn, not once per message (hot path rule 1): what was read in a turn becomes one write, one sync
-round and one burst of replies. With our own reactor the hook is exact; with any other it is a `callLater(0)`.
-"""
+"""The `nebula` reactor, and settings of the process."""
 
 from __future__ import annotations
 
@@ -11,11 +7,8 @@ import ctypes
 import gc
 import resource
 import sys
-from collections.abc import Callable
 from types import MethodType
 from weakref import proxy
-
-from nebula.broker.process.clock import Clock
 
 M_TRIM_THRESHOLD, M_TOP_PAD, M_MMAP_THRESHOLD = -1, -2, -3
 """Parameters of glibc's mallopt(3), from malloc.h."""
@@ -31,15 +24,6 @@ SWITCH_S = 0.0001
 """How long a thread that only computes keeps Python from the others. A publish needs Python several times: the reactor wakes, a sync
 round ends, its result comes back. With Python's default of 5 ms, the p99 beside a compaction was 2.1 ms. With this value it was 1.1 ms,
 and with half of it no less."""
-
-
-def at_turn_end(reactor: Clock, call: Callable[[], object]) -> None:
-    """Run `call` once, at the end of the current turn of `reactor`, or as soon as that reactor can."""
-    hook = getattr(reactor, "at_turn_end", None)
-    if hook is not None:
-        hook(call)
-    else:
-        reactor.callLater(0, call)
 
 
 def install() -> None:

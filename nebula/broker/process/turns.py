@@ -1,6 +1,10 @@
-"""Turns: long answers share the reactor. One slice of one of them in each of its turns; the others stand in line.
+"""Turns of the reactor: what is done once at the end of each, and how long answers share them.
 
-If each had a slice in every turn, a hundred clients that come back at once would hold the reactor a hundred slices long.
+Work is done once per turn, not once per message (hot path rule 1): what was read in a turn becomes one write, one sync round and one burst
+of replies.
+
+Long answers stand in one line (`Turns`), and one of them has a slice in each turn. If each had a slice in every turn, a hundred clients
+that come back at once would hold the reactor a hundred slices long. A job of the node's own runs once at a time, and needs only `pause`.
 """
 
 from __future__ import annotations
@@ -13,11 +17,50 @@ from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 
 from nebula.broker.process.clock import Clock
-from nebula.broker.process.reactor import at_turn_end
 
 T = TypeVar("T")
 AT_ONCE = 64
 """Waiting requests that are answered in one turn, a quarter of a millisecond each. One record may wake thousands."""
+
+
+def at_turn_end(reactor: Clock, call: Callable[[], object]) -> None:
+    """Run `call` once, at the end of the current turn of `reactor`, or as soon as a reactor that is not ours can."""
+    hook = getattr(reactor, "at_turn_end", None)
+    if hook is not None:
+        hook(call)
+    else:
+        reactor.callLater(0, call)
+
+
+class Once:
+    """A call that is made once, later, however often it is asked for until then. `later` says when, such as `Turns.soon`."""
+
+    def __init__(self, later: Callable[[Callable[[], None]], object], call: Callable[[], None]) -> None:
+        self._later, self._call = later, call
+        self._due = False
+
+    def __call__(self) -> None:
+        if not self._due:
+            self._due = True
+            self._later(self._run)
+
+    def _run(self) -> None:
+        self._due = False
+        self._call()
+
+
+class Waiters(list[Deferred[T]]):
+    """Those who wait for the same thing."""
+
+    def add(self) -> Deferred[T]:
+        self.append(Deferred())
+        return self[-1]
+
+    def fire(self, result: T) -> None:
+        """Tell all. Whoever begins to wait meanwhile waits for the next time."""
+        waiting, self[:] = list(self), []
+        for each in waiting:
+            each.callback(result)
 
 
 class Turns:
@@ -29,13 +72,13 @@ class Turns:
         self.clock = clock
         self._soon: deque[Callable[[], None]] = deque()
         self._line: deque[Deferred[None]] = deque()
-        self._called = False
+        self._next_turn = Once(lambda call: clock.callLater(0, call), self._go)
 
     def next(self) -> Deferred[None]:
         """Fires in a later turn of the reactor, when all that asked before have had theirs."""
         waiter: Deferred[None] = Deferred()
         self._line.append(waiter)
-        self._call()
+        self._next_turn()
         return waiter
 
     def soon(self, call: Callable[[], None]) -> None:
@@ -54,15 +97,10 @@ class Turns:
             except Exception:
                 self.log.failure("a request that waited could not be answered")
 
-    def _call(self) -> None:
-        if self._line and not self._called:
-            self._called = True
-            self.clock.callLater(0, self._go)
-
     def _go(self) -> None:
-        self._called = False
         self._line.popleft().callback(None)
-        self._call()
+        if self._line:
+            self._next_turn()
 
 
 class Pace:

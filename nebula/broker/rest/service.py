@@ -9,13 +9,19 @@ from typing import Any
 
 from twisted.internet.defer import Deferred
 
+from nebula.broker.control.creation import TopicCreation
+from nebula.broker.control.links import Links
+from nebula.broker.control.view import ClusterView
+from nebula.broker.kafka.calls import Calls
 from nebula.broker.kafka.connection import Caller
-from nebula.broker.kafka.host import ServiceHost
+from nebula.broker.kafka.rights import Authorizer
+from nebula.broker.kafka.schema_topic import SchemaTopic
 from nebula.broker.process.clock import DatedClock
 from nebula.broker.process.jobs import Job, JobRunner
 from nebula.broker.replicas.environment import ServeCall
 from nebula.broker.rest.records import HttpRecords, RecordRequestRefused
 from nebula.broker.rest.registry import SchemaRegistry
+from nebula.broker.settings import NodeSettings
 from nebula.http.source import HttpCall, HttpReply
 from nebula.levels import FOURTH
 from nebula.model import NebulaError
@@ -29,18 +35,19 @@ class RestService:
     """One node's."""
 
     def __init__(
-        self, host: ServiceHost, clock: DatedClock, serve: ServeCall, jobs: Callable[[], JobRunner],
-        reader: Callable[[str, str], Caller], caller: Callable[[str, str], Caller],
+        self, cluster: ClusterView, rights: Authorizer, settings: NodeSettings, schemas: SchemaTopic, topics: TopicCreation, peers: Links,
+        calls: Calls, clock: DatedClock, serve: ServeCall, jobs: Callable[[], JobRunner], reader: Callable[[str, str], Caller],
+        caller: Callable[[str, str], Caller],
     ) -> None:  # fmt: skip
         """:param reader: who sends a header `Authorization` from an address. :param caller: makes one of a principal and an address."""
-        self._cluster, self._rights, self._settings, self._reader = host.cluster, host.rights, host.settings, reader
+        self._cluster, self._rights, self._settings, self._reader = cluster, rights, settings, reader
         self.registry = SchemaRegistry(
-            host.schemas, host.cluster, host.topics, host.rights, host.peers, clock, serve, caller, partial(_aside, jobs(), False)
+            schemas, cluster, topics, rights, peers, clock, serve, caller, partial(_aside, jobs(), False)
         )  # fmt: skip
         self._records = HttpRecords(
-            host.cluster, host.rights, host.calls.dispatch, host.peers, clock, serve, caller, partial(_aside, jobs(), True),
-            partial(_aside, jobs(), False), self.registry, host.topics,
-            lambda: host.settings.auto_create and (not host.rights.guarded or "auto_create" in host.settings.given),
+            cluster, rights, calls.dispatch, peers, clock, serve, caller, partial(_aside, jobs(), True),
+            partial(_aside, jobs(), False), self.registry, topics,
+            lambda: settings.auto_create and (not rights.guarded or "auto_create" in settings.given),
         )  # fmt: skip
 
     async def answer(self, call: HttpCall) -> HttpReply:

@@ -14,7 +14,7 @@ from nebula.broker.control.view import ClusterView
 from nebula.broker.disk.space import Room
 from nebula.broker.process.clock import Clock, pause
 from nebula.broker.process.counters import Sample
-from nebula.broker.process.turns import Pace, Turns
+from nebula.broker.process.turns import Pace, Turns, Waiters
 from nebula.broker.replicas.environment import CONTROLLER
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas
@@ -48,7 +48,7 @@ class Health:
         self._awaited = awaited
         self._stopping = self._disk_failed = False
         self._asking: Deferred[list[str]] | None = None
-        self._others: list[Deferred[list[str]]] = []
+        self._others = Waiters[list[str]]()
 
     def stopping(self) -> None:
         """The node begins to stop."""
@@ -75,8 +75,7 @@ class Health:
 
     def ready(self) -> Deferred[list[str]]:
         """What is missing; empty when the node is ready. All who ask at the same time get the same answer."""
-        mine: Deferred[list[str]] = Deferred()
-        self._others.append(mine)
+        mine = self._others.add()
         if self._asking is None:
             self._asking = Deferred.fromCoroutine(self._missing())
             self._asking.addBoth(self._answered)
@@ -84,11 +83,7 @@ class Health:
 
     def _answered(self, outcome: list[str] | Failure) -> None:
         self._asking = None
-        others, self._others = self._others, []
-        for other in others:
-            other.callback(
-                outcome if isinstance(outcome, list) else [f"it cannot be told: {outcome.getErrorMessage()}"]
-            )
+        self._others.fire(outcome if isinstance(outcome, list) else [f"it cannot be told: {outcome.getErrorMessage()}"])
 
     async def _missing(self) -> list[str]:
         if self._stopping:

@@ -1,8 +1,17 @@
-"""GroupError: how groups of every kind refuse a request."""
+"""GroupError: how groups of every kind refuse a request.
+
+A group raises it if it refuses at once. If the request has waited, its `GroupReply` gets the error instead of the answer. Answers have no
+error codes: only the calls make those, for their clients.
+"""
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from typing import TypeVar
+
 from nebula.model import NebulaError
+
+T = TypeVar("T")
 
 
 class GroupError(NebulaError):
@@ -10,6 +19,19 @@ class GroupError(NebulaError):
 
     code = "NEB-1401"
 
-    def __init__(self, kafka_code: int, text: str = "") -> None:
+    def __init__(self, kafka_code: int, text: str = "", *, member_id: str = "") -> None:
+        """`member_id`: the id that the group has given to a member that joins."""
         super().__init__(text or f"refused with Kafka's error {kafka_code}")
         self.kafka_code = kafka_code
+        self.member_id = member_id
+
+
+GroupReply = Callable[[T | GroupError], None]
+"""Gets the outcome of a request, now or later."""
+OnSaved = Callable[[GroupError | None], None]
+"""Called when records are committed, or with the reason why they are not."""
+
+
+def answer_if_saved(reply: GroupReply[T], answer: T, member_id: str = "") -> OnSaved:
+    """Give `answer` only if the records that it relies on are committed."""
+    return lambda failed: reply(answer if failed is None else GroupError(failed.kafka_code, member_id=member_id))

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Any
 
 from nebula.assignors.protocol import decode_subscription, encode_assignment
@@ -11,14 +10,13 @@ from nebula.cluster.groups.classic.group import Group
 from nebula.cluster.groups.classic.member import (
     CONSUMER,
     JoinAnswer,
-    JoinReply,
     JoinRequest,
     SyncAnswer,
     reads_of,
     topics_of,
 )
 from nebula.cluster.groups.consumer import ClassicPart, ConsumerGroup, ConsumerHeartbeat, ConsumerMember
-from nebula.cluster.groups.group_error import GroupError
+from nebula.cluster.groups.group_error import GroupError, GroupReply, answer_if_saved
 from nebula.model import DecodeError, TopicPartition
 from nebula.wire import errors
 
@@ -74,21 +72,18 @@ def _assignment(group: ConsumerGroup, member: ConsumerMember) -> bytes:
 # what it reads. When it has to give something up, or there is more for it, its heartbeats ask it to join again.
 
 
-def join_classic(group: ConsumerGroup, ask: JoinRequest, new_id: str, now: float, reply: JoinReply) -> None:
-    """Handle a JoinGroup. `new_id`: for a member that has no id yet."""
+def join_classic(
+    group: ConsumerGroup, ask: JoinRequest, new_id: str, now: float, reply: GroupReply[JoinAnswer]
+) -> None:
+    """Handle a JoinGroup. `new_id`: for a member that has no id yet. :raises GroupError: it may not join."""
     member_id = ask.member_id or f"{ask.instance_id or ask.client_id}-{new_id}"
-    try:
-        heartbeat = _as_heartbeat(group, ask, member_id)
-        if not ask.member_id and ask.require_id and ask.instance_id is None:
-            raise GroupError(errors.MEMBER_ID_REQUIRED)
-        if ask.member_id and ask.member_id not in group.members and heartbeat.owned:
-            raise GroupError(errors.UNKNOWN_MEMBER_ID)  # others may read its partitions by now
-        answer = group.beat(heartbeat, now)
-    except GroupError as refused:
-        reply(JoinAnswer(refused.kafka_code, member_id))
-        return
-    joined = JoinAnswer(0, member_id, answer.epoch, CONSUMER, ask.protocols[0][0])
-    group.when_saved(lambda code: reply(joined if not code else JoinAnswer(code, member_id)))
+    heartbeat = _as_heartbeat(group, ask, member_id)
+    if not ask.member_id and ask.require_id and ask.instance_id is None:
+        raise GroupError(errors.MEMBER_ID_REQUIRED, member_id=member_id)
+    if ask.member_id and ask.member_id not in group.members and heartbeat.owned:
+        raise GroupError(errors.UNKNOWN_MEMBER_ID)  # others may read its partitions by now
+    joined = JoinAnswer(member_id, group.beat(heartbeat, now).epoch, CONSUMER, ask.protocols[0][0])
+    group.when_saved(answer_if_saved(reply, joined, member_id))
 
 
 def _as_heartbeat(group: ConsumerGroup, ask: JoinRequest, member_id: str) -> ConsumerHeartbeat:
@@ -128,35 +123,30 @@ def _known(group: ConsumerGroup, member_id: str, instance_id: str | None, genera
 
 
 def sync_classic(
-    group: ConsumerGroup, member_id: str, instance_id: str | None, generation: int, now: float,
-    reply: Callable[[SyncAnswer], None],
-) -> None:  # fmt: skip
-    """Handle a SyncGroup: tell the member what it reads."""
-    try:
-        member = _known(group, member_id, instance_id, generation)
-    except GroupError as refused:
-        reply(SyncAnswer(refused.kafka_code))
-        return
+    group: ConsumerGroup,
+    member_id: str,
+    instance_id: str | None,
+    generation: int,
+    now: float,
+    reply: GroupReply[SyncAnswer],
+) -> None:
+    """Handle a SyncGroup: tell the member what it reads. :raises GroupError: it is not of this generation."""
+    member = _known(group, member_id, instance_id, generation)
     member.heard_at = now
     mine = group.reads(member)
     places = [TopicPartition(topic, number) for topic, numbers in sorted(mine.items()) for number in numbers]
     protocol = member.classic.protocols[0][0] if member.classic is not None else None
-    synced = SyncAnswer(0, CONSUMER, protocol, encode_assignment(places))
-    group.when_saved(lambda code: reply(synced if not code else SyncAnswer(code)))
+    group.when_saved(answer_if_saved(reply, SyncAnswer(CONSUMER, protocol, encode_assignment(places))))
 
 
-def beat_classic(group: ConsumerGroup, member_id: str, instance_id: str | None, generation: int, now: float) -> int:
-    """Handle a heartbeat, and return the error code to answer: REBALANCE_IN_PROGRESS asks the member to join again."""
-    try:
-        member = _known(group, member_id, instance_id, generation)
-    except GroupError as refused:
-        return refused.kafka_code
+def beat_classic(group: ConsumerGroup, member_id: str, instance_id: str | None, generation: int, now: float) -> None:
+    """Handle a heartbeat. :raises GroupError: the member is not of this generation, or has to join again."""
+    member = _known(group, member_id, instance_id, generation)
     member.heard_at = now
-    if not _has_to_join(group, member):
-        return 0
-    if member.revoke_until == NEVER:
-        group.expect(member, now)
-    return errors.REBALANCE_IN_PROGRESS
+    if _has_to_join(group, member):
+        if member.revoke_until == NEVER:
+            group.expect(member, now)
+        raise GroupError(errors.REBALANCE_IN_PROGRESS)
 
 
 def _has_to_join(group: ConsumerGroup, member: ConsumerMember) -> bool:
@@ -166,10 +156,6 @@ def _has_to_join(group: ConsumerGroup, member: ConsumerMember) -> bool:
     return member.state is ReconciliationState.UNRELEASED and any(group.roster.free(member, place) for place in missing)
 
 
-def leave_classic(group: ConsumerGroup, member_id: str, instance_id: str | None) -> int:
-    """Remove a member that leaves, and return the error code to answer. A static member may be named by its instance id alone."""
-    try:
-        group.remove(_known(group, member_id, instance_id, None))
-    except GroupError as refused:
-        return refused.kafka_code
-    return 0
+def leave_classic(group: ConsumerGroup, member_id: str, instance_id: str | None) -> None:
+    """Remove a member that leaves. A static member may be named by its instance id alone. :raises GroupError: it is unknown."""
+    group.remove(_known(group, member_id, instance_id, None))

@@ -29,12 +29,12 @@ from nebula.cluster.groups.assigned.member import (
     AssignedMember,
     AssignedRoster,
     MemberHeartbeat,
-    MembershipReply,
+    MembershipAnswer,
     check_names,
     leaves,
 )
 from nebula.cluster.groups.consumer import Goal, TopicIdPartition, by_topic
-from nebula.cluster.groups.group_error import GroupError
+from nebula.cluster.groups.group_error import GroupError, GroupReply, OnSaved
 from nebula.cluster.shares.records import UNKNOWN
 from nebula.model import Offset
 from nebula.wire import errors
@@ -280,7 +280,7 @@ class ShareGroup(AssignedGroup[ShareHeartbeat, ShareMember, TopicIdPartition]):
         """Those that will have one soon."""
         self._complete_at = -1
         """The version of the topics for which it has begun with all that members want, or is about to."""
-        self._waiting: list[tuple[ShareHeartbeat, MembershipReply[TopicIdPartition]]] = []
+        self._waiting: list[tuple[ShareHeartbeat, GroupReply[MembershipAnswer[TopicIdPartition]]]] = []
         """Members that join, and are told where to read when the group has begun there."""
 
     @property
@@ -322,7 +322,7 @@ class ShareGroup(AssignedGroup[ShareHeartbeat, ShareMember, TopicIdPartition]):
 
     # ── members ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
-    def heartbeat(self, ask: ShareHeartbeat, now: float, reply: MembershipReply[TopicIdPartition]) -> None:
+    def heartbeat(self, ask: ShareHeartbeat, now: float, reply: GroupReply[MembershipAnswer[TopicIdPartition]]) -> None:
         """Handle a heartbeat. Who wants to read topics that are new to the group waits until it has begun with them."""
         if not self._refusal and not leaves(ask):
             topics, version = ask.topics or frozenset(), self._host.topics_version()
@@ -389,7 +389,10 @@ class ShareGroup(AssignedGroup[ShareHeartbeat, ShareMember, TopicIdPartition]):
                 return
             waiting, self._waiting = self._waiting, []
             for ask, reply in waiting:
-                super(ShareGroup, self).heartbeat(ask, self._host.now(), reply)
+                try:
+                    super(ShareGroup, self).heartbeat(ask, self._host.now(), reply)
+                except GroupError as refused:
+                    reply(refused)
 
         self._host.begin_states(self, rows, done)
 
@@ -427,8 +430,8 @@ class ShareGroup(AssignedGroup[ShareHeartbeat, ShareMember, TopicIdPartition]):
         self._changed = True
         self._journal.note(RecordName(ShareRecordKind.BEGUN))
 
-    def save(self, then: Callable[[int], None]) -> None:
-        """Begin a new epoch if anything has changed. `then` is called with an error code, or with 0 when all of it is committed."""
+    def save(self, then: OnSaved) -> None:
+        """Begin a new epoch if anything has changed. `then` is called when all of it is committed."""
         self._go_on(self._host.now())
         self.when_saved(then)
 

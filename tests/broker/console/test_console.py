@@ -7,7 +7,6 @@ import json
 import time
 from collections import Counter
 from collections.abc import Callable
-from dataclasses import replace
 from functools import partial
 from typing import Any
 from unittest import mock
@@ -77,8 +76,10 @@ class ConsoleCase(SynchronousTestCase):
         searcher = PartitionSearcher(node.replicas, JobsAtOnce(), hide=False)
         readers = ConsoleUsers(node.broker.rights, node.broker.logins)
         self.console = Console(
-            node.broker, reporter, group_reports, searcher, readers, node.peer_calls, node, node.calls, node.broker.publisher,
-            lambda what, text: self.events.tell("console", what, cause=text), self.memory.past, Chaos(str),
+            reporter, group_reports, searcher, readers, node.peer_calls, node, node.calls, node.broker.publisher, cluster=node.cluster,
+            identity=node.broker.identity, settings=node.settings, rights=node.broker.rights, turns=node.broker.turns,
+            wall_ms=node.broker.wall_ms, hand_over=node.replicas.hand_over, past=self.memory.past, chaos=Chaos(str),
+            tell=lambda what, text: self.events.tell("console", what, cause=text),
         )  # fmt: skip
         if "login" not in self.settings:
             self.me = self.console.reader("", "127.0.0.1")
@@ -475,7 +476,8 @@ class ActionTests(ConsoleCase):
 
     def test_read_only(self) -> None:
         """Broken: a console that may only read deletes topics."""
-        self.node.broker.settings = replace(self.node.settings, console="read")
+        self.settings = {"console": "read"}
+        self.setUp()
         self.assertEqual(self.refused("topic-delete", topic="orders").status, 403)
 
 

@@ -17,7 +17,7 @@ from nebula.broker.console.search import Search, asked
 from nebula.broker.console.tables import near
 from nebula.broker.coordinators import lag
 from nebula.broker.coordinators.lag import PartitionLag
-from nebula.broker.process.turns import Pace
+from nebula.broker.process.turns import Pace, Turns
 from nebula.cluster.groups import Group, GroupSettings
 from nebula.cluster.groups.consumer import TopicIdPartition
 from nebula.cluster.groups.records import Committed
@@ -80,7 +80,7 @@ class GrowthTests(SynchronousTestCase):
             clock = Clock()
 
             async def found() -> list[int]:
-                lines = Search(ask, clock, asked({"limit": ["3"]}, size, 0)).lines()
+                lines = Search(ask, Turns(clock), asked({"limit": ["3"]}, size, 0)).lines()
                 return [line["record"]["partition"] async for line in lines if "record" in line]
 
             done = Deferred.fromCoroutine(found())

@@ -26,6 +26,7 @@ from nebula.records.record import build_batch, read_records
 from nebula.storage import NebulaLog
 from nebula.wire import errors
 from tests.broker.replicas.test_replica import failing
+from tests.cluster.outcomes import asked, code
 from tests.simulator.disk import SimulatedDisk
 from tests.simulator.host import HostInHand
 
@@ -100,7 +101,7 @@ class ShardTestCase(SynchronousTestCase):
     def join(self, shard: GroupShard, name: str, host: str = "/h", size: int = 1) -> list[JoinAnswer]:
         answers: list[JoinAnswer] = []
         ask = JoinRequest("", None, "c", host, 10_000, 60_000, "consumer", (("range", b"m" * size),), False)
-        shard.group(name).join(ask, self.time, answers.append)
+        asked(shard.group(name).join, ask, self.time, answers.append)
         self.node.run()
         return answers
 
@@ -136,7 +137,7 @@ class LoadingTests(ShardTestCase):
         (joined,) = answers
         shard.group("g" * 32_767).sync(joined.member_id, None, 1, (None, None), {}, self.time, codes.append)
         self.node.run()
-        self.assertEqual(codes[0].error, 0)
+        self.assertEqual(code(codes[0]), 0)
         self.assertEqual(self.state(self.loaded(self.fresh())), self.state(shard))
 
     def test_in_slices(self) -> None:
@@ -413,7 +414,7 @@ class ExpiryTests(ShardTestCase):
         self.commit(shard, "g", 1)
         self.later(WEEK_MS * 2)
         self.assertEqual(len(shard.group("g").offsets), 1)
-        shard.group("g").leave(joined.member_id, None, self.time)
+        self.assertNotIn(joined.member_id, shard.group("g").members, "its session has just ended")
         self.node.run()
         for groups in ({"g"}, set()):
             again = self.fresh()
@@ -504,7 +505,7 @@ class MemoryTests(ShardTestCase):
         self.patch(consumer_groups, "MOST", shard.nbytes)
         self.assertEqual(self.commit(shard, "g", 1, partition=2), [errors.INVALID_COMMIT_OFFSET_SIZE])
         self.assertEqual(self.commit(shard, "g", 2, partition=1), [0])
-        self.assertEqual(self.join(shard, "g")[0].error, errors.GROUP_MAX_SIZE_REACHED)
+        self.assertEqual(code(self.join(shard, "g")[0]), errors.GROUP_MAX_SIZE_REACHED)
 
     def test_one_address_does_not_take_all(self) -> None:
         """Broken: whoever joins hundreds of groups with half a megabyte each takes the node's memory, or keeps other members out."""
@@ -557,7 +558,7 @@ class BothProtocolsTests(ShardTestCase):
         answers: list[Any] = []
         shard.consumer_group("g").heartbeat(ask, self.time, answers.append)
         self.node.run()
-        self.assertEqual(answers[0].error, 0)
+        self.assertEqual(code(answers[0]), 0)
 
     def kinds(self) -> set[int]:
         """The kinds of all records about groups in the log, offsets apart."""

@@ -169,7 +169,9 @@ class PollTests(SynchronousTestCase):
         self.parts[1].serving = False
         wanted = {"replica_id": -1, "topics": [{"name": "t", "partitions": [{"partition_index": 1, "timestamp": -1}]}]}
         for version, code in ((4, errors.LEADER_NOT_AVAILABLE), (5, errors.OFFSET_NOT_AVAILABLE)):
-            (topic,) = self.node.ask("ListOffsets", version, {**wanted, "isolation_level": 0})["topics"]
+            (topic,) = self.successResultOf(self.node.ask("ListOffsets", version, {**wanted, "isolation_level": 0}))[
+                "topics"
+            ]
             self.assertEqual(topic["partitions"][0]["error_code"], code)
 
     def test_a_session_tells_changes(self) -> None:

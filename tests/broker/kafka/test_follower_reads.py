@@ -174,7 +174,9 @@ class FollowerTests(SynchronousTestCase):
         answer = self.node.ask("ListOffsets", 5, {
             "replica_id": -1, "isolation_level": 0, "topics": [{"name": "t", "partitions": [part]}],
         })  # fmt: skip
-        self.assertEqual(answer["topics"][0]["partitions"][0]["error_code"], errors.NOT_LEADER_OR_FOLLOWER)
+        self.assertEqual(
+            self.successResultOf(answer)["topics"][0]["partitions"][0]["error_code"], errors.NOT_LEADER_OR_FOLLOWER
+        )
 
     def test_learners(self) -> None:
         """If this failed, a consumer would be served by a replica that may lack most of the log."""

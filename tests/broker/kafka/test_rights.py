@@ -147,7 +147,7 @@ class StrangerTests(SynchronousTestCase):
         node = BrokerInHand()
         node.create("orders")
         asked = {"name": "orders", "partitions": []}
-        self.assertEqual(node.ask("ListOffsets", 1, {"topics": [asked]})["topics"], [asked])
+        self.assertEqual(self.successResultOf(node.ask("ListOffsets", 1, {"topics": [asked]}))["topics"], [asked])
 
 
 class PartTests(SynchronousTestCase):

@@ -12,6 +12,7 @@ from nebula.broker.kafka import rows as slices
 from nebula.broker.kafka.calls import CALLS
 from nebula.broker.kafka.refusals import CloseConnection
 from nebula.broker.kafka.rows import RowsAnswer
+from nebula.broker.process.turns import Turns
 from tests.simulator.broker import TurnClock
 
 
@@ -31,7 +32,7 @@ class SliceTests(SynchronousTestCase):
 
     def sliced(self, groups: list[str], call: RowsAnswer) -> Any:
         request = wire.Request(15, 0, 1, None, {"groups": groups})
-        return CALLS[15].rows.in_slices(self.clock, request, call)
+        return CALLS[15].rows.in_slices(Turns(self.clock), request, call)
 
     def test_short_ones_are_one_call(self) -> None:
         """Broken: every request pays for the long ones."""

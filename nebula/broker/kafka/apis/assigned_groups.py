@@ -158,9 +158,8 @@ class AssignedGroupApi:
             if ask.epoch == JOINS and self.cluster.topic(TOPIC) is None:
                 await self.topics.ensure(TOPIC)
             if body.get("from_start") and ask.epoch == JOINS:
-                await (
-                    self.cluster.wait_for_controller()
-                )  # another node may just have taken a config that says where to begin
+                # Another node may just have taken a config that says where to begin.
+                await self.cluster.wait_for_controller()
             ask.from_start = bool(body.get("from_start")) and not self.shares.has_start(name)
             shard = self.groups.shard(name)
             group = known_group(shard, name) if ask.epoch != JOINS else shard.share_group(name)
@@ -261,7 +260,7 @@ class AssignedGroupApi:
         self, answer: MembershipAnswer[StreamsTask], group: StreamsGroup, endpoint_epoch: int, caller: Caller
     ) -> bodies.StreamsGroupHeartbeatAnswer:
         body: bodies.StreamsGroupHeartbeatAnswer = {
-            "error_code": 0, "error_message": None, "member_id": answer.member_id or "",
+            "error_code": 0, "error_message": None, "member_id": answer.member_id,
             "member_epoch": answer.epoch, "status": [],
         }  # fmt: skip
         member = group.members.get(body["member_id"])

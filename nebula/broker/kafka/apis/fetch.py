@@ -5,9 +5,9 @@ from __future__ import annotations
 import random
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
-from twisted.internet.defer import Deferred, DeferredList
+from twisted.internet.defer import Deferred
 
 from nebula.broker.control.view import ClusterView
 from nebula.broker.kafka.connection import Caller
@@ -16,6 +16,7 @@ from nebula.broker.kafka.partition_servers import NOBODY, FollowerReads, Partiti
 from nebula.broker.kafka.quotas import ClientQuotas
 from nebula.broker.kafka.refusals import CallRefused, code_of, known_code
 from nebula.broker.kafka.rights import Authorizer
+from nebula.broker.kafka.rows import all_done
 from nebula.broker.process.turns import Turns
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas
@@ -25,14 +26,6 @@ from nebula.model import Buffer, Offset, Term
 from nebula.records.batch import read_header
 from nebula.storage import DamagedLog
 from nebula.wire import bodies, errors
-
-if TYPE_CHECKING:
-    from nebula.wire.bodies.core import (
-        FetchRequest,
-        FetchRequestForgottenTopicsData,
-        FetchRequestPartitions,
-        FetchRequestTopics,
-    )
 
 MAX_ANSWER = 52_428_800
 """fetch.max.bytes of Kafka's own consumers: one answer never holds more than this (and one first batch)."""
@@ -95,14 +88,12 @@ class FetchAttempts:
         return self._attempt()
 
     def _checked(self, answer: bodies.FetchAnswer) -> bodies.FetchAnswer | Deferred[bodies.FetchAnswer]:
+        return Deferred.fromCoroutine(self._confirmed(answer)) if self._bad_news else self._remember(answer)
+
+    async def _confirmed(self, answer: bodies.FetchAnswer) -> bodies.FetchAnswer:
         """The answer, once no leader that was replaced tells bad news."""
-        if not self._bad_news:
-            return self._remember(answer)
-        waits = [
-            confirm_leadership(replica, row, lambda row: row.pop("diverging_epoch", None))
-            for replica, row in self._bad_news
-        ]
-        return DeferredList(waits).addCallback(lambda _done: self._remember(answer))
+        await all_done(confirm_leadership(replica, row) for replica, row in self._bad_news)
+        return self._remember(answer)
 
     def _remember(self, answer: bodies.FetchAnswer) -> bodies.FetchAnswer:
         """The answer is given: what it tells need not be told again in this session."""
@@ -125,12 +116,8 @@ class FetchAttempts:
         """(key in the session, name, id, partitions) of all that is asked for."""
         if self._session is None:
             for wanted in self._body["topics"]:
-                yield (
-                    "",
-                    wanted.get("topic", ""),
-                    wanted.get("topic_id", b""),
-                    map(FetchedPartition, wanted["partitions"]),
-                )
+                parts = map(FetchedPartition, wanted["partitions"])
+                yield "", wanted.get("topic", ""), wanted.get("topic_id", b""), parts
         else:
             for key, topic in self._session.topics.items():
                 yield key, topic.name, topic.topic_id, topic.partitions.values()
@@ -331,7 +318,7 @@ class FetchApi:
     def fetch(
         self, body: bodies.FetchRequest, version: int, caller: Caller
     ) -> bodies.FetchAnswer | Deferred[bodies.FetchAnswer]:
-        """Fetch; `Sessions` says what a session is."""
+        """Fetch; `Sessions` says what a session is. It is no coroutine: that would add an eighth to the CPU of a small fetch."""
         replica = body["replica_state"]["replica_id"] if "replica_state" in body else body.get("replica_id", -1)
         if replica >= 0:  # CVE-2018-1288: replicas do not speak on the client port
             return {"error_code": errors.INVALID_REQUEST, "responses": [], "session_id": 0}
@@ -400,7 +387,7 @@ class FetchedPartition:
 
     __slots__ = ("asked", "quiet", "sent")
 
-    def __init__(self, asked: FetchRequestPartitions, sent: tuple[Offset, Offset] | None = None) -> None:
+    def __init__(self, asked: bodies.FetchRequestPartitions, sent: tuple[Offset, Offset] | None = None) -> None:
         self.asked = asked
         """As the request has it."""
         self.sent = sent
@@ -437,7 +424,7 @@ class Session:
         self.begun = self.used = now
 
     def update(
-        self, topics: Iterable[FetchRequestTopics], forgotten: Iterable[FetchRequestForgottenTopicsData]
+        self, topics: Iterable[bodies.FetchRequestTopics], forgotten: Iterable[bodies.FetchRequestForgottenTopicsData]
     ) -> None:
         """Add and change, then forget. What is not known is forgotten already (franz-go sends zero ids, gotcha 19)."""
         for asked in topics:
@@ -494,7 +481,7 @@ class Sessions:
     def __len__(self) -> int:
         return len(self._sessions)
 
-    def of(self, body: FetchRequest, version: int, owner: str = "") -> tuple[Session | None, bool]:
+    def of(self, body: bodies.FetchRequest, version: int, owner: str = "") -> tuple[Session | None, bool]:
         """The session of a request, and whether the answer tells only what changed. `owner`: the principal that asks.
 
         :raises SessionError: no such session, another epoch, or ids where the session has names.
@@ -520,7 +507,7 @@ class Sessions:
             )
         return self._go_on(session, body), True
 
-    def _begin(self, body: FetchRequest, version: int, owner: str) -> Session | None:
+    def _begin(self, body: bodies.FetchRequest, version: int, owner: str) -> Session | None:
         now = self._clock()
         wanted = sum(len(topic["partitions"]) for topic in body["topics"])
         if not self._room(wanted, now):
@@ -549,7 +536,7 @@ class Sessions:
         self.evicted += 1
         return len(self._sessions) < self._slots and self.size + wanted <= self._partitions
 
-    def _go_on(self, session: Session, body: FetchRequest) -> Session | None:
+    def _go_on(self, session: Session, body: bodies.FetchRequest) -> Session | None:
         before = session.size
         session.update(body["topics"], body.get("forgotten_topics_data") or ())
         self.size += session.size - before

@@ -2,19 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from dataclasses import dataclass
+from functools import partial
 from typing import Any
 
 from twisted.internet.defer import Deferred
 
-from nebula.broker.coordinators.consumer_groups import AnyGroup, Coordinators, GroupShard
+from nebula.broker.coordinators.consumer_groups import AnyGroup, Coordinators, replied
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.refusals import code_of
 from nebula.broker.kafka.rights import NOT_ASKED, Authorizer
 from nebula.broker.kafka.rows import Rows
 from nebula.cluster.access.acls import Resource
-from nebula.cluster.groups import Group, GroupError, JoinAnswer, JoinRequest, SyncAnswer
+from nebula.cluster.groups import Group, GroupError, JoinAnswer, JoinRequest
 from nebula.cluster.groups.consumer import ConsumerGroup
 from nebula.cluster.groups.migration import beat_classic, join_classic, leave_classic, sync_classic
 from nebula.wire import bodies, errors
@@ -29,9 +29,7 @@ class GroupApi:
 
     DELETED = Rows("groups_names", "results", "group_id", in_slices=100)
 
-    def join_group(
-        self, body: bodies.JoinGroupRequest, version: int, caller: Caller
-    ) -> bodies.JoinGroupAnswer | Deferred[bodies.JoinGroupAnswer]:
+    async def join_group(self, body: bodies.JoinGroupRequest, version: int, caller: Caller) -> bodies.JoinGroupAnswer:
         """JoinGroup; answered when the rebalance is over."""
         session = body["session_timeout_ms"]
         ask = JoinRequest(
@@ -40,85 +38,80 @@ class GroupApi:
             tuple((row["name"], bytes(row["metadata"])) for row in body["protocols"]), version >= 4,
             body.get("reason") or "", version >= 9, caller.connection,
         )  # fmt: skip
-        done: Deferred[bodies.JoinGroupAnswer] = Deferred()
-
-        def reply(joined: JoinAnswer) -> None:
-            done.callback(_joined(joined, version))
-
         try:
-            shard = self.groups.shard(body["group_id"])
-            found = shard.groups.get(body["group_id"])
-            if isinstance(found, ConsumerGroup) and found.live:
-                _check_session(shard, session)
-                join_classic(found, ask, self.groups.new_id(), self.groups.now(), reply)
-                return done
-            group = shard.group(body["group_id"])
+            joined = await self._join(body["group_id"], ask)
         except GroupError as refused:
-            return _joined(JoinAnswer(code_of(refused), ask.member_id), version)
-        group.join(ask, self.groups.now(), reply)
+            return {
+                "error_code": code_of(refused), "generation_id": -1, "protocol_type": None, "protocol_name": None, "leader": "",
+                "skip_assignment": False, "member_id": refused.member_id or ask.member_id, "members": [],
+            }  # fmt: skip
+        return {
+            "error_code": 0, "generation_id": joined.generation, "protocol_type": joined.protocol_type, "protocol_name": joined.protocol,
+            "leader": joined.leader, "skip_assignment": joined.skip_assignment, "member_id": joined.member_id,
+            "members": [{"member_id": m, "group_instance_id": i, "metadata": data} for m, i, data in joined.members],
+        }  # fmt: skip
+
+    def _join(self, name: str, ask: JoinRequest) -> Deferred[JoinAnswer]:
+        shard, now = self.groups.shard(name), self.groups.now()
+        found = shard.groups.get(name)
+        if isinstance(found, ConsumerGroup) and found.live:
+            shard.settings.check_session(ask.session_ms)
+            return replied(partial(join_classic, found, ask, self.groups.new_id(), now))
+        group = shard.group(name)
+        joined = replied(partial(group.join, ask, now))
         shard.tidy(group)
-        return done
+        return joined
 
-    def sync_group(
-        self, body: bodies.SyncGroupRequest, version: int, caller: Caller
-    ) -> bodies.SyncGroupAnswer | Deferred[bodies.SyncGroupAnswer]:
+    async def sync_group(self, body: bodies.SyncGroupRequest, version: int, caller: Caller) -> bodies.SyncGroupAnswer:
         """SyncGroup; answered when the leader's assignment is committed."""
-        done: Deferred[bodies.SyncGroupAnswer] = Deferred()
-
-        def reply(synced: SyncAnswer) -> None:
-            done.callback(_synced(synced))
-
+        member, now = (body["member_id"], body.get("group_instance_id"), body["generation_id"]), self.groups.now()
         protocol = (body.get("protocol_type"), body.get("protocol_name"))
         try:
-            group = self.groups.shard(body["group_id"]).groups.get(body["group_id"])
+            self.groups.shard(body["group_id"])  # another node's group is refused as that first
             if version >= 5 and None in protocol:
                 raise GroupError(errors.INCONSISTENT_GROUP_PROTOCOL)
-            if group is None:
-                raise GroupError(errors.UNKNOWN_MEMBER_ID)
+            group = self._known(body["group_id"])
+            if isinstance(group, ConsumerGroup):
+                synced = await replied(partial(sync_classic, group, *member, now))
+            else:
+                assignments = {row["member_id"]: bytes(row["assignment"]) for row in body["assignments"]}
+                synced = await replied(partial(group.sync, *member, protocol, assignments, now))
         except GroupError as refused:
-            return _synced(SyncAnswer(code_of(refused)))
-        if isinstance(group, ConsumerGroup):
-            now = self.groups.now()
-            sync_classic(group, body["member_id"], body.get("group_instance_id"), body["generation_id"], now, reply)
-            return done
-        if not isinstance(group, Group):
-            return _synced(SyncAnswer(errors.UNKNOWN_MEMBER_ID))
-        assignments = {row["member_id"]: bytes(row["assignment"]) for row in body["assignments"]}
-        group.sync(
-            body["member_id"], body.get("group_instance_id"), body["generation_id"], protocol, assignments,
-            self.groups.now(), reply,
-        )  # fmt: skip
-        return done
+            return {"error_code": code_of(refused), "protocol_type": None, "protocol_name": None, "assignment": b""}
+        return {
+            "error_code": 0,
+            "protocol_type": synced.protocol_type,
+            "protocol_name": synced.protocol,
+            "assignment": synced.assignment,
+        }
 
     def heartbeat(self, body: bodies.HeartbeatRequest, version: int, caller: Caller) -> bodies.HeartbeatAnswer:
-
-        def beat(group: Group | ConsumerGroup) -> int:
-            now = self.groups.now()
-            if isinstance(group, ConsumerGroup):
-                return beat_classic(group, body["member_id"], body.get("group_instance_id"), body["generation_id"], now)
-            member = group.members.get(body["member_id"])
-            if member is not None:
-                member.line = caller.connection
-            return group.heartbeat(body["member_id"], body.get("group_instance_id"), body["generation_id"], now)
-
-        code = self._known(body["group_id"], beat)
-        # As Kafka does: the session begins anew once the group is loaded, and aiokafka gives up for good when told of the loading.
-        return {"error_code": 0 if code == errors.COORDINATOR_LOAD_IN_PROGRESS else code}
-
-    def _known(self, name: str, call: Callable[[Group | ConsumerGroup], int]) -> int:
-        """The error code of a call into a group that must exist already, and may have members of the classic protocol."""
+        beat = body["member_id"], body.get("group_instance_id"), body["generation_id"], self.groups.now()
         try:
-            shard = self.groups.shard(name)
+            group = self._known(body["group_id"])
+            if isinstance(group, ConsumerGroup):
+                beat_classic(group, *beat)
+            else:
+                if member := group.members.get(body["member_id"]):
+                    member.line = caller.connection
+                group.heartbeat(*beat)
         except GroupError as refused:
-            return code_of(refused)
-        group = shard.groups.get(name)
-        return call(group) if isinstance(group, Group | ConsumerGroup) else errors.UNKNOWN_MEMBER_ID
+            # As Kafka does: the session begins anew once the group is loaded, and aiokafka gives up for good when told of the loading.
+            if refused.kafka_code != errors.COORDINATOR_LOAD_IN_PROGRESS:
+                return {"error_code": code_of(refused)}
+        return {"error_code": 0}
+
+    def _known(self, name: str) -> Group | ConsumerGroup:
+        """A group that may have members of the classic protocol. :raises GroupError: there is none here."""
+        group = self.groups.shard(name).groups.get(name)
+        if not isinstance(group, Group | ConsumerGroup):
+            raise GroupError(errors.UNKNOWN_MEMBER_ID)
+        return group
 
     def leave_group(self, body: bodies.LeaveGroupRequest, version: int, caller: Caller) -> bodies.LeaveGroupAnswer:
         """LeaveGroup; from version 3 for several members at once."""
         if version < 3:
-            code = self._leave(body["group_id"], {"member_id": body["member_id"]})
-            return {"error_code": code}
+            return {"error_code": self._leave(body["group_id"], {"member_id": body["member_id"]})}
         try:
             self.groups.shard(body["group_id"])
         except GroupError as refused:
@@ -131,13 +124,16 @@ class GroupApi:
         return {"error_code": 0, "members": rows}
 
     def _leave(self, name: str, row: bodies.LeaveGroupRequestMembers) -> int:
-        def gone(group: Group | ConsumerGroup) -> int:
+        """The error code of one member's row."""
+        try:
+            group = self._known(name)
             if isinstance(group, ConsumerGroup):
-                return leave_classic(group, row["member_id"], row.get("group_instance_id"))
-            now = self.groups.now()
-            return group.leave(row["member_id"], row.get("group_instance_id"), now, row.get("reason") or "")
-
-        return self._known(name, gone)
+                leave_classic(group, row["member_id"], row.get("group_instance_id"))
+            else:
+                group.leave(row["member_id"], row.get("group_instance_id"), self.groups.now(), row.get("reason") or "")
+        except GroupError as refused:
+            return code_of(refused)
+        return 0
 
     def describe_groups(
         self, body: bodies.DescribeGroupsRequest, version: int, caller: Caller
@@ -205,29 +201,6 @@ class GroupApi:
             await shard.delete(shard.groups[name])
 
         return await self.DELETED.each(body, delete)
-
-
-def _check_session(shard: GroupShard, session_ms: int) -> None:
-    if not shard.settings.session_min_ms <= session_ms <= shard.settings.session_max_ms:
-        raise GroupError(errors.INVALID_SESSION_TIMEOUT)
-
-
-def _joined(joined: JoinAnswer, version: int) -> bodies.JoinGroupAnswer:
-    members: list[bodies.JoinGroupAnswerMembers] = [
-        {"member_id": m, "group_instance_id": i, "metadata": data} for m, i, data in joined.members
-    ]
-    return {
-        "error_code": joined.error, "generation_id": joined.generation,
-        "protocol_type": joined.protocol_type, "protocol_name": joined.protocol, "leader": joined.leader,
-        "skip_assignment": joined.skip_assignment, "member_id": joined.member_id, "members": members,
-    }  # fmt: skip
-
-
-def _synced(synced: SyncAnswer) -> bodies.SyncGroupAnswer:
-    return {
-        "error_code": synced.error, "protocol_type": synced.protocol_type,
-        "protocol_name": synced.protocol, "assignment": synced.assignment,
-    }  # fmt: skip
 
 
 def _kind(group: AnyGroup) -> str:

@@ -11,7 +11,6 @@ from collections import Counter
 from dataclasses import dataclass
 from typing import Any
 
-from twisted.internet.defer import Deferred, DeferredList
 from twisted.internet.defer import TimeoutError as Overdue
 
 from nebula.broker.control.view import ClusterView
@@ -19,7 +18,7 @@ from nebula.broker.kafka.apis.fetch import READ_COMMITTED
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.partition_servers import PartitionServers, confirm_leadership, epoch_end
 from nebula.broker.kafka.refusals import CallRefused, code_of, known_code
-from nebula.broker.kafka.rows import Rows, parts
+from nebula.broker.kafka.rows import Rows, all_done, parts
 from nebula.broker.process.clock import Clock, within
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas
@@ -54,15 +53,15 @@ class LogApi:
 
     TRIMMED = Rows("topics", "topics", "name", refuse=parts(low_watermark=-1))
 
-    def list_offsets(
+    async def list_offsets(
         self, body: bodies.ListOffsetsRequest, version: int, caller: Caller
-    ) -> bodies.ListOffsetsAnswer | Deferred[bodies.ListOffsetsAnswer]:
+    ) -> bodies.ListOffsetsAnswer:
         """ListOffsets: -1 latest (the high watermark), -2 earliest, -3 largest timestamp, else the first record with ts >= t.
 
         For whoever reads only what transactions have committed, the partition ends at the last stable offset.
         A partition asked for twice is refused, as by Kafka.
         """
-        waits: list[Deferred[None]] = []
+        waits = []
         topics: list[bodies.ListOffsetsAnswerTopics] = []
         for wanted in body["topics"]:
             topic = self.cluster.topic(wanted["name"])
@@ -76,44 +75,39 @@ class LogApi:
                 rows.append(row)
                 if places[part["partition_index"]] > 1:
                     row["error_code"] = errors.INVALID_REQUEST
-                    continue
-                if part["timestamp"] < 0 and version < FROM_VERSION.get(part["timestamp"], NO_VERSION):
+                elif part["timestamp"] < 0 and version < FROM_VERSION.get(part["timestamp"], NO_VERSION):
                     row["error_code"] = errors.UNSUPPORTED_VERSION
-                    continue
-                wait = self._list_one(topic, part, row, body.get("isolation_level", 0) == READ_COMMITTED)
-                row["error_code"] = known_code("ListOffsets", version, row["error_code"])
-                if wait is not None:
-                    waits.append(wait)
+                else:
+                    waits.append(
+                        self._list_one(topic, part, row, body.get("isolation_level", 0) == READ_COMMITTED, version)
+                    )
             topics.append({"name": wanted["name"], "partitions": rows})
-        answer: bodies.ListOffsetsAnswer = {"topics": topics}
-        return DeferredList(waits).addCallback(lambda _done: answer) if waits else answer
+        await all_done(waits)
+        return {"topics": topics}
 
-    def _list_one(
-        self, topic: Topic | None, part: bodies.ListOffsetsRequestPartitions, row: bodies.ListOffsetsAnswerPartitions,
+    async def _list_one(
+        self,
+        topic: Topic | None,
+        part: bodies.ListOffsetsRequestPartitions,
+        row: bodies.ListOffsetsAnswerPartitions,
         committed: bool,
-    ) -> Deferred[None] | None:  # fmt: skip
+        version: int,
+    ) -> None:
         try:
             replica = self.partitions.leader(topic, part["partition_index"], part.get("current_leader_epoch", -1))
-        except CallRefused as refused:
-            row["error_code"] = refused.kafka_code
-            return None
-        if not replica.serving:
-            row["error_code"] = errors.OFFSET_NOT_AVAILABLE  # gotcha 17: never let a client see offsets go backwards
-            return None
+            if not replica.serving:  # gotcha 17: never let a client see offsets go backwards
+                raise CallRefused(errors.OFFSET_NOT_AVAILABLE)
+            await replica.confirmed()
+            _tell_offset(replica, part["timestamp"], row, committed)
+        except (CallRefused, NotLeading) as refused:
+            row["error_code"] = code_of(refused)
+        row["error_code"] = known_code("ListOffsets", version, row["error_code"])
 
-        def lost(failure: Any) -> None:
-            failure.trap(NotLeading)
-            row["error_code"] = code_of(failure.value)
-
-        return replica.confirmed().addCallbacks(
-            lambda _none: _tell_offset(replica, part["timestamp"], row, committed), lost
-        )
-
-    def offset_for_leader_epoch(
+    async def offset_for_leader_epoch(
         self, body: bodies.OffsetForLeaderEpochRequest, version: int, caller: Caller
-    ) -> bodies.OffsetForLeaderEpochAnswer | Deferred[bodies.OffsetForLeaderEpochAnswer]:
+    ) -> bodies.OffsetForLeaderEpochAnswer:
         """OffsetForLeaderEpoch: where the records of an epoch end here (KIP-101, KIP-320)."""
-        waits: list[Deferred[None]] = []
+        waits = []
         topics: list[bodies.OffsetForLeaderEpochAnswerTopics] = []
         for wanted in body["topics"]:
             topic = self.cluster.topic(wanted["topic"])
@@ -133,8 +127,8 @@ class LogApi:
                 else:  # consumers take it for lost records
                     waits.append(confirm_leadership(replica, row))
             topics.append({"topic": wanted["topic"], "partitions": rows})
-        answer: bodies.OffsetForLeaderEpochAnswer = {"topics": topics}
-        return DeferredList(waits).addCallback(lambda _done: answer) if waits else answer
+        await all_done(waits)
+        return {"topics": topics}
 
     async def delete_records(self, body: bodies.DeleteRecordsRequest, version: int, caller: Caller) -> Any:
         """DeleteRecords (KIP-107): what lies before an offset goes. Answered when a majority's logs durably begin there."""
@@ -190,12 +184,8 @@ class LogApi:
         replica = self.replicas.by_name.get(TopicPartition(name, index))
         if replica is None:
             elsewhere = errors.NOT_LEADER_OR_FOLLOWER
-            return {
-                **row,
-                "error_code": elsewhere
-                if 0 <= index < len(topic.partitions)
-                else self.partitions.unknown(meanwhile=elsewhere),
-            }
+            exists = 0 <= index < len(topic.partitions)
+            return {**row, "error_code": elsewhere if exists else self.partitions.unknown(meanwhile=elsewhere)}
         state = replica.producers.state
         ends, began = state.transactions.last_ends, state.transactions.open
         row["active_producers"] = [

@@ -13,13 +13,12 @@ from __future__ import annotations
 
 import math
 from collections import OrderedDict
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from twisted.internet.defer import Deferred
-from twisted.python.failure import Failure
 
 from nebula import wire
 from nebula.broker.control.view import ClusterView
@@ -31,7 +30,7 @@ from nebula.broker.kafka.quotas import ClientQuotas
 from nebula.broker.kafka.refusals import CallRefused, CloseConnection, PublishOverdue, code_of, known_code
 from nebula.broker.kafka.schema_topic import SchemaTopic
 from nebula.broker.process.clock import Clock, Timer
-from nebula.broker.process.reactor import at_turn_end
+from nebula.broker.process.turns import Once, at_turn_end
 from nebula.broker.replicas.appends import CommitCallback
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas
@@ -179,7 +178,10 @@ class ProduceApi:
     def produce(
         self, body: bodies.ProduceRequest, version: int, caller: Caller
     ) -> bodies.ProduceAnswer | Deferred[bodies.ProduceAnswer] | None:
-        """acks=1 waits like acks=all (acknowledgement rule 2); acks=0 is not answered, and closed on when refused."""
+        """acks=1 waits like acks=all (acknowledgement rule 2); acks=0 is not answered, and closed on when refused.
+
+        It is no coroutine: its one step is to wait for the last commit, and a coroutine would add a tenth to the CPU of a small publish.
+        """
         responses: list[bodies.ProduceAnswerResponses] = []
         call = _Produce({"responses": responses, "throttle_time_ms": 0}, body, caller, version)
         refused = caller.connection.refused
@@ -204,9 +206,8 @@ class ProduceApi:
                     call.left = waiting
                     _refuse(row, error, version)
                     refused.note(call.place, header_of(part["records"]), row["error_code"])
-                part["records"] = (
-                    None  # the request is kept until it is answered; what is written need not be in memory
-                )
+                # The request is kept until it is answered; what is written need not be in memory.
+                part["records"] = None
         if body["acks"] == 0:
             _close_if_refused(responses)
             return None
@@ -225,9 +226,7 @@ class ProduceApi:
 
         :raises NebulaError: it is refused, and was not appended.
         """
-        if (
-            topic.name if topic is not None else name
-        ) in INTERNAL:  # whoever writes there commits other people's offsets
+        if (topic.name if topic is not None else name) in INTERNAL:  # it would commit other people's offsets
             raise CallRefused(errors.INVALID_TOPIC_EXCEPTION, "the topic is the cluster's own")
         try:
             replica = self.partitions.leader(topic, part["index"])
@@ -451,20 +450,19 @@ class TransactionalBatches:
             self._waiting[key] = [(append, refuse)]
             asker = ProducerEpoch(header.producer_id, header.producer_epoch)
             asked = self._coordinators.admit(replica, place, name, asker, add=version >= ADDS_SINCE)
-            Deferred.fromCoroutine(asked).addCallbacks(
-                lambda _none: self._admitted(key), lambda failure: self._refused(key, version, failure)
-            )
+            Deferred.fromCoroutine(self._let_in(key, asked, version))
 
-    def _admitted(self, key: tuple[GroupID, int]) -> None:
-        for append, refuse in self._waiting.pop(key):
-            _try(append, refuse)
-
-    def _refused(self, key: tuple[GroupID, int], version: int, failure: Failure) -> None:
-        waiting, error = self._waiting.pop(key), failure.value
-        if isinstance(error, TransactionRefused):
-            error = TransactionRefused(_told(error.kafka_code, version), str(error))
-        for _append, refuse in waiting:
-            refuse(error)
+    async def _let_in(self, key: tuple[GroupID, int], asked: Awaitable[None], version: int) -> None:
+        try:
+            await asked
+        except Exception as error:  # each batch is answered, whatever it is
+            if isinstance(error, TransactionRefused):
+                error = TransactionRefused(_told(error.kafka_code, version), str(error))
+            for _append, refuse in self._waiting.pop(key):
+                refuse(error)
+        else:
+            for append, refuse in self._waiting.pop(key):
+                _try(append, refuse)
 
 
 def _try(append: AppendBatch, refuse: RefuseBatch) -> None:
@@ -529,7 +527,8 @@ class PublishQueue:
         self._commit = replica.commit
         self._moved = backlog.reactor.seconds()
         """When the commit was last seen to have moved."""
-        self._due = False
+        self._wake = Once(partial(at_turn_end, backlog.reactor), self._go_on)
+        """Something was committed, or the leader changed. It is looked at outside of the drain."""
         self._over = False
         replica.watch(self._wake)
 
@@ -570,15 +569,8 @@ class PublishQueue:
         """The room that a commit makes is for those in line, not for what comes in the meantime."""
         self._replica.appends.reserve(bool(self._row))
 
-    def _wake(self) -> None:
-        """Something was committed, or the leader changed. Looked at once a turn, outside of the drain."""
-        if not self._due:
-            self._due = True
-            at_turn_end(self._backlog.reactor, self._go_on)
-
     def _go_on(self) -> None:
         """Append as many as there is room for; refuse all where this node leads no more."""
-        self._due = False
         replica = self._replica
         while self._row and not (replica.leads and replica.appends.full):
             held = next(iter(self._row))

@@ -10,7 +10,7 @@ from typing import Any
 from nebula.broker.control.creation import TopicCreation
 from nebula.broker.control.links import Links
 from nebula.broker.control.view import ClusterView
-from nebula.broker.coordinators.consumer_groups import Coordinators, GroupShard
+from nebula.broker.coordinators.consumer_groups import Coordinators, GroupShard, replied
 from nebula.broker.coordinators.led_share_partitions import LedSharePartitions
 from nebula.broker.kafka.apis.assigned_groups import known_group
 from nebula.broker.kafka.connection import Caller
@@ -139,7 +139,7 @@ class ShareOffsetApi:
         outcomes, saved = await shard.states.begin(group, new), 0
         group.set_begun([row for row, code in zip(new, outcomes, strict=True) if not code])
         try:
-            await shard.saved(group)
+            await replied(group.save)
         except GroupError as refused:
             saved = code_of(refused)
         shard.tidy(group)
@@ -173,7 +173,7 @@ class ShareOffsetApi:
             group = known_group(shard, name)
             _empty(group)
             rows = [await self._forgotten(shard, group, asked["topic_name"]) for asked in body["topics"]]
-            await shard.saved(group)
+            await replied(group.save)
         except GroupError as refused:
             return {"error_code": code_of(refused), "error_message": str(refused), "responses": []}
         return {"error_code": 0, "error_message": None, "responses": rows}

@@ -20,13 +20,12 @@ from nebula.cluster.groups.assigned.member import (
     AssignedRoster,
     ConsumedTopic,
     MembershipAnswer,
-    MembershipReply,
     ReconciliationState,
     check_names,
     hash_topics,
     leaves,
 )
-from nebula.cluster.groups.group_error import GroupError
+from nebula.cluster.groups.group_error import GroupError, GroupReply, OnSaved
 from nebula.cluster.groups.offsets import OffsetsOwner
 from nebula.wire import errors
 from nebula.wire.log_records import LogRecords
@@ -160,30 +159,23 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyPlace]):
 
     # ── heartbeats ──────────────────────────────────────────────────────────────────────────────────────────────────
 
-    def heartbeat(self, ask: Ask, now: float, reply: MembershipReply[AnyPlace]) -> None:
-        """Handle a heartbeat. `reply` gets the answer when all that it tells is committed."""
-        try:
-            if self._refusal:
-                raise GroupError(self._refusal)
-            self._check(ask)
-            answer = self._leave(ask, now) if leaves(ask) else self.beat(ask, now)
-        except GroupError as refused:
-            reply(MembershipAnswer(refused.kafka_code, str(refused), ask.member_id))
-            return
+    def heartbeat(self, ask: Ask, now: float, reply: GroupReply[MembershipAnswer[AnyPlace]]) -> None:
+        """Handle a heartbeat. `reply` gets the answer when all that it tells is committed. :raises GroupError: it is refused."""
+        if self._refusal:
+            raise GroupError(self._refusal)
+        self._check(ask)
+        answer = self._leave(ask, now) if leaves(ask) else self.beat(ask, now)
         member = self.roster.get(ask.member_id)
 
-        def stored(code: int) -> None:
-            if code:
-                reply(MembershipAnswer(code, "", ask.member_id))
-                return
-            if member is not None and answer.assigned == tuple(sorted(member.assigned)):
+        def stored(failed: GroupError | None) -> None:
+            if failed is None and member is not None and answer.assigned == tuple(sorted(member.assigned)):
                 member.told = True
-            reply(answer)
+            reply(failed or answer)
 
         self._journal.write(stored)
 
-    def when_saved(self, then: Callable[[int], None]) -> None:
-        """Call `then` with an error code, or with 0 when all that the group did until now is committed."""
+    def when_saved(self, then: OnSaved) -> None:
+        """Call `then` when all that the group did until now is committed."""
         self._journal.write(then)
 
     def beat(self, ask: Ask, now: float) -> MembershipAnswer[AnyPlace]:
@@ -209,7 +201,7 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyPlace]):
             elif member.revoking.keys() - revoked:
                 self.expect(member, now)
         assigned = tuple(sorted(member.assigned)) if ask.full or not member.told else None
-        return MembershipAnswer(0, "", member.member_id, member.epoch, assigned)
+        return MembershipAnswer(member.member_id, member.epoch, assigned)
 
     def expect(self, member: AnyMember, now: float) -> None:
         """Others wait for what the member has to give up. It has its rebalance timeout for that."""
@@ -300,7 +292,7 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyPlace]):
         else:
             self.remove(member)
         self._go_on(now)
-        return MembershipAnswer(0, "", ask.member_id, ask.epoch)
+        return MembershipAnswer(ask.member_id, ask.epoch)
 
     def remove(self, member: AnyMember) -> None:
         """Remove a member. Others get its places with the next assignment."""
@@ -382,7 +374,7 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyPlace]):
                 self._wake(ends)
         if self._goes_on_as_it_is():
             self._go_on(now)
-            self._journal.write(lambda _code: None)
+            self._journal.write(lambda _failed: None)
 
     def _goes_on_as_it_is(self) -> bool:
         """False if another group has just taken the place of this one."""
@@ -456,8 +448,6 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyPlace]):
 
 JournalRow = tuple[bytes, bytes | None]
 """Key and value; None deletes the key."""
-OnStored = Callable[[int], None]
-"""Called with an error code, or 0: it is committed."""
 
 
 class Journal:
@@ -467,12 +457,12 @@ class Journal:
     """
 
     def __init__(
-        self, encode: Callable[[RecordName], JournalRow], save: Callable[[Sequence[JournalRow], OnStored], None]
+        self, encode: Callable[[RecordName], JournalRow], save: Callable[[Sequence[JournalRow], OnSaved], None]
     ) -> None:
         self._encode = encode
         self._save = save
         self._changed: dict[RecordName, None] = {}
-        self._flights: dict[int, list[OnStored]] = {}
+        self._flights: dict[int, list[OnSaved]] = {}
         """Who waits for each batch that was written and is not committed yet, in their order."""
         self._sent: dict[int, list[RecordName]] = {}
         """What is in each of these batches."""
@@ -487,7 +477,7 @@ class Journal:
         """These records are out of date."""
         self._changed.update(dict.fromkeys(names))
 
-    def write(self, then: OnStored) -> None:
+    def write(self, then: OnSaved) -> None:
         """Write what has changed as one batch. `then` is called when this and all that was written before is committed.
 
         If it could not be written, it is written with the next batch.
@@ -497,20 +487,20 @@ class Journal:
         elif self._flights:
             self._flights[next(reversed(self._flights))].append(then)
         else:
-            then(0)
+            then(None)
 
-    def _write(self, then: OnStored) -> None:
+    def _write(self, then: OnSaved) -> None:
         names, self._changed = list(self._changed), {}
         self._serial += 1
         serial = self._serial
         self._flights[serial], self._sent[serial] = [then], names
 
-        def stored(code: int) -> None:
+        def stored(failed: GroupError | None) -> None:
             del self._sent[serial]
-            if code:
+            if failed is not None:
                 self._again(names)
             for reply in self._flights.pop(serial):
-                reply(code)
+                reply(failed)
 
         self._save([self._encode(name) for name in names], stored)
 
@@ -577,13 +567,8 @@ class AssignedGroupHost(Protocol):
     def assign(self, task: AssignmentTask[AnyPlace], then: Callable[[dict[str, frozenset[AnyPlace]]], None]) -> None:
         """Call `then` with `task.run()`, now or later."""
 
-    def save(
-        self,
-        group: AssignedGroup[Any, Any, Any],
-        rows: Sequence[tuple[bytes, bytes | None]],
-        then: Callable[[int], None],
-    ) -> None:
-        """Commit records as one batch, then call `then` with an error code, or 0 if they are committed."""
+    def save(self, group: AssignedGroup[Any, Any, Any], rows: Sequence[JournalRow], then: OnSaved) -> None:
+        """Commit records as one batch."""
 
     def alarm(self, group: AssignedGroup[Any, Any, Any], at: float) -> None:
         """Call `group.tick` at the time `at`. Additional calls do no harm."""

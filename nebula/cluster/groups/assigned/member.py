@@ -257,18 +257,12 @@ Ask = TypeVar("Ask", bound=MemberHeartbeat[Any, Any])
 
 
 class MembershipAnswer(NamedTuple, Generic[AnyPlace]):
-    """The answer to it."""
+    """The answer to a heartbeat."""
 
-    error: int
-    text: str = ""
-    """What is wrong, in a sentence."""
-    member_id: str | None = None
-    epoch: int = 0
+    member_id: str
+    epoch: int
     assigned: tuple[AnyPlace, ...] | None = None
     """What the member shall have; None if that has not changed."""
-
-
-MembershipReply = Callable[[MembershipAnswer[AnyPlace]], None]
 
 
 def check_names(ask: MemberHeartbeat[Any, Any]) -> None:

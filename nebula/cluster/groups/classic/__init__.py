@@ -6,6 +6,8 @@ A group is a small state machine. Its coordinator, the leader of one partition o
                          ^                                                   | the leader's assignment is committed
                          +---- a member joins, leaves or falls silent ---- Stable
 
+`GroupTransition` lists these ways, and those by which a group is loaded and ends.
+
 Members ask to join. When all have, or the rebalance timeout is over, the group has a new *generation*. One member, the leader,
 gets everybody's subscriptions, decides who reads what, and sends that assignment with its SyncGroup. The SyncGroups of the others
 wait for it. Every later request carries the generation, so a client that slept through a rebalance is fenced (KIP-62, KIP-345,

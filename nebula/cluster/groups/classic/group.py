@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
+from enum import Enum
 from functools import partial
 from typing import Any, Protocol
 
@@ -12,17 +13,17 @@ from nebula.cluster.groups.classic.member import (
     CONSUMER,
     GroupMember,
     JoinAnswer,
-    JoinReply,
     JoinRequest,
     Protocols,
     SyncAnswer,
     called,
     topics_of,
 )
-from nebula.cluster.groups.group_error import GroupError
+from nebula.cluster.groups.group_error import GroupError, GroupReply, OnSaved, answer_if_saved
 from nebula.cluster.groups.offsets import OffsetLimits, OffsetsOwner
 from nebula.cluster.groups.rebalances import Cause, Rebalance, RebalanceLog
 from nebula.cluster.groups.records import group_value
+from nebula.model import InvariantBroken
 from nebula.wire import errors
 
 EMPTY, PREPARING, COMPLETING, STABLE, DEAD = "Empty", "PreparingRebalance", "CompletingRebalance", "Stable", "Dead"
@@ -33,8 +34,22 @@ NAME_MAX = 1_000
 """Characters of a client's name in its member id. The whole id must fit into a string of 32,767 bytes."""
 
 
+class GroupTransition(Enum):
+    """All ways from one state to another: (the states that it may leave, the state that it enters). Only `Group._move` takes them."""
+
+    GENERATION_ENDS = (EMPTY, PREPARING, COMPLETING, STABLE), PREPARING
+    MEMBERS_JOINED = (PREPARING,), COMPLETING
+    NOBODY_JOINED = (PREPARING,), EMPTY
+    ASSIGNMENT_COMMITTED = (COMPLETING,), STABLE
+    MEMBERS_LOADED = (EMPTY, STABLE), STABLE
+    NOBODY_LOADED = (EMPTY, STABLE), EMPTY
+    DELETION_BEGINS = (EMPTY,), DEAD
+    DELETION_FAILED = (DEAD,), EMPTY
+    ABANDONED = (EMPTY, PREPARING, COMPLETING, STABLE, DEAD), DEAD
+
+
 class Group(OffsetsOwner):
-    """One group."""
+    """A group whose members agree on who reads what."""
 
     def __init__(self, name: str, settings: GroupSettings, host: Host) -> None:
         super().__init__(name, partial(host.grown, self))
@@ -86,22 +101,26 @@ class Group(OffsetsOwner):
         """When a rebalance goes on without the members that it waits for."""
         return self._sync_until if self.state == COMPLETING else max(self._initial_until, self._deadline)
 
+    def _move(self, transition: GroupTransition) -> None:
+        sources, target = transition.value
+        if self.state not in sources:
+            raise InvariantBroken(f"group {self.name} is {self.state}, and cannot take {transition.name}")
+        self.state = target
+        if target == DEAD:
+            self.wake_at = NEVER
+
     # ── JoinGroup ───────────────────────────────────────────────────────────────────────────────────────────────────
 
-    def join(self, ask: JoinRequest, now: float, reply: JoinReply) -> None:
-        """Handle a JoinGroup: a member wants to take part in the next generation."""
-        try:
-            self._check_alive()
-            if not self._settings.session_min_ms <= ask.session_ms <= self._settings.session_max_ms:
-                raise GroupError(errors.INVALID_SESSION_TIMEOUT)
-            if ask.member_id:
-                self._rejoin(ask, now, reply)
-            else:
-                self._join_new(ask, now, reply)
-        except GroupError as refused:
-            reply(JoinAnswer(refused.kafka_code, ask.member_id))
+    def join(self, ask: JoinRequest, now: float, reply: GroupReply[JoinAnswer]) -> None:
+        """Handle a JoinGroup: a member wants to take part in the next generation. :raises GroupError: it may not."""
+        self._check_alive()
+        self._settings.check_session(ask.session_ms)
+        if ask.member_id:
+            self._rejoin(ask, now, reply)
+        else:
+            self._join_new(ask, now, reply)
 
-    def _join_new(self, ask: JoinRequest, now: float, reply: JoinReply) -> None:
+    def _join_new(self, ask: JoinRequest, now: float, reply: GroupReply[JoinAnswer]) -> None:
         known = self.roster.of_instance(ask.instance_id)
         self._check_ask(ask, known)
         member_id = f"{(ask.instance_id or ask.client_id)[:NAME_MAX]}-{self._host.new_id()}"
@@ -114,11 +133,10 @@ class Group(OffsetsOwner):
             self.roster.pending[member_id] = until = now + ask.session_ms / 1000
             self._ids_until = now + ID_GRACE_S
             self._wake(min(until, self._ids_until))
-            reply(JoinAnswer(errors.MEMBER_ID_REQUIRED, member_id))
-            return
+            raise GroupError(errors.MEMBER_ID_REQUIRED, member_id=member_id)
         self._add(member_id, ask, now, reply)
 
-    def _rejoin(self, ask: JoinRequest, now: float, reply: JoinReply) -> None:
+    def _rejoin(self, ask: JoinRequest, now: float, reply: GroupReply[JoinAnswer]) -> None:
         if ask.member_id in self.roster.pending:
             self._check_ask(ask)
             del self.roster.pending[ask.member_id]
@@ -143,7 +161,7 @@ class Group(OffsetsOwner):
         leads = "leader " if member.member_id == self.leader else "member "
         return f"{leads}{called(member.member_id)} {what}{': ' + reason if reason else ''}"
 
-    def _add(self, member_id: str, ask: JoinRequest, now: float, reply: JoinReply) -> None:
+    def _add(self, member_id: str, ask: JoinRequest, now: float, reply: GroupReply[JoinAnswer]) -> None:
         self.roster.add(
             GroupMember(
                 member_id, ask.instance_id, ask.client_id, ask.client_host, ask.session_ms, ask.rebalance_ms,
@@ -161,17 +179,18 @@ class Group(OffsetsOwner):
             self._initial_until = min(now + self._settings.initial_delay_s, self._deadline)
         self._complete_if_ready(now)
 
-    def _update(self, member: GroupMember, ask: JoinRequest, reply: JoinReply | None) -> None:
-        member.answer_join(JoinAnswer(errors.REBALANCE_IN_PROGRESS, member.member_id))  # to its older try
+    def _update(self, member: GroupMember, ask: JoinRequest, reply: GroupReply[JoinAnswer] | None) -> None:
+        member.answer_join(GroupError(errors.REBALANCE_IN_PROGRESS, member_id=member.member_id))  # to its older try
         self.roster.update(member, ask)
         member.on_joined = reply
 
-    def _replace(self, member: GroupMember, new_id: str, ask: JoinRequest, now: float, reply: JoinReply) -> None:
+    def _replace(
+        self, member: GroupMember, new_id: str, ask: JoinRequest, now: float, reply: GroupReply[JoinAnswer]
+    ) -> None:
         """A static member came back under a new id: the old one is fenced (KIP-345)."""
         before = self.leader
         same = self.state == STABLE and self._asks_the_same(member, ask)
-        member.answer_join(JoinAnswer(errors.FENCED_INSTANCE_ID, member.member_id))
-        member.answer_sync(SyncAnswer(errors.FENCED_INSTANCE_ID))
+        member.refuse(errors.FENCED_INSTANCE_ID)
         if self.leader == member.member_id:
             self.leader = new_id
         self.roster.rename(member, new_id)
@@ -187,7 +206,7 @@ class Group(OffsetsOwner):
             answer = self._joined(member)._replace(skip_assignment=self.leader == new_id)
         else:  # with the old id as the leader, the client asks for its assignment and does not make one (KIP-814)
             answer = self._joined(member)._replace(leader=before or "", members=())
-        self._host.persist(self, lambda code: reply(answer if not code else JoinAnswer(code, new_id)))
+        self._host.persist(self, answer_if_saved(reply, answer, new_id))
 
     def _asks_the_same(self, member: GroupMember, ask: JoinRequest) -> bool:
         """Would a rebalance have the same result? Only topics are compared, because a restarted member owns no partitions."""
@@ -225,12 +244,13 @@ class Group(OffsetsOwner):
         """End the present generation: all members have to join again."""
         self._rebalance = self._host.rebalances.begin(self.name, self.generation, len(self.roster), cause, text, now)
         first = self.state == EMPTY
-        self.state, self._sync_until = PREPARING, NEVER
+        self._move(GroupTransition.GENERATION_ENDS)
+        self._sync_until = NEVER
         self._deadline = now + self._longest_s()
         self._initial_until = min(now + self._settings.initial_delay_s, self._deadline) if first else 0.0
         self._wake(self._deadline)
         for member in list(self.roster):
-            member.answer_sync(SyncAnswer(errors.REBALANCE_IN_PROGRESS))
+            member.answer_sync(GroupError(errors.REBALANCE_IN_PROGRESS))
         self._complete_if_ready(now)
 
     def _longest_s(self) -> float:
@@ -270,14 +290,16 @@ class Group(OffsetsOwner):
             return
         self.generation += 1
         if not joined:
-            self.state, self.protocol, self.leader = EMPTY, None, None
-            self._host.persist(self, lambda _code: None)
+            self._move(GroupTransition.NOBODY_JOINED)
+            self.protocol = self.leader = None
+            self._host.persist(self, lambda _failed: None)
             self._over(now)
             return
         self.protocol = self.roster.vote()
         present = [member.member_id for member in joined if not member.gone] or [joined[0].member_id]
         self.leader = self.leader if self.leader in present else present[0]
-        self.state, self._sync_until = COMPLETING, now + self._longest_s()
+        self._move(GroupTransition.MEMBERS_JOINED)
+        self._sync_until = now + self._longest_s()
         self._wake(self._sync_until)
         if self._rebalance is not None:
             self._rebalance.joined = now
@@ -293,36 +315,34 @@ class Group(OffsetsOwner):
         if member.member_id == self.leader:
             everybody = tuple((m.member_id, m.instance_id, m.metadata(self.protocol)) for m in self.roster)
         return JoinAnswer(
-            0, member.member_id, self.generation, self.protocol_type, self.protocol, self.leader or "", everybody
+            member.member_id, self.generation, self.protocol_type, self.protocol, self.leader or "", everybody
         )
 
     # ── SyncGroup, Heartbeat, LeaveGroup ────────────────────────────────────────────────────────────────────────────
 
     def sync(
         self, member_id: str, instance_id: str | None, generation: int, protocol: tuple[str | None, str | None],
-        assignments: dict[str, bytes], now: float, reply: Callable[[SyncAnswer], None],
+        assignments: dict[str, bytes], now: float, reply: GroupReply[SyncAnswer],
     ) -> None:  # fmt: skip
         """Handle a SyncGroup: a member asks what to read. The leader's request has the assignments of all members.
 
         `protocol` is (type, name); older clients send None for both.
+
+        :raises GroupError: the member is not of this generation, or the next one is being prepared.
         """
-        try:
-            member = self._current(member_id, instance_id, generation)
-            if protocol[0] not in (None, self.protocol_type) or protocol[1] not in (None, self.protocol):
-                raise GroupError(errors.INCONSISTENT_GROUP_PROTOCOL)
-            if self.state == PREPARING:
-                raise GroupError(errors.REBALANCE_IN_PROGRESS)
-        except GroupError as refused:
-            reply(SyncAnswer(refused.kafka_code))
-            return
+        member = self._current(member_id, instance_id, generation)
+        if protocol[0] not in (None, self.protocol_type) or protocol[1] not in (None, self.protocol):
+            raise GroupError(errors.INCONSISTENT_GROUP_PROTOCOL)
+        if self.state == PREPARING:
+            raise GroupError(errors.REBALANCE_IN_PROGRESS)
         member.heard_at, member.synced = now, True
         if self.state == STABLE:
             reply(self._synced(member))
             return
-        member.answer_sync(SyncAnswer(errors.REBALANCE_IN_PROGRESS))  # an older try of the same member
+        member.answer_sync(GroupError(errors.REBALANCE_IN_PROGRESS))  # an older try of the same member
         size = sum(len(key) + len(value) for key, value in assignments.items())
         if member_id == self.leader and (size > self._settings.group_bytes_max or not self._host.has_room(size)):
-            reply(SyncAnswer(errors.MESSAGE_TOO_LARGE))  # the member is removed, or it would lead and fail again
+            reply(GroupError(errors.MESSAGE_TOO_LARGE))  # the member is removed, or it would lead and fail again
             self._remove(member, Cause.OTHER, f"leader {called(member_id)} sent assignments of {size} bytes", now)
             return
         member.on_synced = reply
@@ -330,25 +350,25 @@ class Group(OffsetsOwner):
             self._assign(assignments)
 
     def _synced(self, member: GroupMember) -> SyncAnswer:
-        return SyncAnswer(0, self.protocol_type, self.protocol, member.assignment)
+        return SyncAnswer(self.protocol_type, self.protocol, member.assignment)
 
     def _assign(self, assignments: dict[str, bytes]) -> None:
         generation = self.generation
         self.roster.assign(assignments)
-        self._host.persist(self, lambda code: self._stored(generation, code))
+        self._host.persist(self, partial(self._stored, generation))
 
-    def _stored(self, generation: int, code: int) -> None:
-        """The assignment is committed, or could not be if there is an error code."""
+    def _stored(self, generation: int, failed: GroupError | None) -> None:
+        """The assignment is committed, or could not be."""
         if self.state != COMPLETING or self.generation != generation:
             return  # another rebalance began meanwhile, and all waiting members were answered then
         now = self._host.now()
-        if code:
+        if failed is not None:
             self.roster.assign({})
             for member in list(self.roster):
-                member.answer_sync(SyncAnswer(code))
-            self.prepare(Cause.OTHER, f"the assignment could not be committed (error {code})", now)
+                member.answer_sync(GroupError(failed.kafka_code))
+            self.prepare(Cause.OTHER, f"the assignment could not be committed (error {failed.kafka_code})", now)
             return
-        self.state = STABLE
+        self._move(GroupTransition.ASSIGNMENT_COMMITTED)
         self._over(now)
         for member in [member for member in self.roster if member.on_synced is not None]:
             member.answered(now)
@@ -363,37 +383,28 @@ class Group(OffsetsOwner):
             raise GroupError(errors.ILLEGAL_GENERATION)
         return member
 
-    def heartbeat(self, member_id: str, instance_id: str | None, generation: int, now: float) -> int:
-        """Handle a heartbeat, and return the error code to answer: REBALANCE_IN_PROGRESS asks the member to join again."""
-        try:
-            member = self._current(member_id, instance_id, generation)
-        except GroupError as refused:
-            return refused.kafka_code
-        member.heard_at = now
-        return errors.REBALANCE_IN_PROGRESS if self.state == PREPARING else 0
+    def heartbeat(self, member_id: str, instance_id: str | None, generation: int, now: float) -> None:
+        """Handle a heartbeat. :raises GroupError: the member is not of this generation, or has to join again."""
+        self._current(member_id, instance_id, generation).heard_at = now
+        if self.state == PREPARING:
+            raise GroupError(errors.REBALANCE_IN_PROGRESS)
 
-    def leave(self, member_id: str, instance_id: str | None, now: float, reason: str = "") -> int:
-        """Remove a member that leaves, and return the error code to answer. A static member may be named by its instance id alone."""
-        try:
-            self._check_alive()
-            if self.roster.pending.pop(member_id, None) is not None:
-                self._complete_if_ready(now)
-                return 0
-            known = self.roster.of_instance(instance_id) if not member_id else None
-            member = known or self.roster.get(member_id, instance_id)
-        except GroupError as refused:
-            return refused.kafka_code
-        self._remove(
-            member, Cause.LEFT, f"member {called(member.member_id)} left{': ' + reason if reason else ''}", now
-        )
-        return 0
+    def leave(self, member_id: str, instance_id: str | None, now: float, reason: str = "") -> None:
+        """Remove a member that leaves. A static member may be named by its instance id alone. :raises GroupError: it is unknown."""
+        self._check_alive()
+        if self.roster.pending.pop(member_id, None) is not None:
+            self._complete_if_ready(now)
+            return
+        known = self.roster.of_instance(instance_id) if not member_id else None
+        member = known or self.roster.get(member_id, instance_id)
+        text = f"member {called(member.member_id)} left{': ' + reason if reason else ''}"
+        self._remove(member, Cause.LEFT, text, now)
 
     def _forget(self, member: GroupMember) -> None:
         self.roster.remove(member)
         if self.leader == member.member_id:
             self.leader = None
-        member.answer_join(JoinAnswer(errors.UNKNOWN_MEMBER_ID, member.member_id))
-        member.answer_sync(SyncAnswer(errors.UNKNOWN_MEMBER_ID))
+        member.refuse(errors.UNKNOWN_MEMBER_ID)
 
     def _remove(self, member: GroupMember, cause: Cause, text: str, now: float) -> None:
         self._forget(member)
@@ -450,23 +461,22 @@ class Group(OffsetsOwner):
 
     def abandon(self, code: int) -> None:
         """Another node coordinates the group now: answer all waiting members with `code`."""
-        self.state, self.wake_at = DEAD, NEVER
+        self._move(GroupTransition.ABANDONED)
         for member in list(self.roster):
-            member.answer_join(JoinAnswer(code, member.member_id))
-            member.answer_sync(SyncAnswer(code))
+            member.refuse(code)
 
     def seal(self) -> bool:
         """Begin to delete the group, if it has no members. Clients that ask for it meanwhile are told to try again."""
         if self.state != EMPTY:
             return False
-        self.state, self.wake_at = DEAD, NEVER
+        self._move(GroupTransition.DELETION_BEGINS)
         self.roster.pending.clear()
         return True
 
     def unseal(self) -> None:
         """Use the group again, because it could not be deleted."""
         if self.state == DEAD:
-            self.state = EMPTY
+            self._move(GroupTransition.DELETION_FAILED)
 
     # ── offsets ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -507,7 +517,7 @@ class Group(OffsetsOwner):
 
     def restored(self, now: float) -> None:
         """The members were read from a record. Each has a whole session to be heard again."""
-        self.state = STABLE if self.members else EMPTY
+        self._move(GroupTransition.MEMBERS_LOADED if self.members else GroupTransition.NOBODY_LOADED)
         self._set_wake(now)
 
 
@@ -534,6 +544,11 @@ class GroupSettings(OffsetLimits):
     """Present members may send so many times as much as new ones, because they name their partitions beside their topics. Otherwise
     a group would be accepted at its first rebalance and refused at the second."""
 
+    def check_session(self, session_ms: int) -> None:
+        """:raises GroupError: a member may not have a session of this length."""
+        if not self.session_min_ms <= session_ms <= self.session_max_ms:
+            raise GroupError(errors.INVALID_SESSION_TIMEOUT)
+
 
 class Host(Protocol):
     """What a group needs of its coordinator."""
@@ -546,8 +561,8 @@ class Host(Protocol):
     def new_id(self) -> str:
         """A unique part for a member's id."""
 
-    def persist(self, group: Group, then: Callable[[int], None]) -> None:
-        """Commit the group's present record (`record`), then call `then` with an error code, or 0 if it is committed."""
+    def persist(self, group: Group, then: OnSaved) -> None:
+        """Commit the group's present record (`record`)."""
 
     def alarm(self, group: Group, at: float) -> None:
         """Call `group.tick` at the time `at`. Additional calls do no harm."""

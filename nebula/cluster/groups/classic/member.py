@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import re
 import struct
-from collections.abc import Callable
 from dataclasses import dataclass
 from typing import NamedTuple, Protocol
+
+from nebula.cluster.groups.group_error import GroupError, GroupReply
 
 LOOK_S = 1.0
 """Seconds between two looks at whether a member that waits for longer than its session is still there."""
@@ -65,27 +66,21 @@ class JoinRequest(NamedTuple):
 class JoinAnswer(NamedTuple):
     """The answer to JoinGroup. Only the leader gets the `members` (id, instance id, metadata)."""
 
-    error: int
     member_id: str
-    generation: int = -1
-    protocol_type: str | None = None
-    protocol: str | None = None
+    generation: int
+    protocol_type: str
+    protocol: str | None
     leader: str = ""
     members: tuple[tuple[str, str | None, bytes], ...] = ()
     skip_assignment: bool = False
 
 
-JoinReply = Callable[[JoinAnswer], None]
-"""Gets the answer, now or when the rebalance is over."""
-
-
 class SyncAnswer(NamedTuple):
     """The answer to SyncGroup."""
 
-    error: int
-    protocol_type: str | None = None
-    protocol: str | None = None
-    assignment: bytes = b""
+    protocol_type: str
+    protocol: str | None
+    assignment: bytes
 
 
 @dataclass(slots=True)
@@ -102,9 +97,9 @@ class GroupMember:
     assignment: bytes = b""
     heard_at: float = 0.0
     """When its last request came, in seconds."""
-    on_joined: JoinReply | None = None
+    on_joined: GroupReply[JoinAnswer] | None = None
     """Sends the answer to its JoinGroup; set only while it waits for that."""
-    on_synced: Callable[[SyncAnswer], None] | None = None
+    on_synced: GroupReply[SyncAnswer] | None = None
     """Sends the answer to its SyncGroup; set only while it waits for that."""
     synced: bool = True
     """Has it asked for its assignment in this generation?"""
@@ -146,17 +141,23 @@ class GroupMember:
         """Its subscription under `protocol`."""
         return next((metadata for name, metadata in self.protocols if name == protocol), b"")
 
-    def answer_join(self, joined: JoinAnswer) -> None:
+    def answer_join(self, joined: JoinAnswer | GroupError) -> None:
         """Answer its JoinGroup, if it waits for that."""
         reply, self.on_joined = self.on_joined, None
         if reply is not None:
             reply(joined)
 
-    def answer_sync(self, synced: SyncAnswer) -> None:
+    def answer_sync(self, synced: SyncAnswer | GroupError) -> None:
         """Answer its SyncGroup, if it waits for that."""
         reply, self.on_synced = self.on_synced, None
         if reply is not None:
             reply(synced)
+
+    def refuse(self, code: int) -> None:
+        """Refuse whatever it waits for."""
+        if self.waiting:
+            self.answer_join(GroupError(code, member_id=self.member_id))
+            self.answer_sync(GroupError(code))
 
 
 # Reads what members of consumer groups tell each other: the topics of a subscription, and the partitions of an assignment.
