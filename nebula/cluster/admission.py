@@ -9,7 +9,7 @@ from __future__ import annotations
 import struct
 from collections.abc import Mapping
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from crc32c import crc32c
 
@@ -28,9 +28,7 @@ from nebula.records.batch import (
 )
 from nebula.records.compression import compress_to_fit, decompress
 from nebula.records.record import MAX_RECORDS_BYTES, keys_and_times
-
-if TYPE_CHECKING:
-    from nebula.wire.bodies.core import ProduceAnswerRecordErrors
+from nebula.wire import bodies
 
 PLAIN = {
     "message.timestamp.type": "CreateTime",
@@ -173,7 +171,7 @@ class RecordsRefused(RefusedBatch):
 
     def __init__(self, reason: str, text: str, problems: list[tuple[int, str]]) -> None:
         super().__init__(reason, text)
-        self.record_errors: list[ProduceAnswerRecordErrors] = [
+        self.record_errors: list[bodies.ProduceAnswerRecordErrors] = [
             {"batch_index": number, "batch_index_error_message": problem} for number, problem in problems
         ]
 

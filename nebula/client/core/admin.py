@@ -6,23 +6,7 @@ import json
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
-from nebula.client.core.apis import (
-    ALTER_CONFIGS,
-    ALTER_QUOTAS,
-    ALTER_REASSIGNMENTS,
-    ALTER_USERS,
-    CREATE_PARTITIONS,
-    CREATE_TOPICS,
-    DELETE_RECORDS,
-    DELETE_TOPICS,
-    DESCRIBE_CONFIGS,
-    DESCRIBE_QUORUM,
-    DESCRIBE_QUOTAS,
-    DESCRIBE_USERS,
-    LIST_REASSIGNMENTS,
-    UNREGISTER_BROKER,
-    by_topic,
-)
+from nebula.client.core import apis
 from nebula.client.core.cluster import Cluster, KnownTopic, NotRetried
 from nebula.client.core.connection import Connection
 from nebula.client.core.network import Address
@@ -176,7 +160,7 @@ class TopicCalls:
             "configs": [{"name": key, "value": setting_text(value)} for key, value in (configs or {}).items() if value is not None],
         }  # fmt: skip
         body = {"topics": [row], "timeout_ms": self._patience(deadline), "validate_only": False}
-        await self.change(CREATE_TOPICS, body, f"creating topic {name!r}", deadline, errors.TOPIC_ALREADY_EXISTS)
+        await self.change(apis.CREATE_TOPICS, body, f"creating topic {name!r}", deadline, errors.TOPIC_ALREADY_EXISTS)
         self._cluster.metadata.topics.pop(name, None)  # what we know may be about a deleted topic of that name
         await self._cluster.topic(name, deadline)
 
@@ -184,7 +168,7 @@ class TopicCalls:
         """Delete a topic with all its records. :raises NoSuchTopic: there is none of this name."""
         body = {"topic_names": [name], "timeout_ms": self._patience(deadline)}
         gone = errors.UNKNOWN_TOPIC_OR_PARTITION
-        await self.change(DELETE_TOPICS, body, f"deleting topic {name!r}", deadline, gone)
+        await self.change(apis.DELETE_TOPICS, body, f"deleting topic {name!r}", deadline, gone)
         self._cluster.metadata.topics.pop(name, None)
 
     async def add_partitions(self, name: str, total: int, deadline: float) -> None:
@@ -192,7 +176,7 @@ class TopicCalls:
         row = {"name": name, "count": total, "assignments": None}
         body = {"topics": [row], "timeout_ms": self._patience(deadline), "validate_only": False}
         so_many = errors.INVALID_PARTITIONS
-        await self.change(CREATE_PARTITIONS, body, f"adding partitions to {name!r}", deadline, so_many)
+        await self.change(apis.CREATE_PARTITIONS, body, f"adding partitions to {name!r}", deadline, so_many)
         await self._cluster.refresh([name])
 
     async def delete_records(self, place: TopicPartition, before: int, deadline: float) -> int:
@@ -201,7 +185,7 @@ class TopicCalls:
         body = {"topics": [{"name": place.topic, "partitions": [part]}], "timeout_ms": self._patience(deadline)}
 
         async def ask(connection: Any) -> int:
-            answer = (await connection.call(DELETE_RECORDS, body, self._cluster.timeout(deadline))).body
+            answer = (await connection.call(apis.DELETE_RECORDS, body, self._cluster.timeout(deadline))).body
             row = answer["topics"][0]["partitions"][0]
             if row["error_code"]:
                 raise from_kafka(row["error_code"], f"deleting records of {place}")
@@ -213,7 +197,7 @@ class TopicCalls:
     async def configs(self, name: str, deadline: float, kind: int = TOPIC) -> dict[str, Config]:
         """The configs of a topic (or of another `kind`), by their names. :raises NoSuchTopic: there is none of this name."""
         row = await self.change(
-            DESCRIBE_CONFIGS, _all_configs(kind, name), f"reading the configs of {name!r}", deadline
+            apis.DESCRIBE_CONFIGS, _all_configs(kind, name), f"reading the configs of {name!r}", deadline
         )
         return _configs(row)
 
@@ -235,7 +219,7 @@ class TopicCalls:
 
         async def ask() -> dict[str, Any]:
             await cluster.refresh([])
-            answer = await cluster.node(node).call(DESCRIBE_CONFIGS, body, cluster.timeout(deadline))
+            answer = await cluster.node(node).call(apis.DESCRIBE_CONFIGS, body, cluster.timeout(deadline))
             row: dict[str, Any] = answer.body["results"][0]
             if row["error_code"]:
                 raise from_kafka(row["error_code"], f"{what}: {row['error_message'] or ''}")
@@ -258,9 +242,9 @@ class TopicCalls:
         async def ask() -> Any:
             await cluster.refresh([])
             if node is None:
-                answer = await cluster.any_node(DESCRIBE_CONFIGS, body, deadline)
+                answer = await cluster.any_node(apis.DESCRIBE_CONFIGS, body, deadline)
             else:
-                answer = await cluster.node(node).call(DESCRIBE_CONFIGS, body, cluster.timeout(deadline))
+                answer = await cluster.node(node).call(apis.DESCRIBE_CONFIGS, body, cluster.timeout(deadline))
             row = answer.body["results"][0]
             if row["error_code"]:
                 raise from_kafka(row["error_code"], f"{what}: {row['error_message'] or ''}")
@@ -274,7 +258,7 @@ class TopicCalls:
         row = {"name": f"nebula.do/{name}", "config_operation": SET, "value": value}
         body = {"resources": [{"resource_type": BROKER, "resource_name": str(node), "configs": [row]}], "validate_only": False}  # fmt: skip
         await cluster.refresh([])
-        answer = await cluster.node(node).call(ALTER_CONFIGS, body, cluster.timeout(deadline))
+        answer = await cluster.node(node).call(apis.ALTER_CONFIGS, body, cluster.timeout(deadline))
         said = answer.body["responses"][0]
         if said["error_code"]:
             raise from_kafka(said["error_code"], said["error_message"] or name)
@@ -291,7 +275,7 @@ class TopicCalls:
         ]
         body = {"resources": [{"resource_type": kind, "resource_name": name, "configs": rows}], "validate_only": False}
         await self.change(
-            ALTER_CONFIGS, body, f"changing the configs of {repr(name) if name else 'the cluster'}", deadline
+            apis.ALTER_CONFIGS, body, f"changing the configs of {repr(name) if name else 'the cluster'}", deadline
         )
 
     # Each request is for one topic or node, so its answer has one row.
@@ -366,10 +350,10 @@ async def reassign(cluster: Cluster, wanted: Mapping[TopicPartition, Sequence[in
     :raises ClientError: one of them cannot be moved so. The others may have been accepted.
     """
     rows = ((at, {"partition_index": at.partition, "replicas": ids and list(ids)}) for at, ids in wanted.items())
-    body = {"timeout_ms": 30_000, "topics": by_topic(rows)}
+    body = {"timeout_ms": 30_000, "topics": apis.by_topic(rows)}
 
     async def ask() -> None:
-        answer = (await cluster.any_node(ALTER_REASSIGNMENTS, body, deadline)).body
+        answer = (await cluster.any_node(apis.ALTER_REASSIGNMENTS, body, deadline)).body
         _check(answer, "moving replicas")
         for topic in answer["responses"]:
             for row in topic["partitions"]:
@@ -382,7 +366,9 @@ async def reassignments(cluster: Cluster, deadline: float) -> dict[TopicPartitio
     """The partitions whose replicas are on their way."""
 
     async def ask() -> dict[TopicPartition, Moving]:
-        answer = (await cluster.any_node(LIST_REASSIGNMENTS, {"timeout_ms": 30_000, "topics": None}, deadline)).body
+        answer = (
+            await cluster.any_node(apis.LIST_REASSIGNMENTS, {"timeout_ms": 30_000, "topics": None}, deadline)
+        ).body
         _check(answer, "asking for moves")
         return {
             TopicPartition(topic["name"], row["partition_index"]): Moving(
@@ -400,7 +386,7 @@ async def unregister(cluster: Cluster, node: int, deadline: float) -> None:
     """Take a node off the cluster for good. :raises ClientError: it runs, or has replicas still."""
 
     async def ask() -> None:
-        answer = (await cluster.any_node(UNREGISTER_BROKER, {"broker_id": node}, deadline)).body
+        answer = (await cluster.any_node(apis.UNREGISTER_BROKER, {"broker_id": node}, deadline)).body
         _check(answer, f"removing node {node}")
 
     await cluster.retried(f"removing node {node}", ask, deadline)
@@ -457,11 +443,11 @@ async def _ask(
     cluster: Cluster, connection: Connection | None, places: list[TopicPartition], deadline: float
 ) -> dict[TopicPartition, Quorum]:
     """Send one request; without a connection, to any node."""
-    body = {"topics": by_topic(((place, {"partition_index": place.partition}) for place in places), "topic_name")}
+    body = {"topics": apis.by_topic(((place, {"partition_index": place.partition}) for place in places), "topic_name")}
     if connection is None:
-        answer = await cluster.any_node(DESCRIBE_QUORUM, body, deadline)
+        answer = await cluster.any_node(apis.DESCRIBE_QUORUM, body, deadline)
     else:
-        answer = await connection.call(DESCRIBE_QUORUM, body, cluster.timeout(deadline))
+        answer = await connection.call(apis.DESCRIBE_QUORUM, body, cluster.timeout(deadline))
     return {
         TopicPartition(topic["topic_name"], row["partition_index"]): _quorum(row)
         for topic in answer.body["topics"]
@@ -493,7 +479,7 @@ async def quotas(cluster: Cluster, deadline: float) -> list[Quota]:
     what = "reading the quotas"
 
     async def ask() -> list[Quota]:
-        answer = (await cluster.any_node(DESCRIBE_QUOTAS, {"components": [], "strict": False}, deadline)).body
+        answer = (await cluster.any_node(apis.DESCRIBE_QUOTAS, {"components": [], "strict": False}, deadline)).body
         if answer["error_code"]:
             raise from_kafka(answer["error_code"], f"{what}: {answer['error_message'] or ''}")
         return [
@@ -516,7 +502,7 @@ async def alter_quota(
     body: dict[str, Any] = {"entries": [{"entity": parts, "ops": ops}], "validate_only": False}
 
     async def ask() -> None:
-        row = (await cluster.any_node(ALTER_QUOTAS, body, deadline)).body["entries"][0]
+        row = (await cluster.any_node(apis.ALTER_QUOTAS, body, deadline)).body["entries"][0]
         if row["error_code"]:
             raise from_kafka(row["error_code"], f"changing quotas: {row['error_message'] or ''}")
 
@@ -546,7 +532,7 @@ class UserCalls:
         """Every user, sorted."""
 
         async def ask() -> list[User]:
-            answer = (await self._cluster.any_node(DESCRIBE_USERS, {"users": None}, deadline)).body
+            answer = (await self._cluster.any_node(apis.DESCRIBE_USERS, {"users": None}, deadline)).body
             if answer["error_code"]:
                 raise from_kafka(answer["error_code"], answer["error_message"] or "the users")
             return [
@@ -569,7 +555,7 @@ class UserCalls:
                 "name": name, "mechanism": MECHANISMS[each], "iterations": ITERATIONS, "salt": salt,
                 "salted_password": salted(each, password, salt, ITERATIONS),
             }  # fmt: skip
-            await self._change(ALTER_USERS, {"deletions": [], "upsertions": [row]}, f"user {name!r}", deadline)
+            await self._change(apis.ALTER_USERS, {"deletions": [], "upsertions": [row]}, f"user {name!r}", deadline)
 
     async def remove(self, name: str, deadline: float) -> bool:
         """Take all passwords of a user away. False: there is no such user."""
@@ -578,5 +564,5 @@ class UserCalls:
             return False
         for each in found.mechanisms:
             row = {"name": name, "mechanism": MECHANISMS[each]}
-            await self._change(ALTER_USERS, {"deletions": [row], "upsertions": []}, f"user {name!r}", deadline)
+            await self._change(apis.ALTER_USERS, {"deletions": [row], "upsertions": []}, f"user {name!r}", deadline)
         return True

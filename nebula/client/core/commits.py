@@ -5,14 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Any, NamedTuple
 
-from nebula.client.core.apis import (
-    FIND_COORDINATOR,
-    OFFSET_COMMIT,
-    OFFSET_FETCH,
-    TXN_OFFSET_COMMIT,
-    by_topic,
-    numbers_by_topic,
-)
+from nebula.client.core import apis
 from nebula.client.core.cluster import Cluster
 from nebula.client.core.connection import Connection
 from nebula.client.core.network import Address
@@ -52,7 +45,7 @@ class Coordinator:
         """A connection to the coordinator for one purpose. :raises NotCoordinator: the group has no coordinator right now."""
         if self._address is None:
             body = {"key": self.group, "key_type": self.kind[0]}
-            answer = (await self.cluster.any_node(FIND_COORDINATOR, body, deadline)).body
+            answer = (await self.cluster.any_node(apis.FIND_COORDINATOR, body, deadline)).body
             if answer["error_code"]:
                 what = f"finding the coordinator of {self.kind[1]} {self.group!r}"
                 what += f": {answer['error_message']}" if answer.get("error_message") else ""
@@ -111,11 +104,11 @@ async def fetch_committed(
 
     :param stable: wait for transactions that are about to commit others (KIP-447): whoever reads on needs that, whoever looks does not.
     """
-    rows = None if places is None else numbers_by_topic(places, "partition_indexes")
+    rows = None if places is None else apis.numbers_by_topic(places, "partition_indexes")
     body = {"group_id": coordinator.group, "topics": rows, "require_stable": stable}
 
     async def ask() -> dict[TopicPartition, CommittedOffset]:
-        answer = await coordinator.call("commit", OFFSET_FETCH, body, coordinator.cluster.timeout(deadline))
+        answer = await coordinator.call("commit", apis.OFFSET_FETCH, body, coordinator.cluster.timeout(deadline))
         found = {}
         for topic in answer["topics"]:
             for row in topic["partitions"]:
@@ -151,9 +144,9 @@ async def commit(
         "generation_id_or_member_epoch" if producer is None else "generation_id": generation,
         "member_id": member,
         "group_instance_id": instance,
-        "topics": by_topic(rows),
+        "topics": apis.by_topic(rows),
     }
-    api_key = OFFSET_COMMIT if producer is None else TXN_OFFSET_COMMIT
+    api_key = apis.OFFSET_COMMIT if producer is None else apis.TXN_OFFSET_COMMIT
     answer = await coordinator.call("commit", api_key, body, coordinator.cluster.timeout(deadline))
     for topic in answer["topics"]:
         for row in topic["partitions"]:

@@ -7,23 +7,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from nebula.assignors.protocol import decode_assignment
-from nebula.client.core.apis import (
-    ALTER_SHARE_OFFSETS,
-    DELETE_GROUPS,
-    DESCRIBE_CONFIGS,
-    DESCRIBE_COORDINATED,
-    DESCRIBE_GROUPS,
-    DESCRIBE_SHARE,
-    DESCRIBE_SHARE_OFFSETS,
-    DESCRIBE_STREAMS,
-    GROUP_HEARTBEAT,
-    LEAVE_GROUP,
-    LIST_GROUPS,
-    OFFSET_DELETE,
-    SHARE_HEARTBEAT,
-    STREAMS_HEARTBEAT,
-    by_topic,
-)
+from nebula.client.core import apis
 from nebula.client.core.cluster import Cluster
 from nebula.client.core.commits import CommittedOffset, CoordinatorForOutsiders, commit, fetch_committed
 from nebula.client.core.coordinated_group import LEAVES
@@ -116,7 +100,7 @@ class GroupCalls:
         for node, address in cluster.metadata.nodes.items():
             try:
                 body: dict[str, list[str]] = {"states_filter": [], "types_filter": []}
-                answer = (await cluster.node(node).call(LIST_GROUPS, body, cluster.timeout(deadline))).body
+                answer = (await cluster.node(node).call(apis.LIST_GROUPS, body, cluster.timeout(deadline))).body
                 if answer["error_code"]:
                     raise from_kafka(answer["error_code"], f"listing groups of node {node}")
                 rows |= {
@@ -136,7 +120,7 @@ class GroupCalls:
 
     async def describe(self, name: str, deadline: float) -> GroupInfo:
         """A group's state and members. :raises InvalidGroup: there is no such group."""
-        row = await self._ask(name, DESCRIBE_GROUPS, {"groups": [name]}, "groups", deadline)
+        row = await self._ask(name, apis.DESCRIBE_GROUPS, {"groups": [name]}, "groups", deadline)
         if row["group_state"] == DEAD:  # perhaps its coordinator assigns, and this call does not know it
             for each in await self.all(deadline):
                 if each.name == name and each.state != DEAD:
@@ -186,7 +170,7 @@ class GroupCalls:
         else:
             row = {"member_id": each.id, "group_instance_id": each.instance, "reason": "removed by an administrator"}
             await self._ask(
-                name, LEAVE_GROUP, {"group_id": name, "member_id": each.id, "members": [row]}, "members", deadline
+                name, apis.LEAVE_GROUP, {"group_id": name, "member_id": each.id, "members": [row]}, "members", deadline
             )
         return each
 
@@ -198,7 +182,7 @@ class GroupCalls:
             "include_synonyms": False,
         }
         try:
-            row = await self._ask(name, DESCRIBE_CONFIGS, body, "results", deadline)
+            row = await self._ask(name, apis.DESCRIBE_CONFIGS, body, "results", deadline)
         except ClientError as refused:
             if refused.kafka_code is None or refused.retriable:
                 raise
@@ -221,7 +205,7 @@ class GroupCalls:
         """Is there a share group of this name?"""
         body = {"group_ids": [name], "include_authorized_operations": False}
         try:
-            await self._ask(name, DESCRIBE_SHARE, body, "groups", deadline)
+            await self._ask(name, apis.DESCRIBE_SHARE, body, "groups", deadline)
         except (InvalidGroup, UnsupportedByBroker):
             return False
         return True
@@ -229,7 +213,7 @@ class GroupCalls:
     async def _shared(self, name: str, deadline: float) -> dict[TopicPartition, tuple[int, int]]:
         """Where a share group is in each partition, and how many records it has not settled there."""
         body = {"groups": [{"group_id": name, "topics": None}]}
-        answer = await self._ask(name, DESCRIBE_SHARE_OFFSETS, body, "groups", deadline)
+        answer = await self._ask(name, apis.DESCRIBE_SHARE_OFFSETS, body, "groups", deadline)
         return {
             TopicPartition(topic["topic_name"], row["partition_index"]): (row["start_offset"], row.get("lag", -1))
             for topic in answer["topics"]
@@ -308,8 +292,8 @@ class GroupCalls:
         """Commit offsets for a group without members. :raises GroupNotEmpty: it has members."""
         if await self._is_shared(name, deadline):
             starts = ((at, {"partition_index": at.partition, "start_offset": offset}) for at, offset in offsets.items())
-            rows = by_topic(starts, "topic_name")
-            answer = await self._ask(name, ALTER_SHARE_OFFSETS, {"group_id": name, "topics": rows}, None, deadline)
+            rows = apis.by_topic(starts, "topic_name")
+            answer = await self._ask(name, apis.ALTER_SHARE_OFFSETS, {"group_id": name, "topics": rows}, None, deadline)
             for row in (row for topic in answer["responses"] for row in topic["partitions"] if row["error_code"]):
                 raise from_kafka(row["error_code"], f"group {name!r}: {row['error_message'] or 'refused'}")
             return
@@ -330,15 +314,15 @@ class GroupCalls:
         """Delete a group and its offsets. :raises GroupNotEmpty: it has members. :raises InvalidGroup: there is none."""
         doubts: list[ClientError] = []
         try:
-            await self._ask(name, DELETE_GROUPS, {"groups_names": [name]}, "results", deadline, doubts)
+            await self._ask(name, apis.DELETE_GROUPS, {"groups_names": [name]}, "results", deadline, doubts)
         except InvalidGroup:
             if not doubts:  # with doubts, an earlier try has deleted it, and its answer was lost
                 raise
 
     async def delete_offsets(self, name: str, places: Sequence[TopicPartition], deadline: float) -> None:
         """Delete committed offsets. :raises GroupNotEmpty: the group's members read the topic."""
-        rows = by_topic((place, {"partition_index": place.partition}) for place in places)
-        answer = await self._ask(name, OFFSET_DELETE, {"group_id": name, "topics": rows}, None, deadline)
+        rows = apis.by_topic((place, {"partition_index": place.partition}) for place in places)
+        answer = await self._ask(name, apis.OFFSET_DELETE, {"group_id": name, "topics": rows}, None, deadline)
         for topic in answer["topics"]:
             for row in topic["partitions"]:
                 if row["error_code"]:
@@ -393,9 +377,9 @@ class GroupCallKeys(NamedTuple):
 
 
 PROTOCOLS = {
-    "consumer": GroupCallKeys(DESCRIBE_COORDINATED, GROUP_HEARTBEAT),
-    "share": GroupCallKeys(DESCRIBE_SHARE, SHARE_HEARTBEAT),
-    "streams": GroupCallKeys(DESCRIBE_STREAMS, STREAMS_HEARTBEAT),
+    "consumer": GroupCallKeys(apis.DESCRIBE_COORDINATED, apis.GROUP_HEARTBEAT),
+    "share": GroupCallKeys(apis.DESCRIBE_SHARE, apis.SHARE_HEARTBEAT),
+    "streams": GroupCallKeys(apis.DESCRIBE_STREAMS, apis.STREAMS_HEARTBEAT),
 }
 """By the type that ListGroups names."""
 

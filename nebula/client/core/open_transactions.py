@@ -9,14 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any, NamedTuple
 
-from nebula.client.core.apis import (
-    DESCRIBE_PRODUCERS,
-    DESCRIBE_TRANSACTIONS,
-    INIT_PRODUCER_ID,
-    LIST_TRANSACTIONS,
-    WRITE_TXN_MARKERS,
-    numbers_by_topic,
-)
+from nebula.client.core import apis
 from nebula.client.core.cluster import Cluster
 from nebula.client.core.transactions import TransactionalIdCoordinator
 from nebula.errors.client import from_kafka
@@ -113,8 +106,10 @@ async def _began(cluster: Cluster, led: dict[int, list[TopicPartition]], deadlin
         groups = [places[first : first + AT_ONCE] for first in range(0, len(places), AT_ONCE)]
         while groups:
             asked = groups.pop()
-            rows = numbers_by_topic(asked, "partition_indexes")
-            answer = await cluster.node(leader).call(DESCRIBE_PRODUCERS, {"topics": rows}, cluster.timeout(deadline))
+            rows = apis.numbers_by_topic(asked, "partition_indexes")
+            answer = await cluster.node(leader).call(
+                apis.DESCRIBE_PRODUCERS, {"topics": rows}, cluster.timeout(deadline)
+            )
             for topic in answer.body["topics"]:
                 for row in topic["partitions"]:
                     place = TopicPartition(topic["name"], row["partition_index"])
@@ -142,11 +137,11 @@ async def _coordinated(
     found: dict[int, OpenTransaction] = {}
     for node in sorted({*_leaders(cluster, COORDINATORS)} - {-1}):
         connection, filters = cluster.node(node), {"state_filters": list(OPEN), "producer_id_filters": []}
-        listed = (await connection.call(LIST_TRANSACTIONS, filters, cluster.timeout(deadline))).body
+        listed = (await connection.call(apis.LIST_TRANSACTIONS, filters, cluster.timeout(deadline))).body
         if listed["error_code"]:
             raise from_kafka(listed["error_code"], f"listing transactions of node {node}")
         names = {"transactional_ids": [row["transactional_id"] for row in listed["transaction_states"]]}
-        told = await connection.call(DESCRIBE_TRANSACTIONS, names, cluster.timeout(deadline))
+        told = await connection.call(apis.DESCRIBE_TRANSACTIONS, names, cluster.timeout(deadline))
         for row in told.body["transaction_states"]:
             if row["error_code"] or row["transaction_state"] not in OPEN:
                 continue  # it is over by now
@@ -179,7 +174,7 @@ async def abort_transaction(cluster: Cluster, given: OpenTransaction, deadline: 
         }
 
         async def take_over() -> None:
-            await coordinator.call("main", INIT_PRODUCER_ID, body, cluster.timeout(deadline))
+            await coordinator.call("main", apis.INIT_PRODUCER_ID, body, cluster.timeout(deadline))
 
         await cluster.retried(f"aborting the transaction of {given.name!r}", take_over, deadline)
         return
@@ -191,7 +186,7 @@ async def abort_transaction(cluster: Cluster, given: OpenTransaction, deadline: 
         }  # fmt: skip
 
         async def end(connection: Any, place: TopicPartition = place, marker: dict[str, Any] = marker) -> None:
-            answer = await connection.call(WRITE_TXN_MARKERS, {"markers": [marker]}, cluster.timeout(deadline))
+            answer = await connection.call(apis.WRITE_TXN_MARKERS, {"markers": [marker]}, cluster.timeout(deadline))
             code = answer.body["markers"][0]["topics"][0]["partitions"][0]["error_code"]
             if code:
                 raise cluster.refusal(code, f"ending a transaction in {place}", "ALTER", "CLUSTER", "kafka-cluster")

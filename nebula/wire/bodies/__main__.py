@@ -30,7 +30,7 @@ def classes(schema: Schema, suffix: str) -> Iterator[str]:
     message = schema.name + suffix
     taken = {message}
 
-    def one(name: str, about: str, fields: list[Field]) -> Iterator[str]:
+    def one(name: str, fields: list[Field]) -> Iterator[str]:
         lines = []
         for field in fields:
             kind = field.type.removesuffix("[]")
@@ -39,7 +39,7 @@ def classes(schema: Schema, suffix: str) -> Iterator[str]:
                 if inner in taken:
                     inner = name + camel(field.name)
                 taken.add(inner)
-                yield from one(inner, f"`{field.name}` of {name}", field.fields)
+                yield from one(inner, field.fields)
                 kind = inner
             else:
                 kind = RECORDS[suffix] if kind == "records" else TYPES[kind]
@@ -48,9 +48,9 @@ def classes(schema: Schema, suffix: str) -> Iterator[str]:
             if field.nullable != NEVER:
                 kind += " | None"
             lines.append(f"    {field.name}: {kind}{_versions(field)}")
-        yield "\n".join([f"class {name}(TypedDict, total=False):", f'    """{about}."""', "", *(lines or ["    ..."])])
+        yield "\n".join([f"class {name}(TypedDict, total=False):", *(lines or ["    ..."])])
 
-    yield from one(message, f"{schema.name} (key {schema.key}), {suffix.lower()}", schema.fields)
+    yield from one(message, schema.fields)
 
 
 def _versions(field: Field) -> str:

@@ -6,32 +6,24 @@ from typing import TypedDict
 
 
 class DescribeConfigsRequestResources(TypedDict, total=False):
-    """`resources` of DescribeConfigsRequest."""
-
     resource_type: int
     resource_name: str
     configuration_keys: list[str] | None
 
 
 class DescribeConfigsRequest(TypedDict, total=False):
-    """DescribeConfigs (key 32), request."""
-
     resources: list[DescribeConfigsRequestResources]
     include_synonyms: bool  # v1+
     include_documentation: bool  # v3+
 
 
 class DescribeConfigsAnswerSynonyms(TypedDict, total=False):
-    """`synonyms` of DescribeConfigsAnswerConfigs."""
-
     name: str
     value: str | None
     source: int
 
 
 class DescribeConfigsAnswerConfigs(TypedDict, total=False):
-    """`configs` of DescribeConfigsAnswerResults."""
-
     name: str
     value: str | None
     read_only: bool
@@ -44,8 +36,6 @@ class DescribeConfigsAnswerConfigs(TypedDict, total=False):
 
 
 class DescribeConfigsAnswerResults(TypedDict, total=False):
-    """`results` of DescribeConfigsAnswer."""
-
     error_code: int
     error_message: str | None
     resource_type: int
@@ -54,37 +44,27 @@ class DescribeConfigsAnswerResults(TypedDict, total=False):
 
 
 class DescribeConfigsAnswer(TypedDict, total=False):
-    """DescribeConfigs (key 32), answer."""
-
     throttle_time_ms: int
     results: list[DescribeConfigsAnswerResults]
 
 
 class AlterConfigsRequestConfigs(TypedDict, total=False):
-    """`configs` of AlterConfigsRequestResources."""
-
     name: str
     value: str | None
 
 
 class AlterConfigsRequestResources(TypedDict, total=False):
-    """`resources` of AlterConfigsRequest."""
-
     resource_type: int
     resource_name: str
     configs: list[AlterConfigsRequestConfigs]
 
 
 class AlterConfigsRequest(TypedDict, total=False):
-    """AlterConfigs (key 33), request."""
-
     resources: list[AlterConfigsRequestResources]
     validate_only: bool
 
 
 class AlterConfigsAnswerResponses(TypedDict, total=False):
-    """`responses` of AlterConfigsAnswer."""
-
     error_code: int
     error_message: str | None
     resource_type: int
@@ -92,38 +72,28 @@ class AlterConfigsAnswerResponses(TypedDict, total=False):
 
 
 class AlterConfigsAnswer(TypedDict, total=False):
-    """AlterConfigs (key 33), answer."""
-
     throttle_time_ms: int
     responses: list[AlterConfigsAnswerResponses]
 
 
 class IncrementalAlterConfigsRequestConfigs(TypedDict, total=False):
-    """`configs` of IncrementalAlterConfigsRequestResources."""
-
     name: str
     config_operation: int
     value: str | None
 
 
 class IncrementalAlterConfigsRequestResources(TypedDict, total=False):
-    """`resources` of IncrementalAlterConfigsRequest."""
-
     resource_type: int
     resource_name: str
     configs: list[IncrementalAlterConfigsRequestConfigs]
 
 
 class IncrementalAlterConfigsRequest(TypedDict, total=False):
-    """IncrementalAlterConfigs (key 44), request."""
-
     resources: list[IncrementalAlterConfigsRequestResources]
     validate_only: bool
 
 
 class IncrementalAlterConfigsAnswerResponses(TypedDict, total=False):
-    """`responses` of IncrementalAlterConfigsAnswer."""
-
     error_code: int
     error_message: str | None
     resource_type: int
@@ -131,7 +101,5 @@ class IncrementalAlterConfigsAnswerResponses(TypedDict, total=False):
 
 
 class IncrementalAlterConfigsAnswer(TypedDict, total=False):
-    """IncrementalAlterConfigs (key 44), answer."""
-
     throttle_time_ms: int
     responses: list[IncrementalAlterConfigsAnswerResponses]

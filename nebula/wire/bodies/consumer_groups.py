@@ -6,15 +6,11 @@ from typing import TypedDict
 
 
 class ConsumerGroupHeartbeatRequestTopicPartitions(TypedDict, total=False):
-    """`topic_partitions` of ConsumerGroupHeartbeatRequest."""
-
     topic_id: bytes
     partitions: list[int]
 
 
 class ConsumerGroupHeartbeatRequest(TypedDict, total=False):
-    """ConsumerGroupHeartbeat (key 68), request."""
-
     group_id: str
     member_id: str
     member_epoch: int
@@ -28,21 +24,15 @@ class ConsumerGroupHeartbeatRequest(TypedDict, total=False):
 
 
 class ConsumerGroupHeartbeatAnswerTopicPartitions(TypedDict, total=False):
-    """`topic_partitions` of ConsumerGroupHeartbeatAnswerAssignment."""
-
     topic_id: bytes
     partitions: list[int]
 
 
 class ConsumerGroupHeartbeatAnswerAssignment(TypedDict, total=False):
-    """`assignment` of ConsumerGroupHeartbeatAnswer."""
-
     topic_partitions: list[ConsumerGroupHeartbeatAnswerTopicPartitions]
 
 
 class ConsumerGroupHeartbeatAnswer(TypedDict, total=False):
-    """ConsumerGroupHeartbeat (key 68), answer."""
-
     throttle_time_ms: int
     error_code: int
     error_message: str | None
@@ -53,43 +43,31 @@ class ConsumerGroupHeartbeatAnswer(TypedDict, total=False):
 
 
 class ConsumerGroupDescribeRequest(TypedDict, total=False):
-    """ConsumerGroupDescribe (key 69), request."""
-
     group_ids: list[str]
     include_authorized_operations: bool
 
 
 class ConsumerGroupDescribeAnswerTopicPartitions(TypedDict, total=False):
-    """`topic_partitions` of ConsumerGroupDescribeAnswerAssignment."""
-
     topic_id: bytes
     topic_name: str
     partitions: list[int]
 
 
 class ConsumerGroupDescribeAnswerAssignment(TypedDict, total=False):
-    """`assignment` of ConsumerGroupDescribeAnswerMembers."""
-
     topic_partitions: list[ConsumerGroupDescribeAnswerTopicPartitions]
 
 
 class ConsumerGroupDescribeAnswerTargetAssignmentTopicPartitions(TypedDict, total=False):
-    """`topic_partitions` of ConsumerGroupDescribeAnswerTargetAssignment."""
-
     topic_id: bytes
     topic_name: str
     partitions: list[int]
 
 
 class ConsumerGroupDescribeAnswerTargetAssignment(TypedDict, total=False):
-    """`target_assignment` of ConsumerGroupDescribeAnswerMembers."""
-
     topic_partitions: list[ConsumerGroupDescribeAnswerTargetAssignmentTopicPartitions]
 
 
 class ConsumerGroupDescribeAnswerMembers(TypedDict, total=False):
-    """`members` of ConsumerGroupDescribeAnswerGroups."""
-
     member_id: str
     instance_id: str | None
     rack_id: str | None
@@ -104,8 +82,6 @@ class ConsumerGroupDescribeAnswerMembers(TypedDict, total=False):
 
 
 class ConsumerGroupDescribeAnswerGroups(TypedDict, total=False):
-    """`groups` of ConsumerGroupDescribeAnswer."""
-
     error_code: int
     error_message: str | None
     group_id: str
@@ -118,7 +94,5 @@ class ConsumerGroupDescribeAnswerGroups(TypedDict, total=False):
 
 
 class ConsumerGroupDescribeAnswer(TypedDict, total=False):
-    """ConsumerGroupDescribe (key 69), answer."""
-
     throttle_time_ms: int
     groups: list[ConsumerGroupDescribeAnswerGroups]

@@ -8,39 +8,29 @@ from nebula.model import Buffer
 
 
 class ApiVersionsRequest(TypedDict, total=False):
-    """ApiVersions (key 18), request."""
-
     client_software_name: str  # v3+
     client_software_version: str  # v3+
 
 
 class ApiVersionsAnswerApiKeys(TypedDict, total=False):
-    """`api_keys` of ApiVersionsAnswer."""
-
     api_key: int
     min_version: int
     max_version: int
 
 
 class ApiVersionsAnswerSupportedFeatures(TypedDict, total=False):
-    """`supported_features` of ApiVersionsAnswer."""
-
     name: str
     min_version: int
     max_version: int
 
 
 class ApiVersionsAnswerFinalizedFeatures(TypedDict, total=False):
-    """`finalized_features` of ApiVersionsAnswer."""
-
     name: str
     max_version_level: int
     min_version_level: int
 
 
 class ApiVersionsAnswer(TypedDict, total=False):
-    """ApiVersions (key 18), answer."""
-
     error_code: int
     api_keys: list[ApiVersionsAnswerApiKeys]
     throttle_time_ms: int  # v1+
@@ -51,15 +41,11 @@ class ApiVersionsAnswer(TypedDict, total=False):
 
 
 class MetadataRequestTopics(TypedDict, total=False):
-    """`topics` of MetadataRequest."""
-
     topic_id: bytes  # v10+
     name: str | None
 
 
 class MetadataRequest(TypedDict, total=False):
-    """Metadata (key 3), request."""
-
     topics: list[MetadataRequestTopics] | None
     allow_auto_topic_creation: bool  # v4+
     include_cluster_authorized_operations: bool  # v8-10
@@ -67,8 +53,6 @@ class MetadataRequest(TypedDict, total=False):
 
 
 class MetadataAnswerBrokers(TypedDict, total=False):
-    """`brokers` of MetadataAnswer."""
-
     node_id: int
     host: str
     port: int
@@ -76,8 +60,6 @@ class MetadataAnswerBrokers(TypedDict, total=False):
 
 
 class MetadataAnswerPartitions(TypedDict, total=False):
-    """`partitions` of MetadataAnswerTopics."""
-
     error_code: int
     partition_index: int
     leader_id: int
@@ -88,8 +70,6 @@ class MetadataAnswerPartitions(TypedDict, total=False):
 
 
 class MetadataAnswerTopics(TypedDict, total=False):
-    """`topics` of MetadataAnswer."""
-
     error_code: int
     name: str | None
     topic_id: bytes  # v10+
@@ -99,8 +79,6 @@ class MetadataAnswerTopics(TypedDict, total=False):
 
 
 class MetadataAnswer(TypedDict, total=False):
-    """Metadata (key 3), answer."""
-
     throttle_time_ms: int  # v3+
     brokers: list[MetadataAnswerBrokers]
     cluster_id: str | None  # v2+
@@ -111,23 +89,17 @@ class MetadataAnswer(TypedDict, total=False):
 
 
 class ProduceRequestPartitionData(TypedDict, total=False):
-    """`partition_data` of ProduceRequestTopicData."""
-
     index: int
     records: memoryview | None
 
 
 class ProduceRequestTopicData(TypedDict, total=False):
-    """`topic_data` of ProduceRequest."""
-
     name: str  # v0-12
     topic_id: bytes  # v13+
     partition_data: list[ProduceRequestPartitionData]
 
 
 class ProduceRequest(TypedDict, total=False):
-    """Produce (key 0), request."""
-
     transactional_id: str | None  # v3+
     acks: int
     timeout_ms: int
@@ -135,22 +107,16 @@ class ProduceRequest(TypedDict, total=False):
 
 
 class ProduceAnswerRecordErrors(TypedDict, total=False):
-    """`record_errors` of ProduceAnswerPartitionResponses."""
-
     batch_index: int
     batch_index_error_message: str | None  # v8+
 
 
 class ProduceAnswerCurrentLeader(TypedDict, total=False):
-    """`current_leader` of ProduceAnswerPartitionResponses."""
-
     leader_id: int
     leader_epoch: int
 
 
 class ProduceAnswerPartitionResponses(TypedDict, total=False):
-    """`partition_responses` of ProduceAnswerResponses."""
-
     index: int
     error_code: int
     base_offset: int
@@ -162,16 +128,12 @@ class ProduceAnswerPartitionResponses(TypedDict, total=False):
 
 
 class ProduceAnswerResponses(TypedDict, total=False):
-    """`responses` of ProduceAnswer."""
-
     name: str  # v0-12
     topic_id: bytes  # v13+
     partition_responses: list[ProduceAnswerPartitionResponses]
 
 
 class ProduceAnswerNodeEndpoints(TypedDict, total=False):
-    """`node_endpoints` of ProduceAnswer."""
-
     node_id: int
     host: str
     port: int
@@ -179,23 +141,17 @@ class ProduceAnswerNodeEndpoints(TypedDict, total=False):
 
 
 class ProduceAnswer(TypedDict, total=False):
-    """Produce (key 0), answer."""
-
     responses: list[ProduceAnswerResponses]
     throttle_time_ms: int  # v1+
     node_endpoints: list[ProduceAnswerNodeEndpoints]  # v10+
 
 
 class FetchRequestReplicaState(TypedDict, total=False):
-    """`replica_state` of FetchRequest."""
-
     replica_id: int
     replica_epoch: int
 
 
 class FetchRequestPartitions(TypedDict, total=False):
-    """`partitions` of FetchRequestTopics."""
-
     partition: int
     current_leader_epoch: int  # v9+
     fetch_offset: int
@@ -207,24 +163,18 @@ class FetchRequestPartitions(TypedDict, total=False):
 
 
 class FetchRequestTopics(TypedDict, total=False):
-    """`topics` of FetchRequest."""
-
     topic: str  # v0-12
     topic_id: bytes  # v13+
     partitions: list[FetchRequestPartitions]
 
 
 class FetchRequestForgottenTopicsData(TypedDict, total=False):
-    """`forgotten_topics_data` of FetchRequest."""
-
     topic: str  # v7-12
     topic_id: bytes  # v13+
     partitions: list[int]
 
 
 class FetchRequest(TypedDict, total=False):
-    """Fetch (key 1), request."""
-
     cluster_id: str | None  # v12+
     replica_id: int  # v0-14
     replica_state: FetchRequestReplicaState  # v15+
@@ -240,36 +190,26 @@ class FetchRequest(TypedDict, total=False):
 
 
 class FetchAnswerDivergingEpoch(TypedDict, total=False):
-    """`diverging_epoch` of FetchAnswerPartitions."""
-
     epoch: int
     end_offset: int
 
 
 class FetchAnswerCurrentLeader(TypedDict, total=False):
-    """`current_leader` of FetchAnswerPartitions."""
-
     leader_id: int
     leader_epoch: int
 
 
 class FetchAnswerSnapshotId(TypedDict, total=False):
-    """`snapshot_id` of FetchAnswerPartitions."""
-
     end_offset: int
     epoch: int
 
 
 class FetchAnswerAbortedTransactions(TypedDict, total=False):
-    """`aborted_transactions` of FetchAnswerPartitions."""
-
     producer_id: int
     first_offset: int
 
 
 class FetchAnswerPartitions(TypedDict, total=False):
-    """`partitions` of FetchAnswerResponses."""
-
     partition_index: int
     error_code: int
     high_watermark: int
@@ -284,16 +224,12 @@ class FetchAnswerPartitions(TypedDict, total=False):
 
 
 class FetchAnswerResponses(TypedDict, total=False):
-    """`responses` of FetchAnswer."""
-
     topic: str  # v0-12
     topic_id: bytes  # v13+
     partitions: list[FetchAnswerPartitions]
 
 
 class FetchAnswerNodeEndpoints(TypedDict, total=False):
-    """`node_endpoints` of FetchAnswer."""
-
     node_id: int
     host: str
     port: int
@@ -301,8 +237,6 @@ class FetchAnswerNodeEndpoints(TypedDict, total=False):
 
 
 class FetchAnswer(TypedDict, total=False):
-    """Fetch (key 1), answer."""
-
     throttle_time_ms: int  # v1+
     error_code: int  # v7+
     session_id: int  # v7+
@@ -311,23 +245,17 @@ class FetchAnswer(TypedDict, total=False):
 
 
 class ListOffsetsRequestPartitions(TypedDict, total=False):
-    """`partitions` of ListOffsetsRequestTopics."""
-
     partition_index: int
     current_leader_epoch: int  # v4+
     timestamp: int
 
 
 class ListOffsetsRequestTopics(TypedDict, total=False):
-    """`topics` of ListOffsetsRequest."""
-
     name: str
     partitions: list[ListOffsetsRequestPartitions]
 
 
 class ListOffsetsRequest(TypedDict, total=False):
-    """ListOffsets (key 2), request."""
-
     replica_id: int
     isolation_level: int  # v2+
     topics: list[ListOffsetsRequestTopics]
@@ -335,8 +263,6 @@ class ListOffsetsRequest(TypedDict, total=False):
 
 
 class ListOffsetsAnswerPartitions(TypedDict, total=False):
-    """`partitions` of ListOffsetsAnswerTopics."""
-
     partition_index: int
     error_code: int
     timestamp: int  # v1+
@@ -345,30 +271,22 @@ class ListOffsetsAnswerPartitions(TypedDict, total=False):
 
 
 class ListOffsetsAnswerTopics(TypedDict, total=False):
-    """`topics` of ListOffsetsAnswer."""
-
     name: str
     partitions: list[ListOffsetsAnswerPartitions]
 
 
 class ListOffsetsAnswer(TypedDict, total=False):
-    """ListOffsets (key 2), answer."""
-
     throttle_time_ms: int  # v2+
     topics: list[ListOffsetsAnswerTopics]
 
 
 class FindCoordinatorRequest(TypedDict, total=False):
-    """FindCoordinator (key 10), request."""
-
     key: str  # v0-3
     key_type: int  # v1+
     coordinator_keys: list[str]  # v4+
 
 
 class FindCoordinatorAnswerCoordinators(TypedDict, total=False):
-    """`coordinators` of FindCoordinatorAnswer."""
-
     key: str
     node_id: int
     host: str
@@ -378,8 +296,6 @@ class FindCoordinatorAnswerCoordinators(TypedDict, total=False):
 
 
 class FindCoordinatorAnswer(TypedDict, total=False):
-    """FindCoordinator (key 10), answer."""
-
     throttle_time_ms: int  # v1+
     error_code: int  # v0-3
     error_message: str | None  # v1-3
@@ -390,8 +306,6 @@ class FindCoordinatorAnswer(TypedDict, total=False):
 
 
 class InitProducerIdRequest(TypedDict, total=False):
-    """InitProducerId (key 22), request."""
-
     transactional_id: str | None
     transaction_timeout_ms: int
     producer_id: int  # v3+
@@ -399,8 +313,6 @@ class InitProducerIdRequest(TypedDict, total=False):
 
 
 class InitProducerIdAnswer(TypedDict, total=False):
-    """InitProducerId (key 22), answer."""
-
     throttle_time_ms: int
     error_code: int
     producer_id: int
@@ -408,30 +320,22 @@ class InitProducerIdAnswer(TypedDict, total=False):
 
 
 class OffsetForLeaderEpochRequestPartitions(TypedDict, total=False):
-    """`partitions` of OffsetForLeaderEpochRequestTopics."""
-
     partition: int
     current_leader_epoch: int  # v2+
     leader_epoch: int
 
 
 class OffsetForLeaderEpochRequestTopics(TypedDict, total=False):
-    """`topics` of OffsetForLeaderEpochRequest."""
-
     topic: str
     partitions: list[OffsetForLeaderEpochRequestPartitions]
 
 
 class OffsetForLeaderEpochRequest(TypedDict, total=False):
-    """OffsetForLeaderEpoch (key 23), request."""
-
     replica_id: int  # v3+
     topics: list[OffsetForLeaderEpochRequestTopics]
 
 
 class OffsetForLeaderEpochAnswerPartitions(TypedDict, total=False):
-    """`partitions` of OffsetForLeaderEpochAnswerTopics."""
-
     error_code: int
     partition: int
     leader_epoch: int  # v1+
@@ -439,30 +343,22 @@ class OffsetForLeaderEpochAnswerPartitions(TypedDict, total=False):
 
 
 class OffsetForLeaderEpochAnswerTopics(TypedDict, total=False):
-    """`topics` of OffsetForLeaderEpochAnswer."""
-
     topic: str
     partitions: list[OffsetForLeaderEpochAnswerPartitions]
 
 
 class OffsetForLeaderEpochAnswer(TypedDict, total=False):
-    """OffsetForLeaderEpoch (key 23), answer."""
-
     throttle_time_ms: int  # v2+
     topics: list[OffsetForLeaderEpochAnswerTopics]
 
 
 class DescribeClusterRequest(TypedDict, total=False):
-    """DescribeCluster (key 60), request."""
-
     include_cluster_authorized_operations: bool
     endpoint_type: int  # v1+
     include_fenced_brokers: bool  # v2+
 
 
 class DescribeClusterAnswerBrokers(TypedDict, total=False):
-    """`brokers` of DescribeClusterAnswer."""
-
     broker_id: int
     host: str
     port: int
@@ -471,8 +367,6 @@ class DescribeClusterAnswerBrokers(TypedDict, total=False):
 
 
 class DescribeClusterAnswer(TypedDict, total=False):
-    """DescribeCluster (key 60), answer."""
-
     throttle_time_ms: int
     error_code: int
     error_message: str | None

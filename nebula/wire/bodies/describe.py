@@ -6,29 +6,21 @@ from typing import TypedDict
 
 
 class DescribeTopicPartitionsRequestTopics(TypedDict, total=False):
-    """`topics` of DescribeTopicPartitionsRequest."""
-
     name: str
 
 
 class DescribeTopicPartitionsRequestCursor(TypedDict, total=False):
-    """`cursor` of DescribeTopicPartitionsRequest."""
-
     topic_name: str
     partition_index: int
 
 
 class DescribeTopicPartitionsRequest(TypedDict, total=False):
-    """DescribeTopicPartitions (key 75), request."""
-
     topics: list[DescribeTopicPartitionsRequestTopics]
     response_partition_limit: int
     cursor: DescribeTopicPartitionsRequestCursor | None
 
 
 class DescribeTopicPartitionsAnswerPartitions(TypedDict, total=False):
-    """`partitions` of DescribeTopicPartitionsAnswerTopics."""
-
     error_code: int
     partition_index: int
     leader_id: int
@@ -41,8 +33,6 @@ class DescribeTopicPartitionsAnswerPartitions(TypedDict, total=False):
 
 
 class DescribeTopicPartitionsAnswerTopics(TypedDict, total=False):
-    """`topics` of DescribeTopicPartitionsAnswer."""
-
     error_code: int
     name: str | None
     topic_id: bytes
@@ -52,36 +42,26 @@ class DescribeTopicPartitionsAnswerTopics(TypedDict, total=False):
 
 
 class DescribeTopicPartitionsAnswerNextCursor(TypedDict, total=False):
-    """`next_cursor` of DescribeTopicPartitionsAnswer."""
-
     topic_name: str
     partition_index: int
 
 
 class DescribeTopicPartitionsAnswer(TypedDict, total=False):
-    """DescribeTopicPartitions (key 75), answer."""
-
     throttle_time_ms: int
     topics: list[DescribeTopicPartitionsAnswerTopics]
     next_cursor: DescribeTopicPartitionsAnswerNextCursor | None
 
 
 class DescribeLogDirsRequestTopics(TypedDict, total=False):
-    """`topics` of DescribeLogDirsRequest."""
-
     topic: str
     partitions: list[int]
 
 
 class DescribeLogDirsRequest(TypedDict, total=False):
-    """DescribeLogDirs (key 35), request."""
-
     topics: list[DescribeLogDirsRequestTopics] | None
 
 
 class DescribeLogDirsAnswerPartitions(TypedDict, total=False):
-    """`partitions` of DescribeLogDirsAnswerTopics."""
-
     partition_index: int
     partition_size: int
     offset_lag: int
@@ -89,15 +69,11 @@ class DescribeLogDirsAnswerPartitions(TypedDict, total=False):
 
 
 class DescribeLogDirsAnswerTopics(TypedDict, total=False):
-    """`topics` of DescribeLogDirsAnswerResults."""
-
     name: str
     partitions: list[DescribeLogDirsAnswerPartitions]
 
 
 class DescribeLogDirsAnswerResults(TypedDict, total=False):
-    """`results` of DescribeLogDirsAnswer."""
-
     error_code: int
     log_dir: str
     topics: list[DescribeLogDirsAnswerTopics]
@@ -107,70 +83,50 @@ class DescribeLogDirsAnswerResults(TypedDict, total=False):
 
 
 class DescribeLogDirsAnswer(TypedDict, total=False):
-    """DescribeLogDirs (key 35), answer."""
-
     throttle_time_ms: int
     error_code: int  # v3+
     results: list[DescribeLogDirsAnswerResults]
 
 
 class AlterReplicaLogDirsRequestTopics(TypedDict, total=False):
-    """`topics` of AlterReplicaLogDirsRequestDirs."""
-
     name: str
     partitions: list[int]
 
 
 class AlterReplicaLogDirsRequestDirs(TypedDict, total=False):
-    """`dirs` of AlterReplicaLogDirsRequest."""
-
     path: str
     topics: list[AlterReplicaLogDirsRequestTopics]
 
 
 class AlterReplicaLogDirsRequest(TypedDict, total=False):
-    """AlterReplicaLogDirs (key 34), request."""
-
     dirs: list[AlterReplicaLogDirsRequestDirs]
 
 
 class AlterReplicaLogDirsAnswerPartitions(TypedDict, total=False):
-    """`partitions` of AlterReplicaLogDirsAnswerResults."""
-
     partition_index: int
     error_code: int
 
 
 class AlterReplicaLogDirsAnswerResults(TypedDict, total=False):
-    """`results` of AlterReplicaLogDirsAnswer."""
-
     topic_name: str
     partitions: list[AlterReplicaLogDirsAnswerPartitions]
 
 
 class AlterReplicaLogDirsAnswer(TypedDict, total=False):
-    """AlterReplicaLogDirs (key 34), answer."""
-
     throttle_time_ms: int
     results: list[AlterReplicaLogDirsAnswerResults]
 
 
 class DescribeProducersRequestTopics(TypedDict, total=False):
-    """`topics` of DescribeProducersRequest."""
-
     name: str
     partition_indexes: list[int]
 
 
 class DescribeProducersRequest(TypedDict, total=False):
-    """DescribeProducers (key 61), request."""
-
     topics: list[DescribeProducersRequestTopics]
 
 
 class DescribeProducersAnswerActiveProducers(TypedDict, total=False):
-    """`active_producers` of DescribeProducersAnswerPartitions."""
-
     producer_id: int
     producer_epoch: int
     last_sequence: int
@@ -180,8 +136,6 @@ class DescribeProducersAnswerActiveProducers(TypedDict, total=False):
 
 
 class DescribeProducersAnswerPartitions(TypedDict, total=False):
-    """`partitions` of DescribeProducersAnswerTopics."""
-
     partition_index: int
     error_code: int
     error_message: str | None
@@ -189,43 +143,31 @@ class DescribeProducersAnswerPartitions(TypedDict, total=False):
 
 
 class DescribeProducersAnswerTopics(TypedDict, total=False):
-    """`topics` of DescribeProducersAnswer."""
-
     name: str
     partitions: list[DescribeProducersAnswerPartitions]
 
 
 class DescribeProducersAnswer(TypedDict, total=False):
-    """DescribeProducers (key 61), answer."""
-
     throttle_time_ms: int
     topics: list[DescribeProducersAnswerTopics]
 
 
 class ListConfigResourcesRequest(TypedDict, total=False):
-    """ListConfigResources (key 74), request."""
-
     resource_types: list[int]  # v1+
 
 
 class ListConfigResourcesAnswerConfigResources(TypedDict, total=False):
-    """`config_resources` of ListConfigResourcesAnswer."""
-
     resource_name: str
     resource_type: int  # v1+
 
 
 class ListConfigResourcesAnswer(TypedDict, total=False):
-    """ListConfigResources (key 74), answer."""
-
     throttle_time_ms: int
     error_code: int
     config_resources: list[ListConfigResourcesAnswerConfigResources]
 
 
 class UpdateFeaturesRequestFeatureUpdates(TypedDict, total=False):
-    """`feature_updates` of UpdateFeaturesRequest."""
-
     feature: str
     max_version_level: int
     allow_downgrade: bool  # v0-0
@@ -233,24 +175,18 @@ class UpdateFeaturesRequestFeatureUpdates(TypedDict, total=False):
 
 
 class UpdateFeaturesRequest(TypedDict, total=False):
-    """UpdateFeatures (key 57), request."""
-
     timeout_ms: int
     feature_updates: list[UpdateFeaturesRequestFeatureUpdates]
     validate_only: bool  # v1+
 
 
 class UpdateFeaturesAnswerResults(TypedDict, total=False):
-    """`results` of UpdateFeaturesAnswer."""
-
     feature: str
     error_code: int
     error_message: str | None
 
 
 class UpdateFeaturesAnswer(TypedDict, total=False):
-    """UpdateFeatures (key 57), answer."""
-
     throttle_time_ms: int
     error_code: int
     error_message: str | None
@@ -258,14 +194,10 @@ class UpdateFeaturesAnswer(TypedDict, total=False):
 
 
 class UnregisterBrokerRequest(TypedDict, total=False):
-    """UnregisterBroker (key 64), request."""
-
     broker_id: int
 
 
 class UnregisterBrokerAnswer(TypedDict, total=False):
-    """UnregisterBroker (key 64), answer."""
-
     throttle_time_ms: int
     error_code: int
     error_message: str | None

@@ -8,8 +8,6 @@ from nebula.model import Buffer
 
 
 class OffsetCommitRequestPartitions(TypedDict, total=False):
-    """`partitions` of OffsetCommitRequestTopics."""
-
     partition_index: int
     committed_offset: int
     committed_leader_epoch: int  # v6+
@@ -17,16 +15,12 @@ class OffsetCommitRequestPartitions(TypedDict, total=False):
 
 
 class OffsetCommitRequestTopics(TypedDict, total=False):
-    """`topics` of OffsetCommitRequest."""
-
     name: str  # v0-9
     topic_id: bytes  # v10+
     partitions: list[OffsetCommitRequestPartitions]
 
 
 class OffsetCommitRequest(TypedDict, total=False):
-    """OffsetCommit (key 8), request."""
-
     group_id: str
     generation_id_or_member_epoch: int  # v1+
     member_id: str  # v1+
@@ -36,45 +30,33 @@ class OffsetCommitRequest(TypedDict, total=False):
 
 
 class OffsetCommitAnswerPartitions(TypedDict, total=False):
-    """`partitions` of OffsetCommitAnswerTopics."""
-
     partition_index: int
     error_code: int
 
 
 class OffsetCommitAnswerTopics(TypedDict, total=False):
-    """`topics` of OffsetCommitAnswer."""
-
     name: str  # v0-9
     topic_id: bytes  # v10+
     partitions: list[OffsetCommitAnswerPartitions]
 
 
 class OffsetCommitAnswer(TypedDict, total=False):
-    """OffsetCommit (key 8), answer."""
-
     throttle_time_ms: int  # v3+
     topics: list[OffsetCommitAnswerTopics]
 
 
 class OffsetFetchRequestTopics(TypedDict, total=False):
-    """`topics` of OffsetFetchRequest."""
-
     name: str
     partition_indexes: list[int]
 
 
 class OffsetFetchRequestGroupsTopics(TypedDict, total=False):
-    """`topics` of OffsetFetchRequestGroups."""
-
     name: str  # v0-9
     topic_id: bytes  # v10+
     partition_indexes: list[int]
 
 
 class OffsetFetchRequestGroups(TypedDict, total=False):
-    """`groups` of OffsetFetchRequest."""
-
     group_id: str
     member_id: str | None  # v9+
     member_epoch: int  # v9+
@@ -82,8 +64,6 @@ class OffsetFetchRequestGroups(TypedDict, total=False):
 
 
 class OffsetFetchRequest(TypedDict, total=False):
-    """OffsetFetch (key 9), request."""
-
     group_id: str  # v0-7
     topics: list[OffsetFetchRequestTopics] | None  # v0-7
     groups: list[OffsetFetchRequestGroups]  # v8+
@@ -91,8 +71,6 @@ class OffsetFetchRequest(TypedDict, total=False):
 
 
 class OffsetFetchAnswerPartitions(TypedDict, total=False):
-    """`partitions` of OffsetFetchAnswerTopics."""
-
     partition_index: int
     committed_offset: int
     committed_leader_epoch: int  # v5+
@@ -101,15 +79,11 @@ class OffsetFetchAnswerPartitions(TypedDict, total=False):
 
 
 class OffsetFetchAnswerTopics(TypedDict, total=False):
-    """`topics` of OffsetFetchAnswer."""
-
     name: str
     partitions: list[OffsetFetchAnswerPartitions]
 
 
 class OffsetFetchAnswerGroupsTopicsPartitions(TypedDict, total=False):
-    """`partitions` of OffsetFetchAnswerGroupsTopics."""
-
     partition_index: int
     committed_offset: int
     committed_leader_epoch: int  # v5+
@@ -118,24 +92,18 @@ class OffsetFetchAnswerGroupsTopicsPartitions(TypedDict, total=False):
 
 
 class OffsetFetchAnswerGroupsTopics(TypedDict, total=False):
-    """`topics` of OffsetFetchAnswerGroups."""
-
     name: str  # v0-9
     topic_id: bytes  # v10+
     partitions: list[OffsetFetchAnswerGroupsTopicsPartitions]
 
 
 class OffsetFetchAnswerGroups(TypedDict, total=False):
-    """`groups` of OffsetFetchAnswer."""
-
     group_id: str
     topics: list[OffsetFetchAnswerGroupsTopics]
     error_code: int
 
 
 class OffsetFetchAnswer(TypedDict, total=False):
-    """OffsetFetch (key 9), answer."""
-
     throttle_time_ms: int  # v3+
     topics: list[OffsetFetchAnswerTopics]  # v0-7
     error_code: int  # v2-7
@@ -143,15 +111,11 @@ class OffsetFetchAnswer(TypedDict, total=False):
 
 
 class JoinGroupRequestProtocols(TypedDict, total=False):
-    """`protocols` of JoinGroupRequest."""
-
     name: str
     metadata: Buffer
 
 
 class JoinGroupRequest(TypedDict, total=False):
-    """JoinGroup (key 11), request."""
-
     group_id: str
     session_timeout_ms: int
     rebalance_timeout_ms: int  # v1+
@@ -163,16 +127,12 @@ class JoinGroupRequest(TypedDict, total=False):
 
 
 class JoinGroupAnswerMembers(TypedDict, total=False):
-    """`members` of JoinGroupAnswer."""
-
     member_id: str
     group_instance_id: str | None  # v5+
     metadata: Buffer
 
 
 class JoinGroupAnswer(TypedDict, total=False):
-    """JoinGroup (key 11), answer."""
-
     throttle_time_ms: int  # v2+
     error_code: int
     generation_id: int
@@ -185,8 +145,6 @@ class JoinGroupAnswer(TypedDict, total=False):
 
 
 class HeartbeatRequest(TypedDict, total=False):
-    """Heartbeat (key 12), request."""
-
     group_id: str
     generation_id: int
     member_id: str
@@ -194,54 +152,40 @@ class HeartbeatRequest(TypedDict, total=False):
 
 
 class HeartbeatAnswer(TypedDict, total=False):
-    """Heartbeat (key 12), answer."""
-
     throttle_time_ms: int  # v1+
     error_code: int
 
 
 class LeaveGroupRequestMembers(TypedDict, total=False):
-    """`members` of LeaveGroupRequest."""
-
     member_id: str
     group_instance_id: str | None  # v3+
     reason: str | None  # v5+
 
 
 class LeaveGroupRequest(TypedDict, total=False):
-    """LeaveGroup (key 13), request."""
-
     group_id: str
     member_id: str  # v0-2
     members: list[LeaveGroupRequestMembers]  # v3+
 
 
 class LeaveGroupAnswerMembers(TypedDict, total=False):
-    """`members` of LeaveGroupAnswer."""
-
     member_id: str
     group_instance_id: str | None  # v3+
     error_code: int
 
 
 class LeaveGroupAnswer(TypedDict, total=False):
-    """LeaveGroup (key 13), answer."""
-
     throttle_time_ms: int  # v1+
     error_code: int
     members: list[LeaveGroupAnswerMembers]  # v3+
 
 
 class SyncGroupRequestAssignments(TypedDict, total=False):
-    """`assignments` of SyncGroupRequest."""
-
     member_id: str
     assignment: Buffer
 
 
 class SyncGroupRequest(TypedDict, total=False):
-    """SyncGroup (key 14), request."""
-
     group_id: str
     generation_id: int
     member_id: str
@@ -252,8 +196,6 @@ class SyncGroupRequest(TypedDict, total=False):
 
 
 class SyncGroupAnswer(TypedDict, total=False):
-    """SyncGroup (key 14), answer."""
-
     throttle_time_ms: int  # v1+
     error_code: int
     protocol_type: str | None  # v5+
@@ -262,15 +204,11 @@ class SyncGroupAnswer(TypedDict, total=False):
 
 
 class DescribeGroupsRequest(TypedDict, total=False):
-    """DescribeGroups (key 15), request."""
-
     groups: list[str]
     include_authorized_operations: bool  # v3+
 
 
 class DescribeGroupsAnswerMembers(TypedDict, total=False):
-    """`members` of DescribeGroupsAnswerGroups."""
-
     member_id: str
     group_instance_id: str | None  # v4+
     client_id: str
@@ -280,8 +218,6 @@ class DescribeGroupsAnswerMembers(TypedDict, total=False):
 
 
 class DescribeGroupsAnswerGroups(TypedDict, total=False):
-    """`groups` of DescribeGroupsAnswer."""
-
     error_code: int
     error_message: str | None  # v6+
     group_id: str
@@ -293,22 +229,16 @@ class DescribeGroupsAnswerGroups(TypedDict, total=False):
 
 
 class DescribeGroupsAnswer(TypedDict, total=False):
-    """DescribeGroups (key 15), answer."""
-
     throttle_time_ms: int  # v1+
     groups: list[DescribeGroupsAnswerGroups]
 
 
 class ListGroupsRequest(TypedDict, total=False):
-    """ListGroups (key 16), request."""
-
     states_filter: list[str]  # v4+
     types_filter: list[str]  # v5+
 
 
 class ListGroupsAnswerGroups(TypedDict, total=False):
-    """`groups` of ListGroupsAnswer."""
-
     group_id: str
     protocol_type: str
     group_state: str  # v4+
@@ -316,70 +246,50 @@ class ListGroupsAnswerGroups(TypedDict, total=False):
 
 
 class ListGroupsAnswer(TypedDict, total=False):
-    """ListGroups (key 16), answer."""
-
     throttle_time_ms: int  # v1+
     error_code: int
     groups: list[ListGroupsAnswerGroups]
 
 
 class DeleteGroupsRequest(TypedDict, total=False):
-    """DeleteGroups (key 42), request."""
-
     groups_names: list[str]
 
 
 class DeleteGroupsAnswerResults(TypedDict, total=False):
-    """`results` of DeleteGroupsAnswer."""
-
     group_id: str
     error_code: int
 
 
 class DeleteGroupsAnswer(TypedDict, total=False):
-    """DeleteGroups (key 42), answer."""
-
     throttle_time_ms: int
     results: list[DeleteGroupsAnswerResults]
 
 
 class OffsetDeleteRequestPartitions(TypedDict, total=False):
-    """`partitions` of OffsetDeleteRequestTopics."""
-
     partition_index: int
 
 
 class OffsetDeleteRequestTopics(TypedDict, total=False):
-    """`topics` of OffsetDeleteRequest."""
-
     name: str
     partitions: list[OffsetDeleteRequestPartitions]
 
 
 class OffsetDeleteRequest(TypedDict, total=False):
-    """OffsetDelete (key 47), request."""
-
     group_id: str
     topics: list[OffsetDeleteRequestTopics]
 
 
 class OffsetDeleteAnswerPartitions(TypedDict, total=False):
-    """`partitions` of OffsetDeleteAnswerTopics."""
-
     partition_index: int
     error_code: int
 
 
 class OffsetDeleteAnswerTopics(TypedDict, total=False):
-    """`topics` of OffsetDeleteAnswer."""
-
     name: str
     partitions: list[OffsetDeleteAnswerPartitions]
 
 
 class OffsetDeleteAnswer(TypedDict, total=False):
-    """OffsetDelete (key 47), answer."""
-
     error_code: int
     throttle_time_ms: int
     topics: list[OffsetDeleteAnswerTopics]

@@ -8,27 +8,19 @@ from nebula.model import Buffer
 
 
 class SaslHandshakeRequest(TypedDict, total=False):
-    """SaslHandshake (key 17), request."""
-
     mechanism: str
 
 
 class SaslHandshakeAnswer(TypedDict, total=False):
-    """SaslHandshake (key 17), answer."""
-
     error_code: int
     mechanisms: list[str]
 
 
 class SaslAuthenticateRequest(TypedDict, total=False):
-    """SaslAuthenticate (key 36), request."""
-
     auth_bytes: Buffer
 
 
 class SaslAuthenticateAnswer(TypedDict, total=False):
-    """SaslAuthenticate (key 36), answer."""
-
     error_code: int
     error_message: str | None
     auth_bytes: Buffer
@@ -36,15 +28,11 @@ class SaslAuthenticateAnswer(TypedDict, total=False):
 
 
 class AlterUserScramCredentialsRequestDeletions(TypedDict, total=False):
-    """`deletions` of AlterUserScramCredentialsRequest."""
-
     name: str
     mechanism: int
 
 
 class AlterUserScramCredentialsRequestUpsertions(TypedDict, total=False):
-    """`upsertions` of AlterUserScramCredentialsRequest."""
-
     name: str
     mechanism: int
     iterations: int
@@ -53,22 +41,16 @@ class AlterUserScramCredentialsRequestUpsertions(TypedDict, total=False):
 
 
 class AlterUserScramCredentialsRequest(TypedDict, total=False):
-    """AlterUserScramCredentials (key 51), request."""
-
     deletions: list[AlterUserScramCredentialsRequestDeletions]
     upsertions: list[AlterUserScramCredentialsRequestUpsertions]
 
 
 class AlterUserScramCredentialsAnswerResults(TypedDict, total=False):
-    """`results` of AlterUserScramCredentialsAnswer."""
-
     user: str
     error_code: int
     error_message: str | None
 
 
 class AlterUserScramCredentialsAnswer(TypedDict, total=False):
-    """AlterUserScramCredentials (key 51), answer."""
-
     throttle_time_ms: int
     results: list[AlterUserScramCredentialsAnswerResults]

@@ -6,43 +6,31 @@ from typing import TypedDict
 
 
 class DeleteRecordsRequestPartitions(TypedDict, total=False):
-    """`partitions` of DeleteRecordsRequestTopics."""
-
     partition_index: int
     offset: int
 
 
 class DeleteRecordsRequestTopics(TypedDict, total=False):
-    """`topics` of DeleteRecordsRequest."""
-
     name: str
     partitions: list[DeleteRecordsRequestPartitions]
 
 
 class DeleteRecordsRequest(TypedDict, total=False):
-    """DeleteRecords (key 21), request."""
-
     topics: list[DeleteRecordsRequestTopics]
     timeout_ms: int
 
 
 class DeleteRecordsAnswerPartitions(TypedDict, total=False):
-    """`partitions` of DeleteRecordsAnswerTopics."""
-
     partition_index: int
     low_watermark: int
     error_code: int
 
 
 class DeleteRecordsAnswerTopics(TypedDict, total=False):
-    """`topics` of DeleteRecordsAnswer."""
-
     name: str
     partitions: list[DeleteRecordsAnswerPartitions]
 
 
 class DeleteRecordsAnswer(TypedDict, total=False):
-    """DeleteRecords (key 21), answer."""
-
     throttle_time_ms: int
     topics: list[DeleteRecordsAnswerTopics]

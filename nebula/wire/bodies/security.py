@@ -8,8 +8,6 @@ from nebula.model import Buffer
 
 
 class DescribeAclsRequest(TypedDict, total=False):
-    """DescribeAcls (key 29), request."""
-
     resource_type_filter: int
     resource_name_filter: str | None
     pattern_type_filter: int
@@ -20,8 +18,6 @@ class DescribeAclsRequest(TypedDict, total=False):
 
 
 class DescribeAclsAnswerAcls(TypedDict, total=False):
-    """`acls` of DescribeAclsAnswerResources."""
-
     principal: str
     host: str
     operation: int
@@ -29,8 +25,6 @@ class DescribeAclsAnswerAcls(TypedDict, total=False):
 
 
 class DescribeAclsAnswerResources(TypedDict, total=False):
-    """`resources` of DescribeAclsAnswer."""
-
     resource_type: int
     resource_name: str
     pattern_type: int
@@ -38,8 +32,6 @@ class DescribeAclsAnswerResources(TypedDict, total=False):
 
 
 class DescribeAclsAnswer(TypedDict, total=False):
-    """DescribeAcls (key 29), answer."""
-
     throttle_time_ms: int
     error_code: int
     error_message: str | None
@@ -47,8 +39,6 @@ class DescribeAclsAnswer(TypedDict, total=False):
 
 
 class CreateAclsRequestCreations(TypedDict, total=False):
-    """`creations` of CreateAclsRequest."""
-
     resource_type: int
     resource_name: str
     resource_pattern_type: int
@@ -59,28 +49,20 @@ class CreateAclsRequestCreations(TypedDict, total=False):
 
 
 class CreateAclsRequest(TypedDict, total=False):
-    """CreateAcls (key 30), request."""
-
     creations: list[CreateAclsRequestCreations]
 
 
 class CreateAclsAnswerResults(TypedDict, total=False):
-    """`results` of CreateAclsAnswer."""
-
     error_code: int
     error_message: str | None
 
 
 class CreateAclsAnswer(TypedDict, total=False):
-    """CreateAcls (key 30), answer."""
-
     throttle_time_ms: int
     results: list[CreateAclsAnswerResults]
 
 
 class DeleteAclsRequestFilters(TypedDict, total=False):
-    """`filters` of DeleteAclsRequest."""
-
     resource_type_filter: int
     resource_name_filter: str | None
     pattern_type_filter: int
@@ -91,14 +73,10 @@ class DeleteAclsRequestFilters(TypedDict, total=False):
 
 
 class DeleteAclsRequest(TypedDict, total=False):
-    """DeleteAcls (key 31), request."""
-
     filters: list[DeleteAclsRequestFilters]
 
 
 class DeleteAclsAnswerMatchingAcls(TypedDict, total=False):
-    """`matching_acls` of DeleteAclsAnswerFilterResults."""
-
     error_code: int
     error_message: str | None
     resource_type: int
@@ -111,30 +89,22 @@ class DeleteAclsAnswerMatchingAcls(TypedDict, total=False):
 
 
 class DeleteAclsAnswerFilterResults(TypedDict, total=False):
-    """`filter_results` of DeleteAclsAnswer."""
-
     error_code: int
     error_message: str | None
     matching_acls: list[DeleteAclsAnswerMatchingAcls]
 
 
 class DeleteAclsAnswer(TypedDict, total=False):
-    """DeleteAcls (key 31), answer."""
-
     throttle_time_ms: int
     filter_results: list[DeleteAclsAnswerFilterResults]
 
 
 class CreateDelegationTokenRequestRenewers(TypedDict, total=False):
-    """`renewers` of CreateDelegationTokenRequest."""
-
     principal_type: str
     principal_name: str
 
 
 class CreateDelegationTokenRequest(TypedDict, total=False):
-    """CreateDelegationToken (key 38), request."""
-
     owner_principal_type: str | None  # v3+
     owner_principal_name: str | None  # v3+
     renewers: list[CreateDelegationTokenRequestRenewers]
@@ -142,8 +112,6 @@ class CreateDelegationTokenRequest(TypedDict, total=False):
 
 
 class CreateDelegationTokenAnswer(TypedDict, total=False):
-    """CreateDelegationToken (key 38), answer."""
-
     error_code: int
     principal_type: str
     principal_name: str
@@ -158,58 +126,42 @@ class CreateDelegationTokenAnswer(TypedDict, total=False):
 
 
 class RenewDelegationTokenRequest(TypedDict, total=False):
-    """RenewDelegationToken (key 39), request."""
-
     hmac: Buffer
     renew_period_ms: int
 
 
 class RenewDelegationTokenAnswer(TypedDict, total=False):
-    """RenewDelegationToken (key 39), answer."""
-
     error_code: int
     expiry_timestamp_ms: int
     throttle_time_ms: int
 
 
 class ExpireDelegationTokenRequest(TypedDict, total=False):
-    """ExpireDelegationToken (key 40), request."""
-
     hmac: Buffer
     expiry_time_period_ms: int
 
 
 class ExpireDelegationTokenAnswer(TypedDict, total=False):
-    """ExpireDelegationToken (key 40), answer."""
-
     error_code: int
     expiry_timestamp_ms: int
     throttle_time_ms: int
 
 
 class DescribeDelegationTokenRequestOwners(TypedDict, total=False):
-    """`owners` of DescribeDelegationTokenRequest."""
-
     principal_type: str
     principal_name: str
 
 
 class DescribeDelegationTokenRequest(TypedDict, total=False):
-    """DescribeDelegationToken (key 41), request."""
-
     owners: list[DescribeDelegationTokenRequestOwners] | None
 
 
 class DescribeDelegationTokenAnswerRenewers(TypedDict, total=False):
-    """`renewers` of DescribeDelegationTokenAnswerTokens."""
-
     principal_type: str
     principal_name: str
 
 
 class DescribeDelegationTokenAnswerTokens(TypedDict, total=False):
-    """`tokens` of DescribeDelegationTokenAnswer."""
-
     principal_type: str
     principal_name: str
     token_requester_principal_type: str  # v3+
@@ -223,52 +175,38 @@ class DescribeDelegationTokenAnswerTokens(TypedDict, total=False):
 
 
 class DescribeDelegationTokenAnswer(TypedDict, total=False):
-    """DescribeDelegationToken (key 41), answer."""
-
     error_code: int
     tokens: list[DescribeDelegationTokenAnswerTokens]
     throttle_time_ms: int
 
 
 class DescribeClientQuotasRequestComponents(TypedDict, total=False):
-    """`components` of DescribeClientQuotasRequest."""
-
     entity_type: str
     match_type: int
     match: str | None
 
 
 class DescribeClientQuotasRequest(TypedDict, total=False):
-    """DescribeClientQuotas (key 48), request."""
-
     components: list[DescribeClientQuotasRequestComponents]
     strict: bool
 
 
 class DescribeClientQuotasAnswerEntity(TypedDict, total=False):
-    """`entity` of DescribeClientQuotasAnswerEntries."""
-
     entity_type: str
     entity_name: str | None
 
 
 class DescribeClientQuotasAnswerValues(TypedDict, total=False):
-    """`values` of DescribeClientQuotasAnswerEntries."""
-
     key: str
     value: float
 
 
 class DescribeClientQuotasAnswerEntries(TypedDict, total=False):
-    """`entries` of DescribeClientQuotasAnswer."""
-
     entity: list[DescribeClientQuotasAnswerEntity]
     values: list[DescribeClientQuotasAnswerValues]
 
 
 class DescribeClientQuotasAnswer(TypedDict, total=False):
-    """DescribeClientQuotas (key 48), answer."""
-
     throttle_time_ms: int
     error_code: int
     error_message: str | None
@@ -276,78 +214,56 @@ class DescribeClientQuotasAnswer(TypedDict, total=False):
 
 
 class AlterClientQuotasRequestEntity(TypedDict, total=False):
-    """`entity` of AlterClientQuotasRequestEntries."""
-
     entity_type: str
     entity_name: str | None
 
 
 class AlterClientQuotasRequestOps(TypedDict, total=False):
-    """`ops` of AlterClientQuotasRequestEntries."""
-
     key: str
     value: float
     remove: bool
 
 
 class AlterClientQuotasRequestEntries(TypedDict, total=False):
-    """`entries` of AlterClientQuotasRequest."""
-
     entity: list[AlterClientQuotasRequestEntity]
     ops: list[AlterClientQuotasRequestOps]
 
 
 class AlterClientQuotasRequest(TypedDict, total=False):
-    """AlterClientQuotas (key 49), request."""
-
     entries: list[AlterClientQuotasRequestEntries]
     validate_only: bool
 
 
 class AlterClientQuotasAnswerEntity(TypedDict, total=False):
-    """`entity` of AlterClientQuotasAnswerEntries."""
-
     entity_type: str
     entity_name: str | None
 
 
 class AlterClientQuotasAnswerEntries(TypedDict, total=False):
-    """`entries` of AlterClientQuotasAnswer."""
-
     error_code: int
     error_message: str | None
     entity: list[AlterClientQuotasAnswerEntity]
 
 
 class AlterClientQuotasAnswer(TypedDict, total=False):
-    """AlterClientQuotas (key 49), answer."""
-
     throttle_time_ms: int
     entries: list[AlterClientQuotasAnswerEntries]
 
 
 class DescribeUserScramCredentialsRequestUsers(TypedDict, total=False):
-    """`users` of DescribeUserScramCredentialsRequest."""
-
     name: str
 
 
 class DescribeUserScramCredentialsRequest(TypedDict, total=False):
-    """DescribeUserScramCredentials (key 50), request."""
-
     users: list[DescribeUserScramCredentialsRequestUsers] | None
 
 
 class DescribeUserScramCredentialsAnswerCredentialInfos(TypedDict, total=False):
-    """`credential_infos` of DescribeUserScramCredentialsAnswerResults."""
-
     mechanism: int
     iterations: int
 
 
 class DescribeUserScramCredentialsAnswerResults(TypedDict, total=False):
-    """`results` of DescribeUserScramCredentialsAnswer."""
-
     user: str
     error_code: int
     error_message: str | None
@@ -355,8 +271,6 @@ class DescribeUserScramCredentialsAnswerResults(TypedDict, total=False):
 
 
 class DescribeUserScramCredentialsAnswer(TypedDict, total=False):
-    """DescribeUserScramCredentials (key 50), answer."""
-
     throttle_time_ms: int
     error_code: int
     error_message: str | None
@@ -364,21 +278,15 @@ class DescribeUserScramCredentialsAnswer(TypedDict, total=False):
 
 
 class DescribeTransactionsRequest(TypedDict, total=False):
-    """DescribeTransactions (key 65), request."""
-
     transactional_ids: list[str]
 
 
 class DescribeTransactionsAnswerTopics(TypedDict, total=False):
-    """`topics` of DescribeTransactionsAnswerTransactionStates."""
-
     topic: str
     partitions: list[int]
 
 
 class DescribeTransactionsAnswerTransactionStates(TypedDict, total=False):
-    """`transaction_states` of DescribeTransactionsAnswer."""
-
     error_code: int
     transactional_id: str
     transaction_state: str
@@ -390,15 +298,11 @@ class DescribeTransactionsAnswerTransactionStates(TypedDict, total=False):
 
 
 class DescribeTransactionsAnswer(TypedDict, total=False):
-    """DescribeTransactions (key 65), answer."""
-
     throttle_time_ms: int
     transaction_states: list[DescribeTransactionsAnswerTransactionStates]
 
 
 class ListTransactionsRequest(TypedDict, total=False):
-    """ListTransactions (key 66), request."""
-
     state_filters: list[str]
     producer_id_filters: list[int]
     duration_filter: int  # v1+
@@ -406,16 +310,12 @@ class ListTransactionsRequest(TypedDict, total=False):
 
 
 class ListTransactionsAnswerTransactionStates(TypedDict, total=False):
-    """`transaction_states` of ListTransactionsAnswer."""
-
     transactional_id: str
     producer_id: int
     transaction_state: str
 
 
 class ListTransactionsAnswer(TypedDict, total=False):
-    """ListTransactions (key 66), answer."""
-
     throttle_time_ms: int
     error_code: int
     unknown_state_filters: list[str]

@@ -8,8 +8,6 @@ from nebula.model import Buffer
 
 
 class ShareGroupHeartbeatRequest(TypedDict, total=False):
-    """ShareGroupHeartbeat (key 76), request."""
-
     group_id: str
     member_id: str
     member_epoch: int
@@ -19,21 +17,15 @@ class ShareGroupHeartbeatRequest(TypedDict, total=False):
 
 
 class ShareGroupHeartbeatAnswerTopicPartitions(TypedDict, total=False):
-    """`topic_partitions` of ShareGroupHeartbeatAnswerAssignment."""
-
     topic_id: bytes
     partitions: list[int]
 
 
 class ShareGroupHeartbeatAnswerAssignment(TypedDict, total=False):
-    """`assignment` of ShareGroupHeartbeatAnswer."""
-
     topic_partitions: list[ShareGroupHeartbeatAnswerTopicPartitions]
 
 
 class ShareGroupHeartbeatAnswer(TypedDict, total=False):
-    """ShareGroupHeartbeat (key 76), answer."""
-
     throttle_time_ms: int
     error_code: int
     error_message: str | None
@@ -44,29 +36,21 @@ class ShareGroupHeartbeatAnswer(TypedDict, total=False):
 
 
 class ShareGroupDescribeRequest(TypedDict, total=False):
-    """ShareGroupDescribe (key 77), request."""
-
     group_ids: list[str]
     include_authorized_operations: bool
 
 
 class ShareGroupDescribeAnswerTopicPartitions(TypedDict, total=False):
-    """`topic_partitions` of ShareGroupDescribeAnswerAssignment."""
-
     topic_id: bytes
     topic_name: str
     partitions: list[int]
 
 
 class ShareGroupDescribeAnswerAssignment(TypedDict, total=False):
-    """`assignment` of ShareGroupDescribeAnswerMembers."""
-
     topic_partitions: list[ShareGroupDescribeAnswerTopicPartitions]
 
 
 class ShareGroupDescribeAnswerMembers(TypedDict, total=False):
-    """`members` of ShareGroupDescribeAnswerGroups."""
-
     member_id: str
     rack_id: str | None
     member_epoch: int
@@ -77,8 +61,6 @@ class ShareGroupDescribeAnswerMembers(TypedDict, total=False):
 
 
 class ShareGroupDescribeAnswerGroups(TypedDict, total=False):
-    """`groups` of ShareGroupDescribeAnswer."""
-
     error_code: int
     error_message: str | None
     group_id: str
@@ -91,44 +73,32 @@ class ShareGroupDescribeAnswerGroups(TypedDict, total=False):
 
 
 class ShareGroupDescribeAnswer(TypedDict, total=False):
-    """ShareGroupDescribe (key 77), answer."""
-
     throttle_time_ms: int
     groups: list[ShareGroupDescribeAnswerGroups]
 
 
 class ShareFetchRequestAcknowledgementBatches(TypedDict, total=False):
-    """`acknowledgement_batches` of ShareFetchRequestPartitions."""
-
     first_offset: int
     last_offset: int
     acknowledge_types: list[int]
 
 
 class ShareFetchRequestPartitions(TypedDict, total=False):
-    """`partitions` of ShareFetchRequestTopics."""
-
     partition_index: int
     acknowledgement_batches: list[ShareFetchRequestAcknowledgementBatches]
 
 
 class ShareFetchRequestTopics(TypedDict, total=False):
-    """`topics` of ShareFetchRequest."""
-
     topic_id: bytes
     partitions: list[ShareFetchRequestPartitions]
 
 
 class ShareFetchRequestForgottenTopicsData(TypedDict, total=False):
-    """`forgotten_topics_data` of ShareFetchRequest."""
-
     topic_id: bytes
     partitions: list[int]
 
 
 class ShareFetchRequest(TypedDict, total=False):
-    """ShareFetch (key 78), request."""
-
     group_id: str | None
     member_id: str | None
     share_session_epoch: int
@@ -145,23 +115,17 @@ class ShareFetchRequest(TypedDict, total=False):
 
 
 class ShareFetchAnswerCurrentLeader(TypedDict, total=False):
-    """`current_leader` of ShareFetchAnswerPartitions."""
-
     leader_id: int
     leader_epoch: int
 
 
 class ShareFetchAnswerAcquiredRecords(TypedDict, total=False):
-    """`acquired_records` of ShareFetchAnswerPartitions."""
-
     first_offset: int
     last_offset: int
     delivery_count: int
 
 
 class ShareFetchAnswerPartitions(TypedDict, total=False):
-    """`partitions` of ShareFetchAnswerResponses."""
-
     partition_index: int
     error_code: int
     error_message: str | None
@@ -173,15 +137,11 @@ class ShareFetchAnswerPartitions(TypedDict, total=False):
 
 
 class ShareFetchAnswerResponses(TypedDict, total=False):
-    """`responses` of ShareFetchAnswer."""
-
     topic_id: bytes
     partitions: list[ShareFetchAnswerPartitions]
 
 
 class ShareFetchAnswerNodeEndpoints(TypedDict, total=False):
-    """`node_endpoints` of ShareFetchAnswer."""
-
     node_id: int
     host: str
     port: int
@@ -189,8 +149,6 @@ class ShareFetchAnswerNodeEndpoints(TypedDict, total=False):
 
 
 class ShareFetchAnswer(TypedDict, total=False):
-    """ShareFetch (key 78), answer."""
-
     throttle_time_ms: int
     error_code: int
     error_message: str | None
@@ -202,8 +160,6 @@ class ShareFetchAnswer(TypedDict, total=False):
 
 
 class ShareAcknowledgeRequestAcknowledgementBatches(TypedDict, total=False):
-    """`acknowledgement_batches` of ShareAcknowledgeRequestPartitions."""
-
     first_offset: int
     last_offset: int
     acknowledge_types: list[int]
@@ -211,22 +167,16 @@ class ShareAcknowledgeRequestAcknowledgementBatches(TypedDict, total=False):
 
 
 class ShareAcknowledgeRequestPartitions(TypedDict, total=False):
-    """`partitions` of ShareAcknowledgeRequestTopics."""
-
     partition_index: int
     acknowledgement_batches: list[ShareAcknowledgeRequestAcknowledgementBatches]
 
 
 class ShareAcknowledgeRequestTopics(TypedDict, total=False):
-    """`topics` of ShareAcknowledgeRequest."""
-
     topic_id: bytes
     partitions: list[ShareAcknowledgeRequestPartitions]
 
 
 class ShareAcknowledgeRequest(TypedDict, total=False):
-    """ShareAcknowledge (key 79), request."""
-
     group_id: str | None
     member_id: str | None
     share_session_epoch: int
@@ -235,15 +185,11 @@ class ShareAcknowledgeRequest(TypedDict, total=False):
 
 
 class ShareAcknowledgeAnswerCurrentLeader(TypedDict, total=False):
-    """`current_leader` of ShareAcknowledgeAnswerPartitions."""
-
     leader_id: int
     leader_epoch: int
 
 
 class ShareAcknowledgeAnswerPartitions(TypedDict, total=False):
-    """`partitions` of ShareAcknowledgeAnswerResponses."""
-
     partition_index: int
     error_code: int
     error_message: str | None
@@ -251,15 +197,11 @@ class ShareAcknowledgeAnswerPartitions(TypedDict, total=False):
 
 
 class ShareAcknowledgeAnswerResponses(TypedDict, total=False):
-    """`responses` of ShareAcknowledgeAnswer."""
-
     topic_id: bytes
     partitions: list[ShareAcknowledgeAnswerPartitions]
 
 
 class ShareAcknowledgeAnswerNodeEndpoints(TypedDict, total=False):
-    """`node_endpoints` of ShareAcknowledgeAnswer."""
-
     node_id: int
     host: str
     port: int
@@ -267,8 +209,6 @@ class ShareAcknowledgeAnswerNodeEndpoints(TypedDict, total=False):
 
 
 class ShareAcknowledgeAnswer(TypedDict, total=False):
-    """ShareAcknowledge (key 79), answer."""
-
     throttle_time_ms: int
     error_code: int
     error_message: str | None
@@ -278,28 +218,20 @@ class ShareAcknowledgeAnswer(TypedDict, total=False):
 
 
 class DescribeShareGroupOffsetsRequestTopics(TypedDict, total=False):
-    """`topics` of DescribeShareGroupOffsetsRequestGroups."""
-
     topic_name: str
     partitions: list[int]
 
 
 class DescribeShareGroupOffsetsRequestGroups(TypedDict, total=False):
-    """`groups` of DescribeShareGroupOffsetsRequest."""
-
     group_id: str
     topics: list[DescribeShareGroupOffsetsRequestTopics] | None
 
 
 class DescribeShareGroupOffsetsRequest(TypedDict, total=False):
-    """DescribeShareGroupOffsets (key 90), request."""
-
     groups: list[DescribeShareGroupOffsetsRequestGroups]
 
 
 class DescribeShareGroupOffsetsAnswerPartitions(TypedDict, total=False):
-    """`partitions` of DescribeShareGroupOffsetsAnswerTopics."""
-
     partition_index: int
     start_offset: int
     leader_epoch: int
@@ -309,16 +241,12 @@ class DescribeShareGroupOffsetsAnswerPartitions(TypedDict, total=False):
 
 
 class DescribeShareGroupOffsetsAnswerTopics(TypedDict, total=False):
-    """`topics` of DescribeShareGroupOffsetsAnswerGroups."""
-
     topic_name: str
     topic_id: bytes
     partitions: list[DescribeShareGroupOffsetsAnswerPartitions]
 
 
 class DescribeShareGroupOffsetsAnswerGroups(TypedDict, total=False):
-    """`groups` of DescribeShareGroupOffsetsAnswer."""
-
     group_id: str
     topics: list[DescribeShareGroupOffsetsAnswerTopics]
     error_code: int
@@ -326,52 +254,38 @@ class DescribeShareGroupOffsetsAnswerGroups(TypedDict, total=False):
 
 
 class DescribeShareGroupOffsetsAnswer(TypedDict, total=False):
-    """DescribeShareGroupOffsets (key 90), answer."""
-
     throttle_time_ms: int
     groups: list[DescribeShareGroupOffsetsAnswerGroups]
 
 
 class AlterShareGroupOffsetsRequestPartitions(TypedDict, total=False):
-    """`partitions` of AlterShareGroupOffsetsRequestTopics."""
-
     partition_index: int
     start_offset: int
 
 
 class AlterShareGroupOffsetsRequestTopics(TypedDict, total=False):
-    """`topics` of AlterShareGroupOffsetsRequest."""
-
     topic_name: str
     partitions: list[AlterShareGroupOffsetsRequestPartitions]
 
 
 class AlterShareGroupOffsetsRequest(TypedDict, total=False):
-    """AlterShareGroupOffsets (key 91), request."""
-
     group_id: str
     topics: list[AlterShareGroupOffsetsRequestTopics]
 
 
 class AlterShareGroupOffsetsAnswerPartitions(TypedDict, total=False):
-    """`partitions` of AlterShareGroupOffsetsAnswerResponses."""
-
     partition_index: int
     error_code: int
     error_message: str | None
 
 
 class AlterShareGroupOffsetsAnswerResponses(TypedDict, total=False):
-    """`responses` of AlterShareGroupOffsetsAnswer."""
-
     topic_name: str
     topic_id: bytes
     partitions: list[AlterShareGroupOffsetsAnswerPartitions]
 
 
 class AlterShareGroupOffsetsAnswer(TypedDict, total=False):
-    """AlterShareGroupOffsets (key 91), answer."""
-
     throttle_time_ms: int
     error_code: int
     error_message: str | None
@@ -379,21 +293,15 @@ class AlterShareGroupOffsetsAnswer(TypedDict, total=False):
 
 
 class DeleteShareGroupOffsetsRequestTopics(TypedDict, total=False):
-    """`topics` of DeleteShareGroupOffsetsRequest."""
-
     topic_name: str
 
 
 class DeleteShareGroupOffsetsRequest(TypedDict, total=False):
-    """DeleteShareGroupOffsets (key 92), request."""
-
     group_id: str
     topics: list[DeleteShareGroupOffsetsRequestTopics]
 
 
 class DeleteShareGroupOffsetsAnswerResponses(TypedDict, total=False):
-    """`responses` of DeleteShareGroupOffsetsAnswer."""
-
     topic_name: str
     topic_id: bytes
     error_code: int
@@ -401,8 +309,6 @@ class DeleteShareGroupOffsetsAnswerResponses(TypedDict, total=False):
 
 
 class DeleteShareGroupOffsetsAnswer(TypedDict, total=False):
-    """DeleteShareGroupOffsets (key 92), answer."""
-
     throttle_time_ms: int
     error_code: int
     error_message: str | None

@@ -6,15 +6,11 @@ from typing import TypedDict
 
 
 class StreamsGroupHeartbeatRequestTopicConfigs(TypedDict, total=False):
-    """`topic_configs` of StreamsGroupHeartbeatRequestStateChangelogTopics."""
-
     key: str
     value: str
 
 
 class StreamsGroupHeartbeatRequestStateChangelogTopics(TypedDict, total=False):
-    """`state_changelog_topics` of StreamsGroupHeartbeatRequestSubtopologies."""
-
     name: str
     partitions: int
     replication_factor: int
@@ -22,15 +18,11 @@ class StreamsGroupHeartbeatRequestStateChangelogTopics(TypedDict, total=False):
 
 
 class StreamsGroupHeartbeatRequestRepartitionSourceTopicsTopicConfigs(TypedDict, total=False):
-    """`topic_configs` of StreamsGroupHeartbeatRequestRepartitionSourceTopics."""
-
     key: str
     value: str
 
 
 class StreamsGroupHeartbeatRequestRepartitionSourceTopics(TypedDict, total=False):
-    """`repartition_source_topics` of StreamsGroupHeartbeatRequestSubtopologies."""
-
     name: str
     partitions: int
     replication_factor: int
@@ -38,16 +30,12 @@ class StreamsGroupHeartbeatRequestRepartitionSourceTopics(TypedDict, total=False
 
 
 class StreamsGroupHeartbeatRequestCopartitionGroups(TypedDict, total=False):
-    """`copartition_groups` of StreamsGroupHeartbeatRequestSubtopologies."""
-
     source_topics: list[int]
     source_topic_regex: list[int]
     repartition_source_topics: list[int]
 
 
 class StreamsGroupHeartbeatRequestSubtopologies(TypedDict, total=False):
-    """`subtopologies` of StreamsGroupHeartbeatRequestTopology."""
-
     subtopology_id: str
     source_topics: list[str]
     source_topic_regex: list[str]
@@ -58,66 +46,48 @@ class StreamsGroupHeartbeatRequestSubtopologies(TypedDict, total=False):
 
 
 class StreamsGroupHeartbeatRequestTopology(TypedDict, total=False):
-    """`topology` of StreamsGroupHeartbeatRequest."""
-
     epoch: int
     subtopologies: list[StreamsGroupHeartbeatRequestSubtopologies]
 
 
 class StreamsGroupHeartbeatRequestActiveTasks(TypedDict, total=False):
-    """`active_tasks` of StreamsGroupHeartbeatRequest."""
-
     subtopology_id: str
     partitions: list[int]
 
 
 class StreamsGroupHeartbeatRequestStandbyTasks(TypedDict, total=False):
-    """`standby_tasks` of StreamsGroupHeartbeatRequest."""
-
     subtopology_id: str
     partitions: list[int]
 
 
 class StreamsGroupHeartbeatRequestWarmupTasks(TypedDict, total=False):
-    """`warmup_tasks` of StreamsGroupHeartbeatRequest."""
-
     subtopology_id: str
     partitions: list[int]
 
 
 class StreamsGroupHeartbeatRequestUserEndpoint(TypedDict, total=False):
-    """`user_endpoint` of StreamsGroupHeartbeatRequest."""
-
     host: str
     port: int
 
 
 class StreamsGroupHeartbeatRequestClientTags(TypedDict, total=False):
-    """`client_tags` of StreamsGroupHeartbeatRequest."""
-
     key: str
     value: str
 
 
 class StreamsGroupHeartbeatRequestTaskOffsets(TypedDict, total=False):
-    """`task_offsets` of StreamsGroupHeartbeatRequest."""
-
     subtopology_id: str
     partition: int
     offset: int
 
 
 class StreamsGroupHeartbeatRequestTaskEndOffsets(TypedDict, total=False):
-    """`task_end_offsets` of StreamsGroupHeartbeatRequest."""
-
     subtopology_id: str
     partition: int
     offset: int
 
 
 class StreamsGroupHeartbeatRequest(TypedDict, total=False):
-    """StreamsGroupHeartbeat (key 88), request."""
-
     group_id: str
     member_id: str
     member_epoch: int
@@ -138,65 +108,47 @@ class StreamsGroupHeartbeatRequest(TypedDict, total=False):
 
 
 class StreamsGroupHeartbeatAnswerStatus(TypedDict, total=False):
-    """`status` of StreamsGroupHeartbeatAnswer."""
-
     status_code: int
     status_detail: str
 
 
 class StreamsGroupHeartbeatAnswerActiveTasks(TypedDict, total=False):
-    """`active_tasks` of StreamsGroupHeartbeatAnswer."""
-
     subtopology_id: str
     partitions: list[int]
 
 
 class StreamsGroupHeartbeatAnswerStandbyTasks(TypedDict, total=False):
-    """`standby_tasks` of StreamsGroupHeartbeatAnswer."""
-
     subtopology_id: str
     partitions: list[int]
 
 
 class StreamsGroupHeartbeatAnswerWarmupTasks(TypedDict, total=False):
-    """`warmup_tasks` of StreamsGroupHeartbeatAnswer."""
-
     subtopology_id: str
     partitions: list[int]
 
 
 class StreamsGroupHeartbeatAnswerUserEndpoint(TypedDict, total=False):
-    """`user_endpoint` of StreamsGroupHeartbeatAnswerPartitionsByUserEndpoint."""
-
     host: str
     port: int
 
 
 class StreamsGroupHeartbeatAnswerActivePartitions(TypedDict, total=False):
-    """`active_partitions` of StreamsGroupHeartbeatAnswerPartitionsByUserEndpoint."""
-
     topic: str
     partitions: list[int]
 
 
 class StreamsGroupHeartbeatAnswerStandbyPartitions(TypedDict, total=False):
-    """`standby_partitions` of StreamsGroupHeartbeatAnswerPartitionsByUserEndpoint."""
-
     topic: str
     partitions: list[int]
 
 
 class StreamsGroupHeartbeatAnswerPartitionsByUserEndpoint(TypedDict, total=False):
-    """`partitions_by_user_endpoint` of StreamsGroupHeartbeatAnswer."""
-
     user_endpoint: StreamsGroupHeartbeatAnswerUserEndpoint
     active_partitions: list[StreamsGroupHeartbeatAnswerActivePartitions]
     standby_partitions: list[StreamsGroupHeartbeatAnswerStandbyPartitions]
 
 
 class StreamsGroupHeartbeatAnswer(TypedDict, total=False):
-    """StreamsGroupHeartbeat (key 88), answer."""
-
     throttle_time_ms: int
     error_code: int
     error_message: str | None
@@ -214,22 +166,16 @@ class StreamsGroupHeartbeatAnswer(TypedDict, total=False):
 
 
 class StreamsGroupDescribeRequest(TypedDict, total=False):
-    """StreamsGroupDescribe (key 89), request."""
-
     group_ids: list[str]
     include_authorized_operations: bool
 
 
 class StreamsGroupDescribeAnswerTopicConfigs(TypedDict, total=False):
-    """`topic_configs` of StreamsGroupDescribeAnswerStateChangelogTopics."""
-
     key: str
     value: str
 
 
 class StreamsGroupDescribeAnswerStateChangelogTopics(TypedDict, total=False):
-    """`state_changelog_topics` of StreamsGroupDescribeAnswerSubtopologies."""
-
     name: str
     partitions: int
     replication_factor: int
@@ -237,15 +183,11 @@ class StreamsGroupDescribeAnswerStateChangelogTopics(TypedDict, total=False):
 
 
 class StreamsGroupDescribeAnswerRepartitionSourceTopicsTopicConfigs(TypedDict, total=False):
-    """`topic_configs` of StreamsGroupDescribeAnswerRepartitionSourceTopics."""
-
     key: str
     value: str
 
 
 class StreamsGroupDescribeAnswerRepartitionSourceTopics(TypedDict, total=False):
-    """`repartition_source_topics` of StreamsGroupDescribeAnswerSubtopologies."""
-
     name: str
     partitions: int
     replication_factor: int
@@ -253,8 +195,6 @@ class StreamsGroupDescribeAnswerRepartitionSourceTopics(TypedDict, total=False):
 
 
 class StreamsGroupDescribeAnswerSubtopologies(TypedDict, total=False):
-    """`subtopologies` of StreamsGroupDescribeAnswerTopology."""
-
     subtopology_id: str
     source_topics: list[str]
     repartition_sink_topics: list[str]
@@ -263,103 +203,75 @@ class StreamsGroupDescribeAnswerSubtopologies(TypedDict, total=False):
 
 
 class StreamsGroupDescribeAnswerTopology(TypedDict, total=False):
-    """`topology` of StreamsGroupDescribeAnswerGroups."""
-
     epoch: int
     subtopologies: list[StreamsGroupDescribeAnswerSubtopologies] | None
 
 
 class StreamsGroupDescribeAnswerUserEndpoint(TypedDict, total=False):
-    """`user_endpoint` of StreamsGroupDescribeAnswerMembers."""
-
     host: str
     port: int
 
 
 class StreamsGroupDescribeAnswerClientTags(TypedDict, total=False):
-    """`client_tags` of StreamsGroupDescribeAnswerMembers."""
-
     key: str
     value: str
 
 
 class StreamsGroupDescribeAnswerTaskOffsets(TypedDict, total=False):
-    """`task_offsets` of StreamsGroupDescribeAnswerMembers."""
-
     subtopology_id: str
     partition: int
     offset: int
 
 
 class StreamsGroupDescribeAnswerTaskEndOffsets(TypedDict, total=False):
-    """`task_end_offsets` of StreamsGroupDescribeAnswerMembers."""
-
     subtopology_id: str
     partition: int
     offset: int
 
 
 class StreamsGroupDescribeAnswerActiveTasks(TypedDict, total=False):
-    """`active_tasks` of StreamsGroupDescribeAnswerAssignment."""
-
     subtopology_id: str
     partitions: list[int]
 
 
 class StreamsGroupDescribeAnswerStandbyTasks(TypedDict, total=False):
-    """`standby_tasks` of StreamsGroupDescribeAnswerAssignment."""
-
     subtopology_id: str
     partitions: list[int]
 
 
 class StreamsGroupDescribeAnswerWarmupTasks(TypedDict, total=False):
-    """`warmup_tasks` of StreamsGroupDescribeAnswerAssignment."""
-
     subtopology_id: str
     partitions: list[int]
 
 
 class StreamsGroupDescribeAnswerAssignment(TypedDict, total=False):
-    """`assignment` of StreamsGroupDescribeAnswerMembers."""
-
     active_tasks: list[StreamsGroupDescribeAnswerActiveTasks]
     standby_tasks: list[StreamsGroupDescribeAnswerStandbyTasks]
     warmup_tasks: list[StreamsGroupDescribeAnswerWarmupTasks]
 
 
 class StreamsGroupDescribeAnswerTargetAssignmentActiveTasks(TypedDict, total=False):
-    """`active_tasks` of StreamsGroupDescribeAnswerTargetAssignment."""
-
     subtopology_id: str
     partitions: list[int]
 
 
 class StreamsGroupDescribeAnswerTargetAssignmentStandbyTasks(TypedDict, total=False):
-    """`standby_tasks` of StreamsGroupDescribeAnswerTargetAssignment."""
-
     subtopology_id: str
     partitions: list[int]
 
 
 class StreamsGroupDescribeAnswerTargetAssignmentWarmupTasks(TypedDict, total=False):
-    """`warmup_tasks` of StreamsGroupDescribeAnswerTargetAssignment."""
-
     subtopology_id: str
     partitions: list[int]
 
 
 class StreamsGroupDescribeAnswerTargetAssignment(TypedDict, total=False):
-    """`target_assignment` of StreamsGroupDescribeAnswerMembers."""
-
     active_tasks: list[StreamsGroupDescribeAnswerTargetAssignmentActiveTasks]
     standby_tasks: list[StreamsGroupDescribeAnswerTargetAssignmentStandbyTasks]
     warmup_tasks: list[StreamsGroupDescribeAnswerTargetAssignmentWarmupTasks]
 
 
 class StreamsGroupDescribeAnswerMembers(TypedDict, total=False):
-    """`members` of StreamsGroupDescribeAnswerGroups."""
-
     member_id: str
     member_epoch: int
     instance_id: str | None
@@ -378,8 +290,6 @@ class StreamsGroupDescribeAnswerMembers(TypedDict, total=False):
 
 
 class StreamsGroupDescribeAnswerGroups(TypedDict, total=False):
-    """`groups` of StreamsGroupDescribeAnswer."""
-
     error_code: int
     error_message: str | None
     group_id: str
@@ -392,7 +302,5 @@ class StreamsGroupDescribeAnswerGroups(TypedDict, total=False):
 
 
 class StreamsGroupDescribeAnswer(TypedDict, total=False):
-    """StreamsGroupDescribe (key 89), answer."""
-
     throttle_time_ms: int
     groups: list[StreamsGroupDescribeAnswerGroups]

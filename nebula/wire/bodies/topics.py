@@ -6,22 +6,16 @@ from typing import TypedDict
 
 
 class CreateTopicsRequestAssignments(TypedDict, total=False):
-    """`assignments` of CreateTopicsRequestTopics."""
-
     partition_index: int
     broker_ids: list[int]
 
 
 class CreateTopicsRequestConfigs(TypedDict, total=False):
-    """`configs` of CreateTopicsRequestTopics."""
-
     name: str
     value: str | None
 
 
 class CreateTopicsRequestTopics(TypedDict, total=False):
-    """`topics` of CreateTopicsRequest."""
-
     name: str
     num_partitions: int
     replication_factor: int
@@ -30,16 +24,12 @@ class CreateTopicsRequestTopics(TypedDict, total=False):
 
 
 class CreateTopicsRequest(TypedDict, total=False):
-    """CreateTopics (key 19), request."""
-
     topics: list[CreateTopicsRequestTopics]
     timeout_ms: int
     validate_only: bool  # v1+
 
 
 class CreateTopicsAnswerConfigs(TypedDict, total=False):
-    """`configs` of CreateTopicsAnswerTopics."""
-
     name: str
     value: str | None  # v5+
     read_only: bool
@@ -48,8 +38,6 @@ class CreateTopicsAnswerConfigs(TypedDict, total=False):
 
 
 class CreateTopicsAnswerTopics(TypedDict, total=False):
-    """`topics` of CreateTopicsAnswer."""
-
     name: str
     topic_id: bytes  # v7+
     error_code: int
@@ -61,30 +49,22 @@ class CreateTopicsAnswerTopics(TypedDict, total=False):
 
 
 class CreateTopicsAnswer(TypedDict, total=False):
-    """CreateTopics (key 19), answer."""
-
     throttle_time_ms: int  # v2+
     topics: list[CreateTopicsAnswerTopics]
 
 
 class DeleteTopicsRequestTopics(TypedDict, total=False):
-    """`topics` of DeleteTopicsRequest."""
-
     name: str | None  # v6+
     topic_id: bytes
 
 
 class DeleteTopicsRequest(TypedDict, total=False):
-    """DeleteTopics (key 20), request."""
-
     topics: list[DeleteTopicsRequestTopics]  # v6+
     topic_names: list[str]  # v0-5
     timeout_ms: int
 
 
 class DeleteTopicsAnswerResponses(TypedDict, total=False):
-    """`responses` of DeleteTopicsAnswer."""
-
     name: str | None
     topic_id: bytes  # v6+
     error_code: int
@@ -92,7 +72,5 @@ class DeleteTopicsAnswerResponses(TypedDict, total=False):
 
 
 class DeleteTopicsAnswer(TypedDict, total=False):
-    """DeleteTopics (key 20), answer."""
-
     throttle_time_ms: int  # v1+
     responses: list[DeleteTopicsAnswerResponses]

@@ -6,15 +6,11 @@ from typing import TypedDict
 
 
 class AddPartitionsToTxnRequestTopics(TypedDict, total=False):
-    """`topics` of AddPartitionsToTxnRequestTransactions."""
-
     name: str
     partitions: list[int]
 
 
 class AddPartitionsToTxnRequestTransactions(TypedDict, total=False):
-    """`transactions` of AddPartitionsToTxnRequest."""
-
     transactional_id: str
     producer_id: int
     producer_epoch: int
@@ -23,15 +19,11 @@ class AddPartitionsToTxnRequestTransactions(TypedDict, total=False):
 
 
 class AddPartitionsToTxnRequestV3AndBelowTopics(TypedDict, total=False):
-    """`v3_and_below_topics` of AddPartitionsToTxnRequest."""
-
     name: str
     partitions: list[int]
 
 
 class AddPartitionsToTxnRequest(TypedDict, total=False):
-    """AddPartitionsToTxn (key 24), request."""
-
     transactions: list[AddPartitionsToTxnRequestTransactions]  # v4+
     v3_and_below_transactional_id: str  # v0-3
     v3_and_below_producer_id: int  # v0-3
@@ -40,43 +32,31 @@ class AddPartitionsToTxnRequest(TypedDict, total=False):
 
 
 class AddPartitionsToTxnAnswerResultsByPartition(TypedDict, total=False):
-    """`results_by_partition` of AddPartitionsToTxnAnswerTopicResults."""
-
     partition_index: int
     partition_error_code: int
 
 
 class AddPartitionsToTxnAnswerTopicResults(TypedDict, total=False):
-    """`topic_results` of AddPartitionsToTxnAnswerResultsByTransaction."""
-
     name: str
     results_by_partition: list[AddPartitionsToTxnAnswerResultsByPartition]
 
 
 class AddPartitionsToTxnAnswerResultsByTransaction(TypedDict, total=False):
-    """`results_by_transaction` of AddPartitionsToTxnAnswer."""
-
     transactional_id: str
     topic_results: list[AddPartitionsToTxnAnswerTopicResults]
 
 
 class AddPartitionsToTxnAnswerResultsByTopicV3AndBelowResultsByPartition(TypedDict, total=False):
-    """`results_by_partition` of AddPartitionsToTxnAnswerResultsByTopicV3AndBelow."""
-
     partition_index: int
     partition_error_code: int
 
 
 class AddPartitionsToTxnAnswerResultsByTopicV3AndBelow(TypedDict, total=False):
-    """`results_by_topic_v3_and_below` of AddPartitionsToTxnAnswer."""
-
     name: str
     results_by_partition: list[AddPartitionsToTxnAnswerResultsByTopicV3AndBelowResultsByPartition]
 
 
 class AddPartitionsToTxnAnswer(TypedDict, total=False):
-    """AddPartitionsToTxn (key 24), answer."""
-
     throttle_time_ms: int
     error_code: int  # v4+
     results_by_transaction: list[AddPartitionsToTxnAnswerResultsByTransaction]  # v4+
@@ -84,8 +64,6 @@ class AddPartitionsToTxnAnswer(TypedDict, total=False):
 
 
 class AddOffsetsToTxnRequest(TypedDict, total=False):
-    """AddOffsetsToTxn (key 25), request."""
-
     transactional_id: str
     producer_id: int
     producer_epoch: int
@@ -93,15 +71,11 @@ class AddOffsetsToTxnRequest(TypedDict, total=False):
 
 
 class AddOffsetsToTxnAnswer(TypedDict, total=False):
-    """AddOffsetsToTxn (key 25), answer."""
-
     throttle_time_ms: int
     error_code: int
 
 
 class EndTxnRequest(TypedDict, total=False):
-    """EndTxn (key 26), request."""
-
     transactional_id: str
     producer_id: int
     producer_epoch: int
@@ -109,8 +83,6 @@ class EndTxnRequest(TypedDict, total=False):
 
 
 class EndTxnAnswer(TypedDict, total=False):
-    """EndTxn (key 26), answer."""
-
     throttle_time_ms: int
     error_code: int
     producer_id: int  # v5+
@@ -118,8 +90,6 @@ class EndTxnAnswer(TypedDict, total=False):
 
 
 class TxnOffsetCommitRequestPartitions(TypedDict, total=False):
-    """`partitions` of TxnOffsetCommitRequestTopics."""
-
     partition_index: int
     committed_offset: int
     committed_leader_epoch: int  # v2+
@@ -127,15 +97,11 @@ class TxnOffsetCommitRequestPartitions(TypedDict, total=False):
 
 
 class TxnOffsetCommitRequestTopics(TypedDict, total=False):
-    """`topics` of TxnOffsetCommitRequest."""
-
     name: str
     partitions: list[TxnOffsetCommitRequestPartitions]
 
 
 class TxnOffsetCommitRequest(TypedDict, total=False):
-    """TxnOffsetCommit (key 28), request."""
-
     transactional_id: str
     group_id: str
     producer_id: int
@@ -147,36 +113,26 @@ class TxnOffsetCommitRequest(TypedDict, total=False):
 
 
 class TxnOffsetCommitAnswerPartitions(TypedDict, total=False):
-    """`partitions` of TxnOffsetCommitAnswerTopics."""
-
     partition_index: int
     error_code: int
 
 
 class TxnOffsetCommitAnswerTopics(TypedDict, total=False):
-    """`topics` of TxnOffsetCommitAnswer."""
-
     name: str
     partitions: list[TxnOffsetCommitAnswerPartitions]
 
 
 class TxnOffsetCommitAnswer(TypedDict, total=False):
-    """TxnOffsetCommit (key 28), answer."""
-
     throttle_time_ms: int
     topics: list[TxnOffsetCommitAnswerTopics]
 
 
 class WriteTxnMarkersRequestTopics(TypedDict, total=False):
-    """`topics` of WriteTxnMarkersRequestMarkers."""
-
     name: str
     partition_indexes: list[int]
 
 
 class WriteTxnMarkersRequestMarkers(TypedDict, total=False):
-    """`markers` of WriteTxnMarkersRequest."""
-
     producer_id: int
     producer_epoch: int
     transaction_result: bool
@@ -186,33 +142,23 @@ class WriteTxnMarkersRequestMarkers(TypedDict, total=False):
 
 
 class WriteTxnMarkersRequest(TypedDict, total=False):
-    """WriteTxnMarkers (key 27), request."""
-
     markers: list[WriteTxnMarkersRequestMarkers]
 
 
 class WriteTxnMarkersAnswerPartitions(TypedDict, total=False):
-    """`partitions` of WriteTxnMarkersAnswerTopics."""
-
     partition_index: int
     error_code: int
 
 
 class WriteTxnMarkersAnswerTopics(TypedDict, total=False):
-    """`topics` of WriteTxnMarkersAnswerMarkers."""
-
     name: str
     partitions: list[WriteTxnMarkersAnswerPartitions]
 
 
 class WriteTxnMarkersAnswerMarkers(TypedDict, total=False):
-    """`markers` of WriteTxnMarkersAnswer."""
-
     producer_id: int
     topics: list[WriteTxnMarkersAnswerTopics]
 
 
 class WriteTxnMarkersAnswer(TypedDict, total=False):
-    """WriteTxnMarkers (key 27), answer."""
-
     markers: list[WriteTxnMarkersAnswerMarkers]

@@ -7,7 +7,7 @@ reactor in between (`process/turns.py`), of rows that are kept as bytes (`TopicM
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 from twisted.internet.defer import Deferred
 
@@ -28,9 +28,6 @@ from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
 from nebula.cluster.topics import INTERNAL, BadTopicName, Topic, validate_name
 from nebula.model import Buffer, TopicPartition
 from nebula.wire import bodies, errors
-
-if TYPE_CHECKING:
-    from nebula.wire.bodies.core import MetadataAnswerPartitions, MetadataAnswerTopics
 
 IDS = 12
 """First version that takes topics by id."""
@@ -524,7 +521,7 @@ class TopicRows:
         self.full = cluster.full_disks()
         self._here = replicas.by_name
 
-    def head(self, topic: Topic) -> MetadataAnswerTopics:
+    def head(self, topic: Topic) -> bodies.MetadataAnswerTopics:
         """The topic's own fields."""
         return {
             "error_code": 0,
@@ -534,7 +531,7 @@ class TopicRows:
             "partitions": [],
         }
 
-    def partition(self, topic: Topic, index: int) -> MetadataAnswerPartitions:
+    def partition(self, topic: Topic, index: int) -> bodies.MetadataAnswerPartitions:
         """One partition. A follower in sync is, as far as is known here, one that is up with the disk that votes, and has room there."""
         info, ids, up = topic.partitions[index], self.ids, self.up
         leader, term = self._view.live_leader(info.group)

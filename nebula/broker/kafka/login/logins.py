@@ -32,13 +32,12 @@ from nebula.broker.settings import NodeSettings
 from nebula.cluster.access.users import SetCredential
 from nebula.cluster.results import Result
 from nebula.model import NebulaError, StartRefused
-from nebula.wire import errors
+from nebula.wire import bodies, errors
 from nebula.wire.scram import HASHES, ITERATIONS
 
 if TYPE_CHECKING:
     from nebula.broker.kafka.login.bearer import Verifier
     from nebula.broker.process.clock import Timer
-    from nebula.wire.bodies.login import SaslAuthenticateAnswer, SaslHandshakeAnswer
 
 CAUGHT_UP_S = 5.0
 """How long a login waits for a node that has just started and does not know the users yet; less than clients wait."""
@@ -464,7 +463,9 @@ class Login:
 
     # ── calls ───────────────────────────────────────────────────────────────────────────────────────────────────────
 
-    def handshake(self, mechanism: str, version: int) -> Deferred[SaslHandshakeAnswer] | SaslHandshakeAnswer:
+    def handshake(
+        self, mechanism: str, version: int
+    ) -> Deferred[bodies.SaslHandshakeAnswer] | bodies.SaslHandshakeAnswer:
         """SaslHandshake: the client names its mechanism. A wrong one may be followed by another."""
         known = self._logins.mechanisms(self._connection)
         names = sorted(known, reverse=True)
@@ -475,22 +476,22 @@ class Login:
         self._stage = LoginStage.BARE if version == 0 else LoginStage.CHOSEN
         self._connection.gate = self
 
-        def informed(enough: bool) -> SaslHandshakeAnswer:
+        def informed(enough: bool) -> bodies.SaslHandshakeAnswer:
             if not enough:
                 self._refuse("wants to log in, but this node has just started and does not know the users yet")
             return {"error_code": 0, "mechanisms": names}
 
         return self._alone(self._logins.informed()).addCallback(informed)
 
-    def authenticate(self, token: bytes) -> Deferred[SaslAuthenticateAnswer]:
+    def authenticate(self, token: bytes) -> Deferred[bodies.SaslAuthenticateAnswer]:
         """SaslAuthenticate: the next token of the mechanism."""
         if self._exchange is None:
             return succeed(answer(errors.ILLEGAL_SASL_STATE, "SaslHandshake comes first."))
 
-        def said(reply: Reply) -> SaslAuthenticateAnswer:
+        def said(reply: Reply) -> bodies.SaslAuthenticateAnswer:
             return answer(0, None, reply.token, self._lasts_ms if reply.proved is not None else 0)
 
-        def failed(failure: Failure) -> SaslAuthenticateAnswer:
+        def failed(failure: Failure) -> bodies.SaslAuthenticateAnswer:
             failure.trap(LoginFailed)
             return answer(errors.SASL_AUTHENTICATION_FAILED, WRONG)
 
@@ -598,7 +599,7 @@ class Login:
             self._connection.gate = self
 
 
-def answer(code: int, text: str | None, token: bytes = b"", lifetime_ms: int = 0) -> SaslAuthenticateAnswer:
+def answer(code: int, text: str | None, token: bytes = b"", lifetime_ms: int = 0) -> bodies.SaslAuthenticateAnswer:
     """An answer to SaslAuthenticate."""
     return {"error_code": code, "error_message": text, "auth_bytes": token, "session_lifetime_ms": lifetime_ms}
 
