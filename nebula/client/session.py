@@ -250,9 +250,8 @@ def opened(session: ClientSession) -> None:
     """A session has begun."""
     _open[session] = None
     parent = sys.modules.get("multiprocessing.process")
-    if (
-        parent is not None and parent.parent_process() is not None
-    ):  # at its end, such a process does not run what atexit has
+    # At its end, such a process does not run what atexit has.
+    if parent is not None and parent.parent_process() is not None:
         from multiprocessing.util import Finalize
 
         Finalize(None, _end, exitpriority=100)

@@ -71,9 +71,8 @@ class TableBatches:
         cluster = self._host.core.cluster
 
         async def ask(deadline: float) -> Spans:
-            await cluster.retried(
-                f"finding topic {topic!r}", lambda: cluster.refresh([topic]), deadline
-            )  # it may have grown
+            # It may have grown.
+            await cluster.retried(f"finding topic {topic!r}", lambda: cluster.refresh([topic]), deadline)
             count = len((await cluster.topic(topic, deadline)).leaders)
             if partitions and not 0 <= min(partitions) <= max(partitions) < count:
                 raise InvalidArgument(

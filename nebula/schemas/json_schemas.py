@@ -280,9 +280,8 @@ def _resource(said: Any) -> Resource[Any]:
         raise ValueError("it is no JSON object")
     draft = validator_for(said, Draft7Validator)
     try:
-        draft.check_schema(
-            said, format_checker=None
-        )  # patterns are of JavaScript, and Python does not know all of them
+        # Patterns are of JavaScript, and Python does not know all of them.
+        draft.check_schema(said, format_checker=None)
     except SchemaError as wrong:
         raise ValueError(f"{wrong.message} at {wrong.json_path}") from None
     return specification_with(draft.META_SCHEMA["$schema"], DRAFT7).create_resource(said)

@@ -128,9 +128,8 @@ def _flat(table: pa.Table) -> pa.Table:
             field.type
         ):
             if is_.is_list(field.type) and not table[number].null_count and not len(pc.list_flatten(table[number])):
-                table = table.set_column(
-                    number, field.name, pa.repeat("[]", len(table))
-                )  # most records have no headers
+                # Most records have no headers.
+                table = table.set_column(number, field.name, pa.repeat("[]", len(table)))
                 continue
             cells = [
                 each if each is None or isinstance(each, str) else json_text(each)

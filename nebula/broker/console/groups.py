@@ -145,9 +145,8 @@ async def transactions(
 
     async def one(name: NodeName) -> OpenHere | None:
         try:
-            return (
-                await ask(name) if "troubles" in snapshot.news[name].now else None
-            )  # earlier releases have no such call
+            # Earlier releases have no such call.
+            return await ask(name) if "troubles" in snapshot.news[name].now else None
         except (NebulaError, TimeoutError):
             return None
 

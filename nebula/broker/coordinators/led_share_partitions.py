@@ -234,9 +234,8 @@ class LedSharePartition:
             try:
                 if not self.replica.serving:
                     raise ShareRefused(errors.NOT_LEADER_OR_FOLLOWER)
-                end = (
-                    self.replica.high_watermark if end is None else end
-                )  # what comes while the member waits is new to it
+                # What comes while the member waits is new to it.
+                end = self.replica.high_watermark if end is None else end
                 self._state = await self._states.read(self.key, self.term)
                 if self._state.start == UNKNOWN:  # another node may just have taken a config that says where to begin
                     await self._catch_up()

@@ -243,9 +243,8 @@ class GroupCalls:
         for place in sorted(ends):
             offset, metadata = committed.get(place, CommittedOffset(-1))
             end = ends[place]
-            first = (
-                max(offset, starts[place][0]) if place in starts else offset
-            )  # what was deleted cannot be consumed any more
+            # What was deleted cannot be consumed any more.
+            first = max(offset, starts[place][0]) if place in starts else offset
             lag = max(0, end - first) if offset >= 0 else -1
             rows.append(Lag(place.topic, place.partition, offset, end, lag, metadata, readers.get(place, "")))
         return await self._with_seconds(rows, deadline) if seconds else rows

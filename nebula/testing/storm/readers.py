@@ -61,9 +61,8 @@ class Reading(Thread):
             try:
                 self._stint(topic, kind, self._dice.choice(STINTS_S))
             except Exception as error:
-                if (
-                    topic.ended is None and type(error).__name__ != "KafkaConnectionError"
-                ):  # one node is being restarted
+                # One node is being restarted.
+                if topic.ended is None and type(error).__name__ != "KafkaConnectionError":
                     self.failed[f"{kind}{' in a group' * self._grouped}: {type(error).__name__}: {error}"] += 1
 
     def end(self, seconds: float = END_S) -> str:

@@ -457,8 +457,7 @@ class Writing(Thread):
             self.stored += 1
             if offset is not None and offset >= 0:  # a client may learn only that the record was stored before
                 sender.stored(number, partition, offset)
-        elif topic.ended is None and not (
-            topic.again and "_UNKNOWN_TOPIC" in error
-        ):  # librdkafka has not asked again yet
+        elif topic.ended is None and not (topic.again and "_UNKNOWN_TOPIC" in error):
+            # librdkafka has not asked again yet.
             self._row += 1
             self.refused[f"{topic.name}{' (made again)' if topic.again else ''}: {error}"] += 1

@@ -273,9 +273,8 @@ class ConfigApi:
                 "nebula." + setting.name.replace("_", "."), _kind(setting.name, value)
             )
             default = _text(setting.default, name) if setting.default is not MISSING else ""
-            given = (
-                setting.name in settings.given if settings.given else value != setting.default
-            )  # tests make them directly
+            # Tests make them directly.
+            given = setting.name in settings.given if settings.given else value != setting.default
             doc = f"{meanings()[setting.name]} Set at the node's start."
             yield Static(_definition(name.kafka, name.type, default, doc), _text(value, name), given)
         for known, kind, value, given in self._derived():

@@ -138,9 +138,8 @@ class TransactionApi:
         self, body: bodies.AddOffsetsToTxnRequest, version: int, caller: Caller
     ) -> bodies.AddOffsetsToTxnAnswer:
         """AddOffsetsToTxn: a producer is about to commit offsets of a group. They have a partition like all records."""
-        if (
-            self.groups.place_of(body["group_id"]) is None
-        ):  # librdkafka looks for the group's coordinator only after this
+        # librdkafka looks for the group's coordinator only after this.
+        if self.groups.place_of(body["group_id"]) is None:
             await self.topics.ensure(GROUPS_TOPIC)
         place = self.groups.place_of(body["group_id"])
         asker = ProducerEpoch(body["producer_id"], body["producer_epoch"])

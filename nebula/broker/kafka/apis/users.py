@@ -242,13 +242,14 @@ class TokenApi:
             return {"error_code": refused.kafka_code, "tokens": []}
         owners = body["owners"]
         wanted = None if owners is None else {f"{row['principal_type']}:{row['principal_name']}" for row in owners}
+        # Most have no such right, and then nobody asks for each token.
         sees_others = any(
             self.rights.somewhere(caller, deed, kind)
             for deed, kind in (
                 (Operation.DESCRIBE, Resource.DELEGATION_TOKEN),
                 (Operation.DESCRIBE_TOKENS, Resource.USER),
             )
-        )  # most have no such right, and then nobody asks for each token
+        )
         found = [
             token
             for token in self.cluster.state.access.tokens.rows.values()
