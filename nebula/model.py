@@ -43,8 +43,6 @@ GroupMembers = tuple[Position, tuple[Voter, ...], tuple[Voter, ...]]
 
 
 class TopicPartition(NamedTuple):
-    """One partition of one topic."""
-
     topic: str
     partition: int
 

@@ -18,8 +18,6 @@ HIGHEST = 65535 - 3 * STEP
 
 
 class Ports(NamedTuple):
-    """All ports of one node."""
-
     gossip: int
     """P itself, UDP."""
     raft: int

@@ -37,8 +37,6 @@ RETRIABLE = {3, 5, 6, 7, 19}
 
 @dataclass
 class DemoResult:
-    """What the demo saw."""
-
     acked: dict[int, int] = field(default_factory=dict)
     """First record of a batch → its offset."""
     latencies_ms: list[float] = field(default_factory=list)

@@ -81,6 +81,5 @@ with_examples(root, "")
 
 
 def main() -> None:
-    """The console script."""
     open_streams()
     sys.exit(run(root, sys.argv[1:]))

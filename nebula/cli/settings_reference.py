@@ -39,7 +39,6 @@ def rows() -> Iterator[dict[str, Any]]:
 
 
 def page() -> str:
-    """The page as Markdown."""
     return HEAD + "".join(map(_row, rows()))
 
 

@@ -362,7 +362,6 @@ def reading(
 
 
 def rules(topic: str | None, errors: Any, tries: int | None, pause: float) -> Rules:
-    """The rules of `dead_letters`."""
     kinds = errors if isinstance(errors, tuple) else (errors,)
     if not all(isinstance(kind, type) and issubclass(kind, Exception) for kind in kinds):
         raise refused("errors", errors, "a type of exceptions, or a tuple of such types")

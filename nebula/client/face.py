@@ -108,7 +108,6 @@ class ClientFace(Administration, Generic[RecordsT, FutureT, BlockT]):
         return self._host.live.run(begin, timeout)
 
     async def _records(self, host: ClientHost, begin: CoreCall[Consumer], timeout: float | None) -> RecordsT:
-        """What `consume` returns."""
         raise NotImplementedError
 
     # Publishing. The first two are no coroutines: one for each record would slow the Twisted client down.

@@ -247,7 +247,6 @@ _guarded = False
 
 
 def opened(session: ClientSession) -> None:
-    """A session has begun."""
     _open[session] = None
     parent = sys.modules.get("multiprocessing.process")
     # At its end, such a process does not run what atexit has.

@@ -63,7 +63,6 @@ Nebula has nothing that they could change, so it refuses them and says why.
 
 
 def page() -> str:
-    """The page as Markdown."""
     rows = "".join(f"| `{broker}` | `{topic}` |\n" for broker, topic in sorted(TOPIC_NAMES.items()))
     return (
         HEAD

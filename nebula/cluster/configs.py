@@ -34,8 +34,6 @@ class BadConfig(NebulaError):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Definition:
-    """One config."""
-
     name: str
     type: str
     """As Kafka names it: boolean, string, int, long, double or list."""

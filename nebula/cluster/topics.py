@@ -157,7 +157,6 @@ class TopicManager:
         self._put(self.topics[name], self.topics[name].partitions, dict(configs))
 
     def set_defaults(self, defaults: Mapping[str, str]) -> None:
-        """Replace the cluster-wide defaults."""
         before, self.defaults = self.defaults, dict(defaults)
         for topic in list(self.topics.values()) if self.defaults != before else ():
             self._put(topic, topic.partitions, topic.own)
@@ -171,7 +170,6 @@ class TopicManager:
 
     @classmethod
     def from_json(cls, rows: Any) -> TopicManager:
-        """The topics from their rows in a snapshot."""
         return cls(
             Topic(name, topic_id, tuple(from_json(PartitionPlacement, row) for row in partitions), {}, restored(own))
             for name, topic_id, partitions, own in rows
@@ -183,7 +181,6 @@ def _preferred(partitions: Iterable[PartitionPlacement]) -> Counter[NodeName]:
 
 
 def topic_row(topic: Topic) -> list[Any]:
-    """A topic as a snapshot has it."""
     return [topic.name, topic.topic_id, list(map(partition_row, topic.partitions)), dict(sorted(topic.own.items()))]
 
 

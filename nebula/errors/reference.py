@@ -30,7 +30,6 @@ within their timeout.
 
 
 def page() -> str:
-    """The page as Markdown."""
     lines = [HEAD]
     for start, title in PARTS.items():
         lines += [f"## {title}", ""]

@@ -11,8 +11,6 @@ _HEAD = re.compile(r"(NEB-\d{4}) (\w+)(?: kafka((?: -?\d+)+))?( again)?")
 
 
 class ErrorEntry(NamedTuple):
-    """One error."""
-
     code: str
     name: str
     """Name of the exception class, if there is one."""

@@ -96,7 +96,6 @@ class AnswersLeaf(Leaf):
     """Everything that is read once."""
 
     def render_GET(self, request: Request) -> int:
-        """Answer the path."""
         path = [part.decode("utf-8", "replace") for part in [*(request.prepath or ())[1:], *(request.postpath or ())]]
         return self.reply(request, lambda reader: self.console().answer(path, queried(request), reader))
 
@@ -110,7 +109,6 @@ class EventsLeaf(Leaf):
         self.streams: set[Stream] = set()
 
     def render_GET(self, request: Request) -> int:
-        """Begin a stream."""
         if len(self.streams) >= MAX_STREAMS:
             text = {
                 "code": "NEB-2402",
@@ -141,7 +139,6 @@ class EventsLeaf(Leaf):
         return NOT_DONE_YET
 
     def close(self) -> None:
-        """End all streams."""
         for stream in list(self.streams):
             stream.abort()
 
@@ -181,7 +178,6 @@ class SentLines:
             self._request.finish()
 
     def pauseProducing(self) -> None:
-        """The socket is full."""
         self._room = self._room or Deferred()
 
     def resumeProducing(self) -> None:
@@ -191,7 +187,6 @@ class SentLines:
             room.callback(None)
 
     def stopProducing(self) -> None:
-        """The connection is gone."""
         self.gone = True
         self.resumeProducing()
 
@@ -300,7 +295,6 @@ class Api(Resource):
 
 
 def send(request: Request, status: int, body: bytes) -> None:
-    """Answer with JSON."""
     request.setResponseCode(status)
     request.setHeader(b"content-type", b"application/json")
     request.setHeader(b"cache-control", b"no-store")

@@ -88,11 +88,9 @@ class Stream:
     # What the request asks of its producer.
 
     def pauseProducing(self) -> None:
-        """The socket is full."""
         self._full = True
 
     def resumeProducing(self) -> None:
-        """There is room again."""
         self._full = False
         while self._waiting and not self._full and not self.closed:
             data = self._waiting.popleft()
@@ -100,13 +98,10 @@ class Stream:
             self._request.write(data)
 
     def stopProducing(self) -> None:
-        """The connection is gone."""
         self._close()
 
 
 class Events(Resource):
-    """The page."""
-
     isLeaf = True
 
     def __init__(self, source: NodeSource, reactor: IReactorTime) -> None:
@@ -116,7 +111,6 @@ class Events(Resource):
         self.streams: set[Stream] = set()
 
     def render_GET(self, request: Request) -> int | bytes:
-        """Begin a stream."""
         if len(self.streams) >= MAX_STREAMS:
             request.setResponseCode(503)
             return b"too many listen already\n"
@@ -141,6 +135,5 @@ class Events(Resource):
         return NOT_DONE_YET
 
     def close(self) -> None:
-        """End all streams."""
         for stream in list(self.streams):
             stream.abort()

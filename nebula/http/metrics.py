@@ -21,8 +21,6 @@ SLICE = 2000
 
 
 class MetricInfo(NamedTuple):
-    """One metric."""
-
     kind: str
     """counter, gauge or histogram."""
     labels: tuple[str, ...]

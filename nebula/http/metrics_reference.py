@@ -21,7 +21,6 @@ names of a histogram end in `_bucket`, `_sum` and `_count`. `process_*` and `pyt
 
 
 def page() -> str:
-    """The page as Markdown."""
     rows = []
     for name, about in METRICS.items():
         shown = name + "_total" if about.kind == "counter" else name

@@ -78,7 +78,6 @@ class PacedAnswer:
         self.stopProducing()
 
     def pauseProducing(self) -> None:
-        """The socket is full."""
         if self._room is None and not self._gone:
             self._room = Deferred()
 
@@ -89,7 +88,6 @@ class PacedAnswer:
             room.callback(None)
 
     def stopProducing(self) -> None:
-        """The connection is gone."""
         self._gone = True
         self.resumeProducing()
 

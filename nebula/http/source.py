@@ -61,8 +61,6 @@ class NodeSource(Protocol):
 
 
 class HttpCall(NamedTuple):
-    """A request."""
-
     method: str
     path: list[str]
     query: Query
@@ -83,8 +81,6 @@ class HttpCall(NamedTuple):
 
 
 class HttpReply(NamedTuple):
-    """An answer."""
-
     status: int
     kind: str
     body: bytes | AsyncGenerator[bytes, None]

@@ -22,7 +22,6 @@ class SeenState(NamedTuple):
 
     @classmethod
     def of(cls, raft: RaftNode) -> SeenState:
-        """The state now."""
         return cls(raft.ballot.term, raft.ballot.voted_for, raft.commit, raft.persisted_end)
 
 

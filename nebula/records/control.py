@@ -76,7 +76,6 @@ class TransactionEnd(NamedTuple):
 
 
 def ends_transaction(header: Header) -> bool:
-    """Is this the header of a transaction's end?"""
     return header.is_control and header.is_transactional
 
 

@@ -16,8 +16,6 @@ MAX_RECORDS_BYTES = 64 << 20
 
 
 class Record(NamedTuple):
-    """One record."""
-
     offset: Offset
     timestamp: int
     key: bytes | None

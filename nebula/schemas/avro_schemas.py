@@ -35,8 +35,6 @@ class IndexedRecord(RecordSchema):
 
 
 class AvroSchema:
-    """A `ParsedSchema`."""
-
     def __init__(self, text: str, imports: Sequence[tuple[str, str]]) -> None:
         names = Names()
         with warnings.catch_warnings(action="ignore"):

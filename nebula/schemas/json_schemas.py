@@ -239,8 +239,6 @@ def _limits(old: dict[str, Any], new: dict[str, Any], types: set[str]) -> Iterat
 
 
 class JsonSchema:
-    """A `ParsedSchema`."""
-
     def __init__(self, text: str, imports: Sequence[tuple[str, str]]) -> None:
         self.definition = read_json(text)
         """The schema as JSON."""

@@ -55,8 +55,6 @@ _COMPILING = threading.Lock()
 
 
 class ProtobufSchema:
-    """A `ParsedSchema`."""
-
     def __init__(self, text: str, imports: Sequence[tuple[str, str]]) -> None:
         files = dict(_known(DESCRIPTORS))
         for name, each in imports:

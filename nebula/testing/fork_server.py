@@ -69,7 +69,6 @@ class ForkedProcess:
             signal.pidfd_send_signal(self._handle, sig)
 
     def kill(self) -> None:
-        """Send SIGKILL."""
         self.send_signal(signal.SIGKILL)
 
     def __del__(self) -> None:

@@ -64,7 +64,6 @@ def salted(mechanism: str, password: str, salt: bytes, iterations: int) -> bytes
 
 
 def keys(mechanism: str, salted_password: bytes) -> ScramKeys:
-    """The keys of a salted password."""
     name = HASHES[mechanism]
     client = hmac.digest(salted_password, b"Client Key", name)
     return ScramKeys(hashlib.new(name, client).digest(), hmac.digest(salted_password, b"Server Key", name))

@@ -42,7 +42,6 @@ class FunctionSource:
         return name
 
     def text(self) -> str:
-        """The source so far."""
         return "\n".join(self._lines)
 
     def compile(self, name: str) -> Any:

@@ -276,7 +276,7 @@ def rule_of(body: ActionBody) -> Rule:
 
 
 class Granter:
-    """Changes the rules."""
+    """Adds and removes ACLs for the console."""
 
     def __init__(
         self,
@@ -289,7 +289,6 @@ class Granter:
         self._check = check
 
     async def add(self, body: ActionBody, reader: Caller, doing: bool) -> ActionOutcome:
-        """Add a rule."""
         self._check(reader, Operation.ALTER, Resource.CLUSTER, CLUSTER_NAME)
         rule = rule_of(body)
         if rule in self._snapshot.state.access.acls.rules:

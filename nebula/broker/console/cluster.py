@@ -95,7 +95,6 @@ class ClusterAnswers:
         }  # fmt: skip
 
     def nodes(self) -> NodesAnswer:
-        """Everything about the nodes."""
         rows = []
         partitions = [info for topic in self._snapshot.state.topics.topics.values() for info in topic.partitions]
         here = Counter(chain.from_iterable(info.goal for info in partitions))

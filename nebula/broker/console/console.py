@@ -451,8 +451,6 @@ def split(path: str) -> tuple[list[str], Query]:
 
 
 class LiveStream:
-    """One stream."""
-
     def __init__(self, reader: Caller, place: str, kinds: list[str], watched: list[str]) -> None:
         """:param reader: who follows, and has no more rights here than anywhere.
         :param place: where in the events to begin. :param kinds: of events; all if there are none."""
@@ -509,7 +507,6 @@ class LiveStreams:
             )
 
     def remove(self, follower: LiveStream) -> None:
-        """Tell it nothing more."""
         follower.ended = True
         if follower in self._all:
             self._all.remove(follower)
@@ -550,8 +547,6 @@ REBALANCE_S = 600.0
 
 
 class TimelineStep(NamedTuple):
-    """One thing that happened."""
-
     ts: float
     text: str
 
@@ -615,7 +610,6 @@ def _failover(events: list[Event], row: Bundle) -> Iterator[TimelineStep]:
 
 
 def _votes(raft: list[Event], row: Bundle) -> Iterator[TimelineStep]:
-    """The elections."""
     votes = [event for event in raft if event["type"] == "leaderless" and not event["from"]]
     elected = [event for event in raft if event["type"] == "elected" and event["node"] != row.node]
     if votes:

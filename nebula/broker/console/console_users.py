@@ -69,8 +69,6 @@ class LoginNeeded(BadQuestion):
 
 
 class ConsoleUsers:
-    """Those of one node."""
-
     def __init__(self, rights: Authorizer, logins: Logins) -> None:
         self._rights = rights
         self._logins = logins

@@ -53,7 +53,6 @@ class GroupReports:
         """The rows of groups without members, and what they were made of. Of thousands of groups most are such, and stay as they are."""
 
     async def rows(self, pace: Pace) -> dict[str, GroupReport]:
-        """A row for each group."""
         await self._lag.settled(PATIENCE_S)
         self.look()
         found: dict[str, GroupReport] = {}

@@ -40,7 +40,7 @@ class FaultyNode(Protocol):
 
 
 class InjectedFault(NamedTuple):
-    """Something that is wrong."""
+    """A fault that somebody has asked for."""
 
     do: str
     """cut, slow or fill."""

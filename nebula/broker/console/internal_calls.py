@@ -36,8 +36,6 @@ FindNode = Callable[[], Awaitable[NodeName]]
 
 
 class InternalCalls:
-    """Those of one node."""
-
     def __init__(self, cluster: ClusterView, reactor: Clock, calls: Calls, ask: CallNode) -> None:
         self._cluster, self._reactor = cluster, reactor
         self._calls = calls

@@ -107,8 +107,6 @@ GONE = {"dead": "lost", "left": "stopped"}
 
 
 class Bundle:
-    """Events with one cause."""
-
     def __init__(self, event: Event, node: NodeName | None, text: str) -> None:
         self.event = event
         """The first of them."""
@@ -124,7 +122,6 @@ class Bundle:
         """Nodes that took `node` for lost."""
 
     def add(self, event: Event) -> None:
-        """Count one more event."""
         self.events += 1
         self.newest = max(self.newest, event["ts"])
         if event["type"] == "elected":

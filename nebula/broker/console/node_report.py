@@ -79,7 +79,6 @@ class ReplicaRow(NamedTuple):
 
 
 def row_of(replica: Replica) -> ReplicaRow:
-    """The row of a replica of this node."""
     members, leader = replica.members, replica.leader
     end = replica.end.offset
     return ReplicaRow(
@@ -373,7 +372,6 @@ class Gauges:
         self._troubles = troubles
 
     def read(self) -> NodeGauges:
-        """All of them."""
         disk, turns = os.statvfs(self._data.path), self._troubles.turns.lately()
         longest = max(turns, key=lambda turn: turn.seconds, default=None)
         return {

@@ -39,8 +39,6 @@ class ExpectedPartition(NamedTuple):
 
 
 class PartitionHealth(NamedTuple):
-    """How a partition is."""
-
     place: ExpectedPartition
     state: PartitionState
     leader: NodeName | None

@@ -40,7 +40,7 @@ class NotHere(NebulaError):
 
 
 class SearchedPiece(NamedTuple):
-    """What a piece had."""
+    """What a search found in one piece of a partition."""
 
     records: list[RecordRow]
     """Those that are wanted, oldest first."""
@@ -242,7 +242,6 @@ class RecordFilter:
         return all(needle in data for needle in self._needles)
 
     def matches(self, record: Record) -> bool:
-        """Is this record wanted?"""
         return (
             self.from_ms <= record.timestamp < self.to_ms
             and (self._key is None or self._key(record.key))

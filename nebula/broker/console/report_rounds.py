@@ -69,7 +69,6 @@ class ReportRounds:
             self._outdated = self._going  # what the present round brings may be of before, too
 
     def stop(self) -> None:
-        """Ask no more."""
         self._stopped = True
         if self._timer is not None and self._timer.active():
             self._timer.cancel()

@@ -77,8 +77,6 @@ class SearchedPartition:
 
 
 class SearchRequest(NamedTuple):
-    """What somebody looks for."""
-
     wanted: RecordFilter
     partitions: list[int]
     newest: bool = True
@@ -121,8 +119,6 @@ def asked(query: Query, partitions: int, now_ms: int) -> SearchRequest:
 
 
 class Search:
-    """One search."""
-
     def __init__(self, ask: AskPartition, turns: Turns, wish: SearchRequest) -> None:
         self._ask = ask
         self._turns, self._clock = turns, turns.clock

@@ -28,8 +28,6 @@ class TrafficSample(NamedTuple):
 
 
 class TrafficHistory:
-    """One node's."""
-
     def __init__(
         self, replicas: Callable[[], Iterable[Replica]], acks: Histogram, wall_s: Callable[[], float] = time.time
     ) -> None:

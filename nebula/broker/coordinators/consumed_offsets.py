@@ -36,8 +36,6 @@ FloorRow = tuple[int, str, int, Offset | None, Offset]
 
 
 class ConsumedAnswer(TypedDict):
-    """The answer of one node."""
-
     covered: list[int]
     """Partitions of the groups' topic that it speaks for. The topic of share groups' states goes on below 0: -1 is its partition 0."""
     rows: list[FloorRow]
@@ -54,7 +52,6 @@ class ConsumedOffsets:
         self._floors: dict[tuple[int, str, int], tuple[int | None, int]] = {}
 
     def add(self, answer: ConsumedAnswer) -> None:
-        """The answer of one node."""
         self._missing -= set(answer["covered"])
         for idle_ms, topic, partition, live, every in answer["rows"]:
             key = idle_ms, topic, partition

@@ -112,7 +112,6 @@ class GroupShard(Shard):
         """How the group of a record is found, by the kind of group that has such records."""
 
     def load(self, budget: int) -> int:
-        """As in `Shard`."""
         before = self.loaded
         used = super().load(budget)
         if self.loaded and not before:
@@ -314,7 +313,6 @@ class GroupShard(Shard):
         return outcome
 
     def begin_states(self, group: ShareGroup, rows: Sequence[NewState], then: Callable[[Sequence[int]], None]) -> None:
-        """As in `ShareGroupHost`."""
         self.states.begin(group, rows).addCallback(then)
 
     def commit(
@@ -467,7 +465,6 @@ class Coordinators(CoordinatedTopic[GroupShard]):
             shard.end_transaction(producer_id, committed)
 
     def samples(self) -> Iterator[Sample]:
-        """The metrics about groups."""
         for cause in Cause:
             yield "nebula_group_rebalances", (cause.value,), self._shards.causes[cause]
         for shard in self.shards():

@@ -115,7 +115,6 @@ class LagWatch:
         )
 
     def samples(self) -> Iterator[Sample]:
-        """The metrics about lag."""
         for row in self.rows():
             labels = (row.group, row.topic, str(row.partition))
             yield "nebula_group_lag_records", labels, row.records

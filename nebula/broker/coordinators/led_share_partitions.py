@@ -407,7 +407,7 @@ class Wanted(NamedTuple):
 
 
 class Given(NamedTuple):
-    """What it gets."""
+    """The records that a member gets of one partition."""
 
     batches: list[Buffer]
     rows: list[Acquired]

@@ -253,7 +253,6 @@ class ShareStates(CoordinatedTopic[ShareStateShard]):
     # ── this node's states ──────────────────────────────────────────────────────────────────────────────────────────
 
     def serve_peers(self, serve: ServeCall) -> None:
-        """Answer other nodes."""
         serve(CALL, self.here, FORM)
 
     def here(self, what: str, rows: Sequence[StateRow]) -> Deferred[list[StateAnswer]]:

@@ -99,8 +99,6 @@ DIGEST = 64
 
 
 class NodeSecurity:
-    """One node's."""
-
     log = Logger()
 
     def __init__(

@@ -180,8 +180,6 @@ class CatchUp(Enum):
 
 
 class Call(NamedTuple):
-    """One call of the protocol."""
-
     kafka_name: str
     method: CallMethod
     needs: tuple[Right, ...]

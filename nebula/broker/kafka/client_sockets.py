@@ -44,8 +44,6 @@ SILENT_S = 3.0
 
 
 class ClientSockets:
-    """The sockets of one node's clients."""
-
     def __init__(self, reactor: Clock, runs: ProduceRuns | None, lanes: Lanes | None) -> None:
         self._reactor = reactor
         self._runs = runs
@@ -202,7 +200,6 @@ class RunAnswers(AnswerSlot):
         self._left = len(self._headers) // HEADER_SIZE
 
     def committed(self) -> None:
-        """One of the runs is committed."""
         self._left -= 1
         if not self._left:
             self.done = True
@@ -297,7 +294,6 @@ class Writable:
         return topic.name in self._allowed
 
     def allow(self, topic: Topic) -> None:
-        """It may."""
         self._allowed.add(topic.name)
 
 

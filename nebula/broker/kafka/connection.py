@@ -48,8 +48,6 @@ class ConnectionLogin(Protocol):
 
 
 class KafkaConnection(Protocol):
-    """The connection of one client."""
-
     open: bool
     """Is the client still there?"""
     at_close: set[Callable[[], None]]
@@ -163,8 +161,6 @@ class LatestRefusal(NamedTuple):
 
 
 class RefusedBatches:
-    """Those of one connection."""
-
     __slots__ = ("_request", "rows")
 
     def __init__(self) -> None:
@@ -182,7 +178,6 @@ class RefusedBatches:
             del self.rows[oldest]
 
     def note(self, place: NamedPartition, header: Header | None, code: int) -> None:
-        """A batch was refused with `code`."""
         if header is None or header.producer_id < 0 or code in KNOWN:
             return
         following = (header.base_sequence + header.last_offset_delta + 1) % SEQUENCES

@@ -29,8 +29,6 @@ class WatchedPartition(Protocol):
 
 
 class LongPoll(Generic[A]):
-    """One request that waits."""
-
     def __init__(
         self, turns: Turns, connection: KafkaConnection, attempt: Callable[[bool], tuple[A, bool]],
         finish: Callable[[A], A | Deferred[A]],

@@ -39,8 +39,6 @@ class PublishFailed(NebulaError):
 
 
 class InProcessPublisher:
-    """One node's in-process publishes."""
-
     def __init__(
         self,
         cluster: ClusterView,

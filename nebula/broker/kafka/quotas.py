@@ -82,8 +82,6 @@ class Meter:
 
 
 class ClientQuotas:
-    """The quotas of one node's clients."""
-
     def __init__(self, cluster: KnownQuotas, clock: Clock) -> None:
         self._cluster = cluster
         self._clock = clock

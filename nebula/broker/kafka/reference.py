@@ -31,7 +31,6 @@ def said(right: Right) -> str:
 
 
 def rights_page() -> str:
-    """rights.md."""
     rows = []
     for call in sorted(CALLS.values(), key=lambda call: call.kafka_name):
         rights = dict.fromkeys(map(said, call.needs))

@@ -42,8 +42,6 @@ MISSED_S, MOST_MISSED = 30.0, 1000
 
 
 class SchemaTopic:
-    """One node's."""
-
     log = Logger()
 
     def __init__(

@@ -61,8 +61,6 @@ def queued(transport: Any, which: int = TIOCOUTQ) -> int:
 
 
 class ClientProtocol(FramedProtocol):
-    """One client connection."""
-
     max_frame = MAX_FRAME
     log = Logger()
 
@@ -253,7 +251,6 @@ class ClientProtocol(FramedProtocol):
             self._answered(outcome, answer, request)
 
     def caller(self, client_id: str | None) -> Caller:
-        """Who asks."""
         self.client_id = client_id
         return Caller(self, client_id, self._peer_host, self.listener, self._local, self.principal)
 
@@ -357,7 +354,6 @@ class ClientProtocol(FramedProtocol):
 
     @property
     def address(self) -> str:
-        """Where the client is."""
         return self._peer_host[1:]
 
     @property

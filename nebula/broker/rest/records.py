@@ -167,8 +167,6 @@ class HttpReading:
 
 
 class HttpRecords:
-    """One node's."""
-
     def __init__(
         self, cluster: ClusterView, rights: Authorizer, dispatch: Callable[[wire.Request, Caller], Any], peers: Links, clock: DatedClock,
         serve: ServeCall, caller: Callable[[str, str], Caller], aside: Aside, waiting: Aside, schemas: SchemaRegistry,

@@ -160,8 +160,6 @@ def _resource(topic: str | None) -> tuple[Resource, str]:
 
 
 class SchemaRegistry:
-    """One node's."""
-
     def __init__(
         self, schemas: SchemaTopic, cluster: ClusterView, topics: TopicCreation, rights: Authorizer, peers: Links, clock: DatedClock,
         serve: ServeCall, caller: Callable[[str, str], Caller], aside: Aside,

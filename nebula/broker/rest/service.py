@@ -32,8 +32,6 @@ REGISTRY_JSON = "application/vnd.schemaregistry.v1+json"
 
 
 class RestService:
-    """One node's."""
-
     def __init__(
         self, cluster: ClusterView, rights: Authorizer, settings: NodeSettings, schemas: SchemaTopic, topics: TopicCreation, peers: Links,
         calls: Calls, clock: DatedClock, serve: ServeCall, jobs: Callable[[], JobRunner], reader: Callable[[str, str], Caller],

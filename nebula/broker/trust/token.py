@@ -27,8 +27,6 @@ class NoToken(NebulaError):
 
 
 class JoinToken(NamedTuple):
-    """One token."""
-
     authority: str
     """The public key by which the nodes' certificates are signed."""
     id: str
@@ -37,7 +35,6 @@ class JoinToken(NamedTuple):
 
     @classmethod
     def make(cls, authority: str) -> JoinToken:
-        """A new one."""
         return cls(authority, os.urandom(4).hex(), _text(os.urandom(32)))
 
     @classmethod

@@ -267,7 +267,6 @@ class Core:
         return self.cluster.metadata.cluster_id
 
     async def topics(self, deadline: float, internal: bool = False) -> list[str]:
-        """Names of all topics."""
         await self.cluster.retried("listing topics", lambda: self.cluster.refresh(None), deadline)
         known: dict[str, Any] = self.cluster.metadata.topics
         return sorted(name for name, topic in known.items() if not topic.error and (internal or not topic.internal))

@@ -454,8 +454,6 @@ def has_nodes(body: dict[str, Any]) -> bool:
 
 
 class KnownTopic:
-    """One topic."""
-
     __slots__ = ("asked_at", "error", "id", "internal", "isr", "leaders", "name", "replicas", "terms")
 
     def __init__(self, row: dict[str, Any], now: float) -> None:

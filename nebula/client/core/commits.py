@@ -57,7 +57,6 @@ class Coordinator:
         return f"{lane} of {self.group} {self._user}"
 
     def close(self) -> None:
-        """Close the connections."""
         self.cluster.drop([self._lane(lane) for lane in ("group", "commit", "main")])
 
     async def call(self, lane: str, api_key: int, body: dict[str, Any], timeout: float) -> dict[str, Any]:

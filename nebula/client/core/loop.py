@@ -17,8 +17,6 @@ T = TypeVar("T")
 
 
 class LoopTimer:
-    """One scheduled call."""
-
     __slots__ = ("args", "call", "when")
 
     def __init__(self, when: float, call: Callable[..., object], args: tuple[Any, ...]) -> None:

@@ -88,8 +88,6 @@ class Flushes(Protocol):
 
 
 class TransactionalIdCoordinator(Coordinator):
-    """The coordinator of a transactional id."""
-
     kind = 1, "transactional id", "WRITE", "TRANSACTIONAL_ID"
 
 

@@ -61,8 +61,6 @@ def wrong(command: AlterQuotas) -> str:
 
 
 class Quotas:
-    """The quotas of all entities."""
-
     def __init__(self) -> None:
         self.rows: dict[Entity, dict[str, float]] = {}
 
@@ -97,7 +95,6 @@ class Quotas:
         return own if own is not None else self.rows.get(((IP, None),), {}).get(CONNECTIONS)
 
     def to_json(self) -> Any:
-        """All rows, sorted."""
         order = sorted(self.rows.items(), key=lambda row: [(kind, name or "", name is None) for kind, name in row[0]])
         return [[entity, sorted(values.items())] for entity, values in order]
 

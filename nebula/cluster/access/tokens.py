@@ -18,8 +18,6 @@ MAX_TOKENS, MAX_EACH = 10_000, 1000
 
 
 class DelegationToken(NamedTuple):
-    """One token."""
-
     id: str
     owner: str
     """User:alice. Whoever logs in with the token is the owner."""

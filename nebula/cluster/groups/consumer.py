@@ -197,8 +197,6 @@ response 16 ConsumerPatternValue 0
 
 
 class ConsumerGroup(AssignedGroup[ConsumerHeartbeat, ConsumerMember, TopicIdPartition]):
-    """One group."""
-
     protocol_type = CONSUMER
     records, kinds = CONSUMER_RECORDS, KINDS
 
@@ -285,7 +283,6 @@ class ConsumerGroup(AssignedGroup[ConsumerHeartbeat, ConsumerMember, TopicIdPart
         member.topics = self._topics = self._topics if self._topics == member.topics else member.topics
 
     def restore_member(self, member_id: str, fields: Mapping[str, Any], now: float) -> None:
-        """As in `AssignedGroup`."""
         super().restore_member(member_id, fields, now)
         if "topics" in fields:
             self._share_topics(self.members[member_id])

@@ -87,7 +87,6 @@ class RebalanceLog:
         return row
 
     def end(self, row: Rebalance, members: int, now: float) -> None:
-        """Log the end of a rebalance."""
         row.over, row.ended_with = now, members
         self._heard(row)
 

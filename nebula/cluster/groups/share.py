@@ -94,8 +94,6 @@ def check_share_heartbeat(ask: ShareHeartbeat) -> None:
 
 
 class ShareRecordKind(IntEnum):
-    """What a record is about."""
-
     MEMBER = 10
     GROUP = 11
     GOAL = 12
@@ -265,8 +263,6 @@ class ShareRoster(AssignedRoster[ShareMember, TopicIdPartition]):
 
 
 class ShareGroup(AssignedGroup[ShareHeartbeat, ShareMember, TopicIdPartition]):
-    """One group."""
-
     protocol_type, commits = "share", False
     records, kinds = SHARE_RECORDS, KINDS
 

@@ -79,7 +79,6 @@ class ReferencePage:
         self._types: dict[str, type] = {}
 
     def text(self) -> str:
-        """The page as Markdown."""
         read = list(answers())
         index = [f"| [`{path}`](#get-{_anchor(path)}) | {_about(answer)} |\n" for path, answer, _takes in read]
         index.append("| [`/api/events`](#get-apievents) | What happens, as a stream. |\n")
@@ -150,7 +149,6 @@ def _parameters(takes: Mapping[str, str]) -> Iterator[str]:
 
 
 def page() -> str:
-    """The page as Markdown."""
     return ReferencePage().text()
 
 

@@ -62,8 +62,6 @@ class _Sent:
 
 
 class RecordedSender:
-    """A producer, as it is recorded."""
-
     def __init__(self, history: History, writer: Writer) -> None:
         self._history = history
         self._writer = writer
@@ -79,7 +77,6 @@ class RecordedSender:
         return number
 
     def stored(self, number: int, partition: int, offset: int) -> None:
-        """The record was acknowledged."""
         sent = self._sent[number]
         sent.topic.doubtful.pop((self._writer.name, number), None)
         if not sent.topic.ended:
@@ -179,7 +176,6 @@ class RecordedReader:
         part.reads.append(run)
 
     def got(self, offset: int, writer: str, number: int, key: bytes | None = None, *, tombstone: bool = False) -> None:
-        """It got a record."""
         if not self._topic.ended:
             self._records.append(self._topic.history.record(offset, (writer, number), key, tombstone))
             if self._group is not None:

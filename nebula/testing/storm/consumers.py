@@ -30,8 +30,6 @@ class StormConsumer(Protocol):
 
 
 class LibrdkafkaConsumer:
-    """confluent-kafka."""
-
     def __init__(
         self, bootstrap: str, topic: str, partition: int | None, group: str | None, protocol: str = "classic"
     ) -> None:
@@ -61,8 +59,6 @@ class LibrdkafkaConsumer:
 
 
 class KafkaPythonConsumer:
-    """kafka-python."""
-
     def __init__(self, bootstrap: str, topic: str, partition: int | None, group: str | None) -> None:
         from kafka import KafkaConsumer, TopicPartition
 
@@ -85,8 +81,6 @@ class KafkaPythonConsumer:
 
 
 class NebulaConsumer:
-    """Our own client."""
-
     def __init__(
         self, bootstrap: str, topic: str, partition: int | None, group: str | None, protocol: str = "classic"
     ) -> None:

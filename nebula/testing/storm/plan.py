@@ -49,7 +49,6 @@ class Plan:
 
     @property
     def settings(self) -> dict[str, str]:
-        """The settings of the nodes."""
         return {
             "AUTO_CREATE": str(self.auto_create), "RETENTION_CHECK": "5", "OFFSETS_PARTITIONS": "2",
             "ELECTION_TIMEOUT": str(1.0 * self.patience), "HEARTBEAT": str(0.1 * self.patience),

@@ -34,8 +34,6 @@ class StormProducer(Protocol):
 
 
 class LibrdkafkaProducer:
-    """confluent-kafka."""
-
     def __init__(self, bootstrap: str, idempotent: bool) -> None:
         from confluent_kafka import Producer
 
@@ -79,8 +77,6 @@ class LibrdkafkaProducer:
 
 
 class KafkaPythonProducer:
-    """kafka-python."""
-
     def __init__(self, bootstrap: str, idempotent: bool) -> None:
         from kafka import KafkaProducer
 
@@ -168,8 +164,6 @@ class Aiokafka:
 
 
 class NebulaProducer:
-    """Our own client."""
-
     def __init__(self, bootstrap: str, idempotent: bool) -> None:
         from nebula.client import NebulaClient
 

@@ -48,7 +48,6 @@ def run(orders: Iterable[Order], jobs: int, directory: str) -> int:
 
 
 def results(directory: str) -> list[dict[str, Any]]:
-    """The results so far."""
     try:
         with open(os.path.join(directory, RESULTS)) as file:
             return [json.loads(line) for line in file]

@@ -49,8 +49,6 @@ class StormTransactor(Protocol):
 
 
 class NebulaTransactor:
-    """Our own client."""
-
     def __init__(self, bootstrap: str, name: str) -> None:
         self._client = NebulaClient.at(bootstrap, transactional_id=name, transaction_timeout=float(TIMEOUT_S))
 
@@ -70,8 +68,6 @@ class NebulaTransactor:
 
 
 class LibrdkafkaTransactor:
-    """confluent-kafka."""
-
     def __init__(self, bootstrap: str, name: str) -> None:
         from confluent_kafka import Producer
 

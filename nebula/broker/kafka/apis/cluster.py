@@ -66,7 +66,7 @@ COORDINATOR_S = 1.0
 
 @dataclass(eq=False, repr=False)
 class ClusterApi:
-    """Versions, features and nodes."""
+    """Answers the calls about versions, features and nodes."""
 
     cluster: ClusterView
     partitions: PartitionServers

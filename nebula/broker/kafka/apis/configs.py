@@ -145,7 +145,7 @@ RESOURCES = (TOPIC, BROKERS, BROKER_LOGGER, CLIENT_METRICS, GROUP)
 
 @dataclass(eq=False, repr=False)
 class ConfigApi:
-    """Configs, reports and orders."""
+    """Answers the calls about configs, and carries reports and orders."""
 
     cluster: ClusterView
     rights: Authorizer

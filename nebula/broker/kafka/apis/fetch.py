@@ -304,7 +304,7 @@ class FetchAttempts:
 
 @dataclass(eq=False, repr=False)
 class FetchApi:
-    """Consumers' requests for records."""
+    """Answers consumers' requests for records."""
 
     cluster: ClusterView
     replicas: Replicas
@@ -397,8 +397,6 @@ class FetchedPartition:
 
 
 class FetchedTopic:
-    """A topic of a session."""
-
     __slots__ = ("name", "partitions", "topic_id")
 
     def __init__(self, name: str, topic_id: bytes) -> None:
@@ -409,8 +407,6 @@ class FetchedTopic:
 
 
 class Session:
-    """One session."""
-
     def __init__(self, session_id: int, by_id: bool, now: float, owner: str) -> None:
         self.id = session_id
         self.owner = owner

@@ -48,7 +48,7 @@ BEFORE_IDS = 8
 
 @dataclass(eq=False, repr=False)
 class OffsetApi:
-    """What groups have read."""
+    """Answers the calls that commit, read and delete the offsets of groups."""
 
     cluster: ClusterView
     partitions: PartitionServers

@@ -244,7 +244,7 @@ MAX_PARTITIONS = 2000
 
 @dataclass(eq=False, repr=False)
 class MetadataApi:
-    """Where clients find what."""
+    """Answers the calls that say where topics and their leaders are."""
 
     cluster: ClusterView
     replicas: Replicas

@@ -534,7 +534,6 @@ class PublishQueue:
 
     @property
     def length(self) -> int:
-        """Batches that wait."""
         return len(self._row)
 
     def join(self, held: QueuedPublish) -> None:
@@ -608,7 +607,6 @@ class PublishQueues:
 
     @property
     def waiting(self) -> int:
-        """Batches in all lines."""
         return sum(line.length for line in self._lines.values())
 
     def wait(self, replica: Replica, held: QueuedPublish) -> None:

@@ -63,15 +63,13 @@ class TopicIdIndex(NamedTuple):
 
 
 class MemberKey(NamedTuple):
-    """Whose session it is."""
+    """The group and the member that a share session belongs to."""
 
     group: str
     member: str
 
 
 class ShareSession:
-    """One session."""
-
     def __init__(self, key: MemberKey, connection: KafkaConnection, ended: Callable[[], None]) -> None:
         self.key = key
         self.epoch = 1
@@ -91,8 +89,6 @@ class ShareSession:
 
 
 class ShareSessions:
-    """Those of one node."""
-
     def __init__(
         self, over: Callable[[MemberKey], None], most: int = SESSIONS, partitions: int = PARTITIONS
     ) -> None:  # fmt: skip

@@ -50,7 +50,7 @@ WAIT_S = 10.0
 
 @dataclass(eq=False, repr=False)
 class TopicApi:
-    """Topics and their partitions."""
+    """Answers the calls that create, grow and delete topics."""
 
     cluster: ClusterView
     rights: Authorizer

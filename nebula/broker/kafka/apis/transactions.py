@@ -44,7 +44,7 @@ LABELS = {status.label: status for status in TransactionStatus}
 
 @dataclass(eq=False, repr=False)
 class TransactionApi:
-    """Producers and their transactions."""
+    """Answers the calls about producers and their transactions."""
 
     cluster: ClusterView
     partitions: PartitionServers

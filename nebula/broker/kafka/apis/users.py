@@ -144,7 +144,7 @@ def _credential(user: str, mechanism: str, row: bodies.AlterUserScramCredentials
 
 @dataclass(eq=False, repr=False)
 class TokenApi:
-    """Delegation tokens."""
+    """Answers the calls about delegation tokens."""
 
     cluster: ClusterView
     rights: Authorizer

@@ -30,8 +30,6 @@ REFUSED = json.dumps({"status": "invalid_token"}).encode()
 
 
 class ProviderKeys(Protocol):
-    """The provider's keys."""
-
     def get(self, key_id: str) -> Any:
         """The key of this id, as PyJWT takes it; None if there is none, or not yet."""
 

@@ -35,7 +35,7 @@ FIRST_EPOCH = 1
 
 
 class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyPlace]):
-    """One group."""
+    """The base of consumer groups, share groups and streams groups."""
 
     protocol_type: ClassVar[str]
     """As clients are told it."""
@@ -106,12 +106,10 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyPlace]):
 
     @property
     def live(self) -> bool:
-        """Has it members?"""
         return bool(self.roster.members)
 
     @property
     def members(self) -> Mapping[str, AnyMember]:
-        """The members by id."""
         return self.roster.members
 
     @property
@@ -629,7 +627,6 @@ class RecordFormats:
         self._detailed = frozenset(detailed)
 
     def encode_key(self, group: str, name: RecordName) -> bytes:
-        """The key of a group's record."""
         form = ("request", int(name.kind in self._detailed))
         return self._records.pack(form, name.kind, {"group": group, "detail": name.detail})
 
@@ -642,7 +639,6 @@ class RecordFormats:
         return body["group"], RecordName(kind, body.get("detail", ""))
 
     def encode_value(self, kind: int, body: dict[str, Any]) -> bytes:
-        """The value of a record of this kind."""
         return self._records.pack(("response", kind), 0, body)
 
     def decode_value(self, kind: int, data: bytes) -> dict[str, Any]:

@@ -257,8 +257,6 @@ Ask = TypeVar("Ask", bound=MemberHeartbeat[Any, Any])
 
 
 class MembershipAnswer(NamedTuple, Generic[AnyPlace]):
-    """The answer to a heartbeat."""
-
     member_id: str
     epoch: int
     assigned: tuple[AnyPlace, ...] | None = None

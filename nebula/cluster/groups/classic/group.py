@@ -73,12 +73,10 @@ class Group(OffsetsOwner):
 
     @property
     def members(self) -> dict[str, GroupMember]:
-        """The members by id."""
         return self.roster.members
 
     @property
     def live(self) -> bool:
-        """Has it members?"""
         return bool(self.members)
 
     @property
@@ -628,7 +626,6 @@ class Roster:
     # ── changing ────────────────────────────────────────────────────────────────────────────────────────────────────
 
     def add(self, member: GroupMember) -> None:
-        """Add a new member."""
         self.members[member.member_id] = member
         if member.instance_id is not None:
             self._static[member.instance_id] = member.member_id
@@ -637,7 +634,6 @@ class Roster:
         self._count(member.protocols, 1)
 
     def remove(self, member: GroupMember) -> None:
-        """Remove a member."""
         del self.members[member.member_id]
         if member.instance_id is not None:
             self._static.pop(member.instance_id, None)
@@ -671,7 +667,6 @@ class Roster:
         self._static[str(member.instance_id)] = member_id
 
     def clear(self) -> None:
-        """Remove all members."""
         for member in list(self):
             self.remove(member)
 

@@ -29,16 +29,12 @@ def _size(instance_id: str | None, client_id: str, protocols: Protocols) -> int:
 
 
 class MemberConnection(Protocol):
-    """A client's connection."""
-
     @property
     def open(self) -> bool:
         """Is it still there?"""
 
 
 class JoinRequest(NamedTuple):
-    """A JoinGroup request."""
-
     member_id: str
     instance_id: str | None
     """The configured id of a static member (KIP-345)."""
@@ -76,8 +72,6 @@ class JoinAnswer(NamedTuple):
 
 
 class SyncAnswer(NamedTuple):
-    """The answer to SyncGroup."""
-
     protocol_type: str
     protocol: str | None
     assignment: bytes
@@ -85,8 +79,6 @@ class SyncAnswer(NamedTuple):
 
 @dataclass(slots=True)
 class GroupMember:
-    """A member."""
-
     member_id: str
     instance_id: str | None
     client_id: str

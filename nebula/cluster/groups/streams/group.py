@@ -134,8 +134,6 @@ STREAMS = "streams"
 
 
 class StreamsGroup(AssignedGroup[StreamsHeartbeat, StreamsMember, StreamsTask]):
-    """One group."""
-
     protocol_type = STREAMS
     records, kinds = STREAMS_RECORDS, STREAMS_KINDS
 

@@ -84,7 +84,6 @@ class StreamsTopology(NamedTuple):
         )
 
     def named(self) -> frozenset[str]:
-        """All topics that it names."""
         return self.needed().union(*(part.sinks for part in self.subtopologies))
 
 
@@ -125,7 +124,6 @@ def internal_rows(topics: Iterable[InternalTopic], partitions: Mapping[str, int]
 
 
 def topology_body(topology: StreamsTopology) -> dict[str, Any]:
-    """The topology as its record has it."""
     return {"epoch": topology.epoch, "subtopologies": [
         {
             "subtopology_id": part.subtopology_id, "source_topics": part.sources, "source_topic_regex": (),
@@ -203,7 +201,7 @@ class StatusRow(NamedTuple):
 
 
 class TopicCheck(NamedTuple):
-    """What came out."""
+    """What a topology's topics were found to be."""
 
     trouble: StatusRow | None = None
     """Why no task can run yet."""
