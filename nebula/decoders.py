@@ -38,9 +38,13 @@ def installed() -> dict[str, Decoder]:
 
 
 def shown(
-    data: Buffer | None, topic: str = "", part: str = "value", decoders: Mapping[str, Decoder] | None = None, cut: int = CUT,
+    data: Buffer | None,
+    topic: str = "",
+    part: str = "value",
+    decoders: Mapping[str, Decoder] | None = None,
+    cut: int = CUT,
     by_schema: tuple[str, str] | None = None,
-) -> RecordPart | None:  # fmt: skip
+) -> RecordPart | None:
     """Some bytes as the console's API has them; None for null."""
     if data is None:
         return None

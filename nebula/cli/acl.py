@@ -163,9 +163,16 @@ def list_(user: str | None, brokers: Any, output: str) -> None:
 )
 @brokers_option
 def add(
-    user: str | None, operations: str | None, kind: str | None, name: str | None, prefix: bool, deny: bool, host: str,
-    file: BinaryIO | None, brokers: Any,
-) -> None:  # fmt: skip
+    user: str | None,
+    operations: str | None,
+    kind: str | None,
+    name: str | None,
+    prefix: bool,
+    deny: bool,
+    host: str,
+    file: BinaryIO | None,
+    brokers: Any,
+) -> None:
     """Allow USER ('*' is everybody) the OPERATIONS, such as read,write or all, on a thing: topic NAME, group NAME, or cluster."""
     if file is not None:
         if user is not None or prefix or deny or host != "*":
@@ -195,9 +202,18 @@ def add(
 @brokers_option
 @output_option
 def remove(
-    user: str, operations: str | None, kind: str | None, name: str | None, exact: bool, prefix: bool, deny: bool, host: str,
-    yes: bool, brokers: Any, output: str,
-) -> None:  # fmt: skip
+    user: str,
+    operations: str | None,
+    kind: str | None,
+    name: str | None,
+    exact: bool,
+    prefix: bool,
+    deny: bool,
+    host: str,
+    yes: bool,
+    brokers: Any,
+    output: str,
+) -> None:
     """Remove the rules for USER: all of them, or those with these OPERATIONS, and about this KIND and NAME."""
     if (prefix or deny or host != "*") and not exact:
         raise click.UsageError("--prefix, --deny and --host need --exact: without it all rules with these words go")

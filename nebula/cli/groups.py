@@ -194,9 +194,7 @@ def _lags(client: Any, name: str) -> list[dict[str, Any]]:
 @click.option("--yes", is_flag=True, help="Really do it; without it, say what would be set.")
 @brokers_option
 @output_option
-def reset(
-    name: str, topic: str, to: str, partitions: tuple[int, ...], yes: bool, brokers: Any, output: str
-) -> None:  # fmt: skip
+def reset(name: str, topic: str, to: str, partitions: tuple[int, ...], yes: bool, brokers: Any, output: str) -> None:
     """Set the offsets where NAME goes on reading. Stop its members first."""
     from nebula.cli.records import parse_start
 

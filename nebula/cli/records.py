@@ -86,9 +86,20 @@ class RecordsFile(click.File):
 )
 @brokers_option
 def produce(
-    topic: str, file: BinaryIO, messages: tuple[str, ...], as_json: bool, as_table: bool, key_delimiter: str | None, key: str | None,
-    partition: int | None, headers: tuple[str, ...], compression: str | None, null: bool, by_key: bool, brokers: list[tuple[str, int]],
-) -> None:  # fmt: skip
+    topic: str,
+    file: BinaryIO,
+    messages: tuple[str, ...],
+    as_json: bool,
+    as_table: bool,
+    key_delimiter: str | None,
+    key: str | None,
+    partition: int | None,
+    headers: tuple[str, ...],
+    compression: str | None,
+    null: bool,
+    by_key: bool,
+    brokers: list[tuple[str, int]],
+) -> None:
     """Publish each line of FILE (default: standard input) to TOPIC. Ends once a majority of replicas has all records on disk.
 
     With -J, records keep the time and the partition that their lines name. So `consume -J` and `produce -J` copy a topic.
@@ -166,10 +177,22 @@ def _header(text: str) -> tuple[str, bytes]:
               help="Print keys and values that name a registered schema as JSON. That is usual, but not with -J or -r.")  # fmt: skip
 @brokers_option
 def consume(
-    topics: tuple[str, ...], count: int | None, exit_at_end: bool, start: str, until: str | None, partitions: tuple[int, ...],
-    group: str | None, protocol: str, key: str | None, grep: str | None, text: str, as_json: bool, raw: bool,
-    decode: bool | None, brokers: list[tuple[str, int]],
-) -> None:  # fmt: skip
+    topics: tuple[str, ...],
+    count: int | None,
+    exit_at_end: bool,
+    start: str,
+    until: str | None,
+    partitions: tuple[int, ...],
+    group: str | None,
+    protocol: str,
+    key: str | None,
+    grep: str | None,
+    text: str,
+    as_json: bool,
+    raw: bool,
+    decode: bool | None,
+    brokers: list[tuple[str, int]],
+) -> None:
     """Print the records of one or more TOPICs, then wait for new ones until Ctrl-C. -n and -e end it sooner.
 
     `orders-2` is partition 2 of orders.

@@ -66,9 +66,17 @@ ROWS = 100_000
 @click.option("--yes", is_flag=True, help="Write over a file that is there.")
 @brokers_option
 def sql(
-    query: str, since: str, until: str, output: str, types: tuple[str, ...], values: str, odd: str, thorough: bool, yes: bool,
+    query: str,
+    since: str,
+    until: str,
+    output: str,
+    types: tuple[str, ...],
+    values: str,
+    odd: str,
+    thorough: bool,
+    yes: bool,
     brokers: Any,
-) -> None:  # fmt: skip
+) -> None:
     """Answer QUERY (-: standard input), in the SQL of DuckDB. Each topic is a table; a name with a dot or dash stands in double quotes.
 
     Its columns are _partition, _offset, _time, _key, _headers, and the fields of the values.

@@ -133,8 +133,13 @@ class Administration:
 
     @call
     async def describe_topics(
-        self, names: Iterable[str] | None = None, *, internal: bool = False, offsets: bool = True, timeout: float | None = None
-    ) -> list[TopicInfo]:  # fmt: skip
+        self,
+        names: Iterable[str] | None = None,
+        *,
+        internal: bool = False,
+        offsets: bool = True,
+        timeout: float | None = None,
+    ) -> list[TopicInfo]:
         """Like `describe_topic`, for all topics or those of these names, with few requests. With `internal` also the cluster's own."""
         return await self._ask(
             lambda deadline: self._core.admin.describe_many(names, deadline, internal, offsets), timeout

@@ -310,9 +310,18 @@ class ClientFace(Administration, Generic[RecordsT, FutureT, BlockT]):
 
     @call
     async def table(
-        self, topic: str, since: Where = "earliest", until: Where = "latest", *, partitions: int | Sequence[int] | None = None,
-        values: Any = "auto", types: Any = None, columns: Any = None, odd: str = "error", timeout: float | None = None,
-    ) -> pyarrow.Table:  # fmt: skip
+        self,
+        topic: str,
+        since: Where = "earliest",
+        until: Where = "latest",
+        *,
+        partitions: int | Sequence[int] | None = None,
+        values: Any = "auto",
+        types: Any = None,
+        columns: Any = None,
+        odd: str = "error",
+        timeout: float | None = None,
+    ) -> pyarrow.Table:
         """The committed records of a topic as a table of Arrow, partition by partition. It needs the extra `tables`.
 
         Its columns are `_partition`, `_offset`, `_time`, `_key` and `_headers`, and then the fields of the values, or `_value`.
@@ -331,10 +340,19 @@ class ClientFace(Administration, Generic[RecordsT, FutureT, BlockT]):
 
     @call
     async def table_batches(
-        self, topic: str, since: Where = "earliest", until: Where = "latest", *, partitions: int | Sequence[int] | None = None,
-        values: Any = "auto", types: Any = None, columns: Any = None, odd: str = "error", thorough: bool = False,
+        self,
+        topic: str,
+        since: Where = "earliest",
+        until: Where = "latest",
+        *,
+        partitions: int | Sequence[int] | None = None,
+        values: Any = "auto",
+        types: Any = None,
+        columns: Any = None,
+        odd: str = "error",
+        thorough: bool = False,
         timeout: float | None = None,
-    ) -> TableBatches:  # fmt: skip
+    ) -> TableBatches:
         """The same as `table` batch by batch, for what is larger than memory.
 
         :param thorough: find fields and types in all records, which are then read twice, and not only in the first and last ones. Where

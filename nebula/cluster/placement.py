@@ -34,8 +34,12 @@ def _places(racks: Mapping[Any, str], machines: Mapping[Any, str]) -> Callable[[
 
 
 def choose(
-    nodes: Iterable[N], count: int, racks: Mapping[N, str], chosen: Sequence[N] = (), machines: Mapping[N, str] = NO_MACHINES
-) -> list[N]:  # fmt: skip
+    nodes: Iterable[N],
+    count: int,
+    racks: Mapping[N, str],
+    chosen: Sequence[N] = (),
+    machines: Mapping[N, str] = NO_MACHINES,
+) -> list[N]:
     """`count` of the nodes, the first ones, but each from the machine that has fewest of those chosen before it, and among such machines
     from the rack that has fewest."""
     left: list[N] = list(nodes)
@@ -63,8 +67,12 @@ def controller_voters(nodes: Sequence[NodeName], racks: Mapping[NodeName, str]) 
 
 
 def place(
-    nodes: Sequence[NodeName], partitions: int, rf: int, load: Mapping[NodeName, int], racks: Mapping[NodeName, str] = NO_RACKS
-) -> tuple[tuple[NodeName, ...], ...]:  # fmt: skip
+    nodes: Sequence[NodeName],
+    partitions: int,
+    rf: int,
+    load: Mapping[NodeName, int],
+    racks: Mapping[NodeName, str] = NO_RACKS,
+) -> tuple[tuple[NodeName, ...], ...]:
     """The replicas of each partition, preferred leader first.
 
     `load` says how many partitions each node leads already. A partition's leader is the node that leads fewest at that moment,
@@ -97,9 +105,13 @@ def place(
 
 
 def drained(
-    known: Mapping[P, Sequence[N]], node: N, others: Iterable[N], fewer: bool = False, racks: Mapping[N, str] = NO_RACKS,
+    known: Mapping[P, Sequence[N]],
+    node: N,
+    others: Iterable[N],
+    fewer: bool = False,
+    racks: Mapping[N, str] = NO_RACKS,
     machines: Mapping[N, str] = NO_MACHINES,
-) -> tuple[dict[P, list[N]], list[P]]:  # fmt: skip
+) -> tuple[dict[P, list[N]], list[P]]:
     """The new nodes of each partition that `node` has: in its stead the one with the fewest replicas; and the partitions for which no
     node is left.
 
@@ -127,7 +139,7 @@ def drained(
 
 def spread_over_racks(
     known: Mapping[P, Sequence[N]], nodes: Sequence[N], racks: Mapping[N, str], machines: Mapping[N, str] = NO_MACHINES
-) -> dict[P, list[N]]:  # fmt: skip
+) -> dict[P, list[N]]:
     """The new nodes of each partition that has two replicas on one machine or in one rack though `nodes` has one elsewhere. Leaders
     stay."""
     load = Counter(dict.fromkeys(nodes, 0))

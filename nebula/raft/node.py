@@ -84,9 +84,16 @@ class RaftNode:
     """One member of one group."""
 
     def __init__(
-        self, me: Voter, group: GroupID, log: LogView, ballot: Ballot, rng: random.Random, now: float,
-        settings: RaftSettings, quarantine: Position | None = None,
-    ) -> None:  # fmt: skip
+        self,
+        me: Voter,
+        group: GroupID,
+        log: LogView,
+        ballot: Ballot,
+        rng: random.Random,
+        now: float,
+        settings: RaftSettings,
+        quarantine: Position | None = None,
+    ) -> None:
         self.me = me
         self.group = group
         self.settings = settings

@@ -114,9 +114,17 @@ def _rows(data: bytes, header: Header) -> Iterator[RecordSummary]:
 
 
 def compacted(
-    batch: Buffer, header: Header, latest: Callable[[bytes], Offset | None], *, below: Offset, settled: Offset, now_ms: int,
-    delete_after_ms: int, needed: bool, aborted: bool = False,
-) -> Buffer | None:  # fmt: skip
+    batch: Buffer,
+    header: Header,
+    latest: Callable[[bytes], Offset | None],
+    *,
+    below: Offset,
+    settled: Offset,
+    now_ms: int,
+    delete_after_ms: int,
+    needed: bool,
+    aborted: bool = False,
+) -> Buffer | None:
     """The batch without the records that later ones have replaced.
 
     Returns `batch` itself if nothing changes, and None if the batch becomes part of a filler.

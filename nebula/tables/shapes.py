@@ -71,10 +71,16 @@ class Shape:
     """The columns of one topic's table. `find` looks at a sample; then `schema` holds, and `rows` gives tables that have it."""
 
     def __init__(
-        self, topic: str, *, values: str | Callable[[bytes], Any] = "auto", types: Mapping[str, Any] | None = None,
-        columns: Mapping[str, Any] | pa.Schema | None = None, odd: str = "error", registered: Registered | None = None,
+        self,
+        topic: str,
+        *,
+        values: str | Callable[[bytes], Any] = "auto",
+        types: Mapping[str, Any] | None = None,
+        columns: Mapping[str, Any] | pa.Schema | None = None,
+        odd: str = "error",
+        registered: Registered | None = None,
         threads: bool = True,
-    ) -> None:  # fmt: skip
+    ) -> None:
         """`NebulaClient.table` explains the arguments. :param threads: JSON is read on all cores. :raises InvalidArgument: one is wrong."""
         for name, given, known in (("values", "auto" if callable(values) else values, VALUES), ("odd", odd, ODD)):
             if given not in known:

@@ -39,10 +39,17 @@ class Actions:
     """By their names in /api/actions. Each gets its parameters, the reader, and whether to do it."""
 
     def __init__(
-        self, snapshot: ClusterSnapshot, internal_calls: InternalCalls, publisher: InProcessPublisher, span: AskSpan,
-        mover: NodeRemoval, granter: Granter, check: Callable[[Caller, Operation, Resource, str], None],
-        leader: Callable[[int], Awaitable[NodeName | None]], chaos: Chaos,
-    ) -> None:  # fmt: skip
+        self,
+        snapshot: ClusterSnapshot,
+        internal_calls: InternalCalls,
+        publisher: InProcessPublisher,
+        span: AskSpan,
+        mover: NodeRemoval,
+        granter: Granter,
+        check: Callable[[Caller, Operation, Resource, str], None],
+        leader: Callable[[int], Awaitable[NodeName | None]],
+        chaos: Chaos,
+    ) -> None:
         self._snapshot = snapshot
         self._internal_calls = internal_calls
         self._publisher = publisher
@@ -345,9 +352,12 @@ class NodeRemoval:
     """
 
     def __init__(
-        self, snapshot: ClusterSnapshot, internal_calls: InternalCalls, hand_over: Callable[[NodeName], Awaitable[object]],
+        self,
+        snapshot: ClusterSnapshot,
+        internal_calls: InternalCalls,
+        hand_over: Callable[[NodeName], Awaitable[object]],
         check: Callable[[Caller, Operation, Resource, str], None],
-    ) -> None:  # fmt: skip
+    ) -> None:
         """:param hand_over: has a node give away what it leads."""
         self._snapshot = snapshot
         self._internal_calls = internal_calls

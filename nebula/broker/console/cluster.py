@@ -190,9 +190,12 @@ class NodeSeen(NamedTuple):
 
 
 def verdict(
-    nodes: Sequence[NodeSeen], dead: Sequence[PartitionHealth], tight: Sequence[PartitionHealth], few: Sequence[PartitionHealth] = (),
+    nodes: Sequence[NodeSeen],
+    dead: Sequence[PartitionHealth],
+    tight: Sequence[PartitionHealth],
+    few: Sequence[PartitionHealth] = (),
     troubles: Sequence[Trouble] = (),
-) -> Verdict:  # fmt: skip
+) -> Verdict:
     """The most urgent cause.
 
     :param dead: partitions that nobody leads. :param tight: those that one more failure stops.

@@ -23,8 +23,12 @@ class ClusterSnapshot:
     """It is brought up to date by `settle`, after the nodes' news have come. Only partitions of which there are news are judged again."""
 
     def __init__(
-        self, me: NodeName, state: Callable[[], ClusterState], now: Callable[[], float], there: Callable[[NodeName], bool]
-    ) -> None:  # fmt: skip
+        self,
+        me: NodeName,
+        state: Callable[[], ClusterState],
+        now: Callable[[], float],
+        there: Callable[[NodeName], bool],
+    ) -> None:
         """:param there: does a node live, as far as this one hears? That is known before its news are old."""
         self.me = me
         self._state = state

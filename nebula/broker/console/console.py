@@ -78,11 +78,27 @@ class Console:
     """One node's. It fits `nebula.http`'s `ConsoleSource` by shape. Whoever asks is a `Caller`, which `reader` gives."""
 
     def __init__(
-        self, reporter: NodeReporter, group_reports: GroupReports, searcher: PartitionSearcher, readers: ConsoleUsers, calls: PeerCalls,
-        links: Links, kafka: Calls, publisher: InProcessPublisher, *, cluster: ClusterView, identity: Identity, settings: NodeSettings,
-        rights: Authorizer, turns: Turns, wall_ms: Callable[[], int], hand_over: Callable[[], object],
-        tell: Callable[[str, str], object], past: Callable[[int, int], Deferred[ArchivedPeriod]], chaos: Chaos,
-    ) -> None:  # fmt: skip
+        self,
+        reporter: NodeReporter,
+        group_reports: GroupReports,
+        searcher: PartitionSearcher,
+        readers: ConsoleUsers,
+        calls: PeerCalls,
+        links: Links,
+        kafka: Calls,
+        publisher: InProcessPublisher,
+        *,
+        cluster: ClusterView,
+        identity: Identity,
+        settings: NodeSettings,
+        rights: Authorizer,
+        turns: Turns,
+        wall_ms: Callable[[], int],
+        hand_over: Callable[[], object],
+        tell: Callable[[str, str], object],
+        past: Callable[[int, int], Deferred[ArchivedPeriod]],
+        chaos: Chaos,
+    ) -> None:
         """:param links: those to the other nodes. :param hand_over: gives this node's leaderships away.
         :param tell: notes an event: its type, and what was done by whom. :param past: what this node remembers of a time."""
         self._cluster, self._identity, self._settings, self._authorizer = cluster, identity, settings, rights
@@ -287,10 +303,21 @@ class AnswersByPath:
     """Which path of the console's API is answered by what, of those that are read once. `nebula.http.answers` has their types."""
 
     def __init__(
-        self, snapshot: ClusterSnapshot, events: MergedEvents, links: Links, ask: AskNode,
-        rights: Callable[[Caller], ConsoleRights], me: Callable[[Caller], ReaderAnswer], readers: ConsoleUsers,
-        past: ReadArchive, identity: Identity, turns: Turns, wall_ms: Callable[[], int], permissions: PermissionAnswers, chaos: Chaos,
-    ) -> None:  # fmt: skip
+        self,
+        snapshot: ClusterSnapshot,
+        events: MergedEvents,
+        links: Links,
+        ask: AskNode,
+        rights: Callable[[Caller], ConsoleRights],
+        me: Callable[[Caller], ReaderAnswer],
+        readers: ConsoleUsers,
+        past: ReadArchive,
+        identity: Identity,
+        turns: Turns,
+        wall_ms: Callable[[], int],
+        permissions: PermissionAnswers,
+        chaos: Chaos,
+    ) -> None:
         """:param rights: what a reader may do. :param me: the same, and how to connect.
         :param past: asks a node for its past."""
         self._snapshot = snapshot

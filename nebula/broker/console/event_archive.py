@@ -49,9 +49,14 @@ class EventArchive:
     """One node's. `flush` is to be called every second, and `stop` at the end."""
 
     def __init__(
-        self, path: str, events: EventLog, background: Background, jobs: JobRunner, led: Callable[[], LedPartitions],
-        wall_s: Callable[[], float]
-    ) -> None:  # fmt: skip
+        self,
+        path: str,
+        events: EventLog,
+        background: Background,
+        jobs: JobRunner,
+        led: Callable[[], LedPartitions],
+        wall_s: Callable[[], float],
+    ) -> None:
         """:param led: what this node leads now."""
         self._path, self._old = path, f"{path}.old"
         self._background = background

@@ -138,9 +138,12 @@ async def open_here(coordinators: TransactionCoordinators, troubles: Troubles) -
 
 
 async def transactions(
-    snapshot: ClusterSnapshot, ask: Callable[[NodeName], Awaitable[OpenHere]], readers: Mapping[str, list[TopicReader]],
-    seen: Callable[[str], bool], query: Query,
-) -> TransactionsAnswer:  # fmt: skip
+    snapshot: ClusterSnapshot,
+    ask: Callable[[NodeName], Awaitable[OpenHere]],
+    readers: Mapping[str, list[TopicReader]],
+    seen: Callable[[str], bool],
+    query: Query,
+) -> TransactionsAnswer:
     """The list. `readers`: the groups of each topic. `seen`: may whoever asks know of this transactional id?"""
 
     async def one(name: NodeName) -> OpenHere | None:

@@ -51,7 +51,7 @@ class InternalCalls:
 
     async def run(
         self, call: str, body: Mapping[str, object], reader: Caller, rows: str = "", coordinator: FindNode | None = None
-    ) -> Any:  # fmt: skip
+    ) -> Any:
         """Make a call, here or at a coordinator. While the one who has to be asked moves, it is made again.
 
         :param rows: which lists of the answer have errors: "topics.partitions", say. Without it the answer itself has one.

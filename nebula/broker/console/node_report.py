@@ -94,9 +94,16 @@ class NodeReporter:
     """Answers the peers' call "account"."""
 
     def __init__(
-        self, replicas: Replicas, reactor: Clock, turns: Turns, events: EventLog, about: NodeAbout, gauges: Callable[[], NodeGauges],
-        groups: Callable[[Pace], Awaitable[dict[str, GroupReport]]], traffic: TrafficHistory,
-    ) -> None:  # fmt: skip
+        self,
+        replicas: Replicas,
+        reactor: Clock,
+        turns: Turns,
+        events: EventLog,
+        about: NodeAbout,
+        gauges: Callable[[], NodeGauges],
+        groups: Callable[[Pace], Awaitable[dict[str, GroupReport]]],
+        traffic: TrafficHistory,
+    ) -> None:
         """`about` does not change while the process lives. `gauges` are numbers of now, and `groups` makes a row for each consumer group
         that is coordinated here."""
         self.life = uuid.uuid4().hex[:12]
@@ -360,9 +367,15 @@ class Gauges:
     """
 
     def __init__(
-        self, cluster: ClusterView, data: DataDirectory, server: NodeServer, stalls: Stalls, peers: Peers, gossip: GossipProtocol,
+        self,
+        cluster: ClusterView,
+        data: DataDirectory,
+        server: NodeServer,
+        stalls: Stalls,
+        peers: Peers,
+        gossip: GossipProtocol,
         troubles: Troubles,
-    ) -> None:  # fmt: skip
+    ) -> None:
         self._cluster = cluster
         self._data = data
         self._server = server

@@ -101,9 +101,12 @@ class Totals:
 
 
 def judge(
-    place: ExpectedPartition, heard: Collection[NodeName], rows: Mapping[NodeName, ReplicaRow], before: Mapping[NodeName, Offset],
+    place: ExpectedPartition,
+    heard: Collection[NodeName],
+    rows: Mapping[NodeName, ReplicaRow],
+    before: Mapping[NodeName, Offset],
     beyond: Collection[NodeName] = (),
-) -> PartitionHealth:  # fmt: skip
+) -> PartitionHealth:
     """The partition's health.
 
     :param rows: of the replicas whose nodes are `heard`. :param before: their commits of a moment ago, where they have moved since.
@@ -133,8 +136,11 @@ def judge(
 
 
 def _by_hearsay(
-    place: ExpectedPartition, rows: Mapping[NodeName, ReplicaRow], before: Mapping[NodeName, Offset], beyond: Collection[NodeName]
-) -> PartitionHealth | None:  # fmt: skip
+    place: ExpectedPartition,
+    rows: Mapping[NodeName, ReplicaRow],
+    before: Mapping[NodeName, Offset],
+    beyond: Collection[NodeName],
+) -> PartitionHealth | None:
     """The health if the leader is cut off from whoever looks, and not from its followers: they say who it is."""
     name = max(rows, key=lambda name: (rows[name].term, rows[name].commit), default=None)
     if name is None or rows[name].follows not in beyond:

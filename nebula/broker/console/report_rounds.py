@@ -30,9 +30,14 @@ class ReportRounds:
     log = Logger()
 
     def __init__(
-        self, snapshot: ClusterSnapshot, ask: AskReport, clock: Clock, turns: Turns, told: Callable[[NodeAccount], object],
+        self,
+        snapshot: ClusterSnapshot,
+        ask: AskReport,
+        clock: Clock,
+        turns: Turns,
+        told: Callable[[NodeAccount], object],
         after: Callable[[], Awaitable[bool]],
-    ) -> None:  # fmt: skip
+    ) -> None:
         """:param told: called with each account, as it comes.
         :param after: called after each round. True if somebody still follows what happens."""
         self.snapshot = snapshot

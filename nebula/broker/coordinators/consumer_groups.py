@@ -523,11 +523,16 @@ class GroupShards(Shards[GroupShard]):
     log = Logger()
 
     def __init__(
-        self, settings: GroupSettings, clock: DatedClock, new_id: Callable[[], str],
-        heard: Callable[[Rebalance], None] = lambda _rebalance: None, topics: GroupTopics | None = None,
-        consumer_settings: ConsumerGroupSettings = CONSUMER_DEFAULTS, states: ShareGroupStates = NO_STATES,
+        self,
+        settings: GroupSettings,
+        clock: DatedClock,
+        new_id: Callable[[], str],
+        heard: Callable[[Rebalance], None] = lambda _rebalance: None,
+        topics: GroupTopics | None = None,
+        consumer_settings: ConsumerGroupSettings = CONSUMER_DEFAULTS,
+        states: ShareGroupStates = NO_STATES,
         streams_settings: StreamsGroupSettings = STREAMS_DEFAULTS,
-    ) -> None:  # fmt: skip
+    ) -> None:
         """`heard` is called with every rebalance when it begins and when it is over. Groups whose coordinator assigns need `topics`, and
         share groups need `states`."""
         super().__init__(lambda index, replica: GroupShard(self, index, replica), clock)

@@ -73,9 +73,14 @@ class LagWatch:
     log = Logger()
 
     def __init__(
-        self, coordinators: Coordinators, states: ShareStates, cluster: ClusterView, replicas: Replicas, links: Links,
+        self,
+        coordinators: Coordinators,
+        states: ShareStates,
+        cluster: ClusterView,
+        replicas: Replicas,
+        links: Links,
         clock: DatedClock,
-    ) -> None:  # fmt: skip
+    ) -> None:
         self._coordinators = coordinators
         self._states = states
         self._cluster = cluster

@@ -156,9 +156,16 @@ class LedSharePartition:
     log = Logger()
 
     def __init__(
-        self, key: ShareKey, replica: Replica, states: ShareStates, clock: DatedClock, settings: Callable[[], ShareSettings],
-        write_letters: WriteLetters, outcomes: Counter[ShareOutcome], catch_up: Callable[[], Awaitable[None]],
-    ) -> None:  # fmt: skip
+        self,
+        key: ShareKey,
+        replica: Replica,
+        states: ShareStates,
+        clock: DatedClock,
+        settings: Callable[[], ShareSettings],
+        write_letters: WriteLetters,
+        outcomes: Counter[ShareOutcome],
+        catch_up: Callable[[], Awaitable[None]],
+    ) -> None:
         self.key = key
         self._outcomes, self._catch_up = outcomes, catch_up
         self.replica = replica

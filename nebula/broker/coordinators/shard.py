@@ -165,9 +165,11 @@ class Loading:
     log = Logger()
 
     def __init__(
-        self, replica: Replica, take_up: Callable[[bytes, bytes], None],
+        self,
+        replica: Replica,
+        take_up: Callable[[bytes, bytes], None],
         take_up_open: Callable[[int, bytes, bytes | None], None],
-    ) -> None:  # fmt: skip
+    ) -> None:
         """`take_up` is called with each key and its newest value, and `take_up_open` after it with what open transactions have written:
         producer id, key and value. They raise DecodeError for what they do not understand."""
         self._replica = replica

@@ -212,9 +212,7 @@ class ShareStates(CoordinatedTopic[ShareStateShard]):
             raise ShareRefused(code)
         return _state(state)
 
-    async def ask(
-        self, what: str, rows: Sequence[StateRow], patience_s: float = PATIENCE_S
-    ) -> list[StateAnswer]:  # fmt: skip
+    async def ask(self, what: str, rows: Sequence[StateRow], patience_s: float = PATIENCE_S) -> list[StateAnswer]:
         """Ask whoever has the states, again and again while that may help. The answers are in the order of the rows."""
         until = self._clock.seconds() + patience_s
         found: list[StateAnswer] = [(errors.COORDINATOR_NOT_AVAILABLE, None)] * len(rows)

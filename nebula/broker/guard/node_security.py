@@ -102,9 +102,18 @@ class NodeSecurity:
     log = Logger()
 
     def __init__(
-        self, settings: NodeSettings, identity: Identity, listeners: Listeners, trust: NodeTrust | None, peers: Peers,
-        gossip: GossipProtocol, view: ClusterView, logins: Logins, clients: NodeServer, audit: Audit,
-    ) -> None:  # fmt: skip
+        self,
+        settings: NodeSettings,
+        identity: Identity,
+        listeners: Listeners,
+        trust: NodeTrust | None,
+        peers: Peers,
+        gossip: GossipProtocol,
+        view: ClusterView,
+        logins: Logins,
+        clients: NodeServer,
+        audit: Audit,
+    ) -> None:
         """:param trust: what this node proves to others; None if its cluster is open, and there is nothing to look after."""
         self.trust = trust
         self.tokens = Invitations(monotonic)
@@ -414,8 +423,13 @@ SHOWN = 3
 
 
 def security_report(
-    trust: NodeTrust | None, others: Mapping[NodeName, SecurityStage], clients: Iterable[KafkaConnection], *, guarded: bool, reached_at: str
-) -> dict[str, Any]:  # fmt: skip
+    trust: NodeTrust | None,
+    others: Mapping[NodeName, SecurityStage],
+    clients: Iterable[KafkaConnection],
+    *,
+    guarded: bool,
+    reached_at: str,
+) -> dict[str, Any]:
     """``{"stage", "secret", "accepts", "number", "certificate", "authority", "without", "guarded", "open_clients", "from", "reached_at"}``.
 
     :param others: how far the other registered nodes are, as far as they have proved it. :param guarded: do clients have to log in?

@@ -65,9 +65,15 @@ class Rotation:
     log = Logger()
 
     def __init__(
-        self, me: NodeName, path: str, directory: str, secrets: Callable[[], Sequence[Secret]], look: Callable[[], None],
-        others: Callable[[], Collection[NodeName] | None], ask: CallPeer,
-    ) -> None:  # fmt: skip
+        self,
+        me: NodeName,
+        path: str,
+        directory: str,
+        secrets: Callable[[], Sequence[Secret]],
+        look: Callable[[], None],
+        others: Callable[[], Collection[NodeName] | None],
+        ask: CallPeer,
+    ) -> None:
         """:param path: the file with this node's secrets. :param directory: the node's own, for `ROTATION`.
         :param secrets: those that the node has. :param look: makes it take up what was written to the file.
         :param others: the other registered nodes; None while this node does not know all of them."""
@@ -254,8 +260,14 @@ class RotationOrder:
     log = Logger()
 
     def __init__(
-        self, me: NodeName, rotation: Rotation, ask: CallPeer, up: Callable[[NodeName], bool], clock: Clock, stop: Callable[[], object]
-    ) -> None:  # fmt: skip
+        self,
+        me: NodeName,
+        rotation: Rotation,
+        ask: CallPeer,
+        up: Callable[[NodeName], bool],
+        clock: Clock,
+        stop: Callable[[], object],
+    ) -> None:
         """:param up: is there a link to that node? :param stop: ends this node in order."""
         self._me = me
         self._rotation = rotation

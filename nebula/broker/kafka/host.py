@@ -71,11 +71,27 @@ class ServiceHost:
     """What a node does for clients."""
 
     def __init__(
-        self, identity: Identity, cluster: ClusterView, replicas: Replicas, peers: Links, listeners: Addresses, settings: NodeSettings,
-        *, clock: DatedClock, reactor: Clock, rng: random.Random, serve: ServeCall, jobs: Callable[[], JobRunner],
-        trust: NodeTrust | None, rebalanced: Callable[[Rebalance], None], report: AnswerReport, order: CarryOutOrder,
-        awaited: Callable[[], str], wall_ms: Callable[[], int], lanes: Lanes | None = None,
-    ) -> None:  # fmt: skip
+        self,
+        identity: Identity,
+        cluster: ClusterView,
+        replicas: Replicas,
+        peers: Links,
+        listeners: Addresses,
+        settings: NodeSettings,
+        *,
+        clock: DatedClock,
+        reactor: Clock,
+        rng: random.Random,
+        serve: ServeCall,
+        jobs: Callable[[], JobRunner],
+        trust: NodeTrust | None,
+        rebalanced: Callable[[Rebalance], None],
+        report: AnswerReport,
+        order: CarryOutOrder,
+        awaited: Callable[[], str],
+        wall_ms: Callable[[], int],
+        lanes: Lanes | None = None,
+    ) -> None:
         """:param jobs: makes a thread for work that takes long. :param trust: None unless the cluster has a secret.
         :param awaited: says why this node belongs to no cluster yet; nothing if it does."""
         self.identity, self.cluster, self.replicas, self.peers = identity, cluster, replicas, peers
@@ -84,13 +100,7 @@ class ServiceHost:
         self.topics = TopicCreation(cluster, settings, rng)
         self.level = ClusterLevel(cluster, peers)
         self.turns = Turns(reactor)
-        self.audit = Audit(settings.audit_log, settings.node)
-        self.rights = Authorizer(cluster, settings, identity, self.audit)
-        self.quotas = ClientQuotas(cluster, reactor)
-        self.checks = Checks(jobs())
-        self.tokens = TokenKeys(
-            cluster, self.wall_ms, lambda: trust.secrets if trust is not None else (), self.checks.compute
-        )
+        self._guard(trust, jobs)
         self.partitions = PartitionServers(cluster, replicas, peers, listeners, settings.rack)
         self.follower_reads = FollowerReads(replicas, peers.call, serve, clock.seconds)
         self.runs = ProduceRuns(cluster, replicas, self.rights, self.quotas, self.wall_ms)
@@ -100,10 +110,6 @@ class ServiceHost:
         self.schemas = SchemaTopic(cluster, replicas, peers, clock, serve)
         self.publisher = InProcessPublisher(cluster, replicas, self.topics, peers, reactor, self.wall_ms, self.schemas)
         self.letters = DeadLetters(cluster, self.topics, self.publisher)
-        self.logins = Logins(
-            cluster, self.rights, settings, self.tokens, self.checks, reactor, self.wall_ms, jobs(),
-            optional=trust is not None and settings.login == "auto",
-        )  # fmt: skip
         batches = TransactionalBatches(self.transactions)
         produce = ProduceApi(
             cluster,
@@ -128,6 +134,21 @@ class ServiceHost:
         self.shares.states.serve_peers(serve)
         serve("publish", self.publisher.publish_here, (str, int, str))
 
+    def _guard(self, trust: NodeTrust | None, jobs: Callable[[], JobRunner]) -> None:
+        """Who clients are, what they may do, and how much."""
+        cluster, settings, reactor = self.cluster, self.settings, self.reactor
+        self.audit = Audit(settings.audit_log, settings.node)
+        self.rights = Authorizer(cluster, settings, self.identity, self.audit)
+        self.quotas = ClientQuotas(cluster, reactor)
+        self.checks = Checks(jobs())
+        self.tokens = TokenKeys(
+            cluster, self.wall_ms, lambda: trust.secrets if trust is not None else (), self.checks.compute
+        )
+        self.logins = Logins(
+            cluster, self.rights, settings, self.tokens, self.checks, reactor, self.wall_ms, jobs(),
+            optional=trust is not None and settings.login == "auto",
+        )  # fmt: skip
+
     def _coordinate(
         self, clock: DatedClock, rng: random.Random, assignments: JobRunner, rebalanced: Callable[[Rebalance], None]
     ) -> None:
@@ -144,8 +165,13 @@ class ServiceHost:
         self.shares = LedSharePartitions(states, cluster, clock, lambda led, span: self.letters.write(led, span))
 
     def _owners(
-        self, serve: ServeCall, listeners: Addresses, report: AnswerReport, order: CarryOutOrder, awaited: Callable[[], str]
-    ) -> list[object]:  # fmt: skip
+        self,
+        serve: ServeCall,
+        listeners: Addresses,
+        report: AnswerReport,
+        order: CarryOutOrder,
+        awaited: Callable[[], str],
+    ) -> list[object]:
         """The objects whose methods answer the calls, but for publishes."""
         cluster, replicas, partitions, rights = self.cluster, self.replicas, self.partitions, self.rights
         topics, groups, quotas, reactor = self.topics, self.groups, self.quotas, self.reactor

@@ -30,9 +30,12 @@ class WatchedPartition(Protocol):
 
 class LongPoll(Generic[A]):
     def __init__(
-        self, turns: Turns, connection: KafkaConnection, attempt: Callable[[bool], tuple[A, bool]],
+        self,
+        turns: Turns,
+        connection: KafkaConnection,
+        attempt: Callable[[bool], tuple[A, bool]],
         finish: Callable[[A], A | Deferred[A]],
-    ) -> None:  # fmt: skip
+    ) -> None:
         """:param attempt: makes the answer as of now, and says whether it is enough. It is told whether this is the last attempt.
         :param finish: sees the answer that is given, and may take a moment."""
         self._turns = turns

@@ -61,9 +61,13 @@ class InProcessPublisher:
         self._turn = 0
 
     def publish(
-        self, topic: str, key: str | bytes | None, value: str | bytes | None, headers: Sequence[HeaderPair] = (),
+        self,
+        topic: str,
+        key: str | bytes | None,
+        value: str | bytes | None,
+        headers: Sequence[HeaderPair] = (),
         partition: int | None = None,
-    ) -> Deferred[dict[str, int]]:  # fmt: skip
+    ) -> Deferred[dict[str, int]]:
         """Fires with ``{"partition": p, "offset": o}`` once a majority has the record on disk. Stores str as UTF-8. Without a `partition`
         the key decides, as in other clients.
 
@@ -76,7 +80,7 @@ class InProcessPublisher:
 
     async def _publish(
         self, topic: str, record: tuple[bytes | None, bytes | None, Sequence[HeaderPair], int], partition: int | None
-    ) -> dict[str, int]:  # fmt: skip
+    ) -> dict[str, int]:
         key = record[0]
         batch = build_batch([record])
         error: Exception | None = None

@@ -51,9 +51,14 @@ def same(*fields: str, **more: Any) -> Refuse:
 
 
 def parts(
-    asked: str = "partitions", number: str = "partition_index", *, name: str = "name", called: str = "partitions",
-    numbered: str = "partition_index", **more: Any,
-) -> Refuse:  # fmt: skip
+    asked: str = "partitions",
+    number: str = "partition_index",
+    *,
+    name: str = "name",
+    called: str = "partitions",
+    numbered: str = "partition_index",
+    **more: Any,
+) -> Refuse:
     """A row about a topic, whose partitions have the error. The first two are the request's fields, `called` and `numbered` the answer's.
 
     :param more: what else stands in the row of a partition.

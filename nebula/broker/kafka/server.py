@@ -485,11 +485,16 @@ class NodeServer(Factory):
     noisy = False
 
     def __init__(
-        self, reactor: Clock, dispatch: Callable[[wire.Request, Caller], Any],
-        short_way: Callable[[SingleBatch, AnswerSlot], bool], *,
-        runs: ProduceRuns | None = None, lanes: Lanes | None = None,
-        log_in: Callable[[ClientProtocol], ConnectionLogin | None] = lambda _connection: None, limits: ConnectionLimits | None = None,
-    ) -> None:  # fmt: skip
+        self,
+        reactor: Clock,
+        dispatch: Callable[[wire.Request, Caller], Any],
+        short_way: Callable[[SingleBatch, AnswerSlot], bool],
+        *,
+        runs: ProduceRuns | None = None,
+        lanes: Lanes | None = None,
+        log_in: Callable[[ClientProtocol], ConnectionLogin | None] = lambda _connection: None,
+        limits: ConnectionLimits | None = None,
+    ) -> None:
         """Requests are answered by `dispatch`, but for everyday publishes that `runs` or `short_way` accepts.
 
         :param log_in: begins the login of each connection that needs one.

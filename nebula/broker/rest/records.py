@@ -168,10 +168,20 @@ class HttpReading:
 
 class HttpRecords:
     def __init__(
-        self, cluster: ClusterView, rights: Authorizer, dispatch: Callable[[wire.Request, Caller], Any], peers: Links, clock: DatedClock,
-        serve: ServeCall, caller: Callable[[str, str], Caller], aside: Aside, waiting: Aside, schemas: SchemaRegistry,
-        topics: TopicCreation, auto_create: Callable[[], bool],
-    ) -> None:  # fmt: skip
+        self,
+        cluster: ClusterView,
+        rights: Authorizer,
+        dispatch: Callable[[wire.Request, Caller], Any],
+        peers: Links,
+        clock: DatedClock,
+        serve: ServeCall,
+        caller: Callable[[str, str], Caller],
+        aside: Aside,
+        waiting: Aside,
+        schemas: SchemaRegistry,
+        topics: TopicCreation,
+        auto_create: Callable[[], bool],
+    ) -> None:
         """:param aside: computes on another thread. :param waiting: waits there for another process."""
         self._waiting, self._topics, self._auto_create = waiting, topics, auto_create
         self.tables: set[TaskProcess] = set()

@@ -161,9 +161,17 @@ def _resource(topic: str | None) -> tuple[Resource, str]:
 
 class SchemaRegistry:
     def __init__(
-        self, schemas: SchemaTopic, cluster: ClusterView, topics: TopicCreation, rights: Authorizer, peers: Links, clock: DatedClock,
-        serve: ServeCall, caller: Callable[[str, str], Caller], aside: Aside,
-    ) -> None:  # fmt: skip
+        self,
+        schemas: SchemaTopic,
+        cluster: ClusterView,
+        topics: TopicCreation,
+        rights: Authorizer,
+        peers: Links,
+        clock: DatedClock,
+        serve: ServeCall,
+        caller: Callable[[str, str], Caller],
+        aside: Aside,
+    ) -> None:
         self._schemas, self._cluster, self._topics, self._rights = schemas, cluster, topics, rights
         self._peers, self._clock, self._caller, self._aside = peers, clock, caller, aside
         self.workers = self._parser, self._decoder = TaskProcess(remembers=True), TaskProcess()

@@ -33,10 +33,20 @@ REGISTRY_JSON = "application/vnd.schemaregistry.v1+json"
 
 class RestService:
     def __init__(
-        self, cluster: ClusterView, rights: Authorizer, settings: NodeSettings, schemas: SchemaTopic, topics: TopicCreation, peers: Links,
-        calls: Calls, clock: DatedClock, serve: ServeCall, jobs: Callable[[], JobRunner], reader: Callable[[str, str], Caller],
+        self,
+        cluster: ClusterView,
+        rights: Authorizer,
+        settings: NodeSettings,
+        schemas: SchemaTopic,
+        topics: TopicCreation,
+        peers: Links,
+        calls: Calls,
+        clock: DatedClock,
+        serve: ServeCall,
+        jobs: Callable[[], JobRunner],
+        reader: Callable[[str, str], Caller],
         caller: Callable[[str, str], Caller],
-    ) -> None:  # fmt: skip
+    ) -> None:
         """:param reader: who sends a header `Authorization` from an address. :param caller: makes one of a principal and an address."""
         self._cluster, self._rights, self._settings, self._reader = cluster, rights, settings, reader
         self.registry = SchemaRegistry(

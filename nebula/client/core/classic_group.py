@@ -31,9 +31,16 @@ class ClassicGroupConsumer(GroupConsumer):
     membership: GroupMembership
 
     def __init__(
-        self, cluster: Cluster, name: str, group: str, topics: Sequence[str], *,
-        assignors: Sequence[str] = DEFAULT_ASSIGNORS, instance: str | None = None, **given: Any,
-    ) -> None:  # fmt: skip
+        self,
+        cluster: Cluster,
+        name: str,
+        group: str,
+        topics: Sequence[str],
+        *,
+        assignors: Sequence[str] = DEFAULT_ASSIGNORS,
+        instance: str | None = None,
+        **given: Any,
+    ) -> None:
         coordinator = Coordinator(cluster, group, name)
         membership = GroupMembership(cluster, coordinator, topics, assignors, instance)
         self._counts: dict[str, int] | None = None

@@ -64,12 +64,7 @@ class Cluster:
     """Everything that reaches a node goes through here."""
 
     def __init__(
-        self,
-        loop: Loop,
-        network: Network,
-        environment: Environment,
-        seeds: Sequence[Address],
-        settings: Settings,
+        self, loop: Loop, network: Network, environment: Environment, seeds: Sequence[Address], settings: Settings
     ) -> None:
         self.loop = loop
         self.settings = settings
@@ -191,9 +186,14 @@ class Cluster:
         return sorted(every, key=rank)
 
     async def any_node(
-        self, api_key: int, body: dict[str, Any], deadline: float, highest: int | None = None,
-        useful: Callable[[dict[str, Any]], bool] = lambda _body: True, causes: dict[Address, ClientError] | None = None,
-    ) -> NodeAnswer:  # fmt: skip
+        self,
+        api_key: int,
+        body: dict[str, Any],
+        deadline: float,
+        highest: int | None = None,
+        useful: Callable[[dict[str, Any]], bool] = lambda _body: True,
+        causes: dict[Address, ClientError] | None = None,
+    ) -> NodeAnswer:
         """Ask one address after the other until one gives a useful answer. `causes` gets the errors of the others.
 
         :raises NoNodeAvailable: none did; the message lists why. :raises ClientError: all failed for the same reason.

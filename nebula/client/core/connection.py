@@ -66,9 +66,14 @@ class Connection:
     """It can be used at once: calls wait until the connection is made and the node's versions are known."""
 
     def __init__(
-        self, loop: Loop, network: Network, address: Address, settings: Settings,
-        on_late: Callable[[Connection], object] = lambda _connection: None, met: Callable[[], bool] = lambda: False,
-    ) -> None:  # fmt: skip
+        self,
+        loop: Loop,
+        network: Network,
+        address: Address,
+        settings: Settings,
+        on_late: Callable[[Connection], object] = lambda _connection: None,
+        met: Callable[[], bool] = lambda: False,
+    ) -> None:
         """`on_late` is called when the node owes an answer and has been silent for `patience`, then for twice that, and so on. `met` says
         whether any node of the cluster has answered before."""
         self.address = address

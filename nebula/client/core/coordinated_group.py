@@ -51,9 +51,14 @@ class CoordinatedMembership:
     """This member's identity in the group, and its heartbeats."""
 
     def __init__(
-        self, cluster: Cluster, coordinator: Coordinator, topics: Sequence[str], assignor: str | None, instance: str | None,
+        self,
+        cluster: Cluster,
+        coordinator: Coordinator,
+        topics: Sequence[str],
+        assignor: str | None,
+        instance: str | None,
         heartbeat: int = GROUP_HEARTBEAT,
-    ) -> None:  # fmt: skip
+    ) -> None:
         """`heartbeat` is the number of the call. Those of other kinds of groups have fields of the same names."""
         if not coordinator.group:
             raise InvalidGroup("a group's name may not be empty")
@@ -187,9 +192,17 @@ class CoordinatedGroupConsumer(GroupConsumer):
     membership: CoordinatedMembership
 
     def __init__(
-        self, cluster: Cluster, name: str, group: str, topics: Sequence[str], *,
-        assignor: str | None = None, instance: str | None = None, membership: CoordinatedMembership | None = None, **given: Any,
-    ) -> None:  # fmt: skip
+        self,
+        cluster: Cluster,
+        name: str,
+        group: str,
+        topics: Sequence[str],
+        *,
+        assignor: str | None = None,
+        instance: str | None = None,
+        membership: CoordinatedMembership | None = None,
+        **given: Any,
+    ) -> None:
         """`membership`: that of another kind of group."""
         if membership is None:
             coordinator = Coordinator(cluster, group, name)

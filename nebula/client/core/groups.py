@@ -328,9 +328,14 @@ class GroupCalls:
                     raise from_kafka(row["error_code"], f"group {name!r}, {topic['name']}-{row['partition_index']}")
 
     async def _ask(
-        self, name: str, api_key: int, body: dict[str, Any], rows: str | None, deadline: float,
+        self,
+        name: str,
+        api_key: int,
+        body: dict[str, Any],
+        rows: str | None,
+        deadline: float,
         doubts: list[ClientError] | None = None,
-    ) -> dict[str, Any]:  # fmt: skip
+    ) -> dict[str, Any]:
         """Ask the coordinator, with retries; returns the only row of `rows`, or the whole answer. `doubts` gets the retried errors."""
         if not name:
             raise InvalidGroup("a group's name may not be empty")

@@ -28,9 +28,12 @@ OffsetAndTime = tuple[int, int]
 
 
 async def list_offsets(
-    cluster: Cluster, wanted: Mapping[TopicPartition, int], deadline: float, isolation: int = 0,
+    cluster: Cluster,
+    wanted: Mapping[TopicPartition, int],
+    deadline: float,
+    isolation: int = 0,
     found: dict[TopicPartition, OffsetAndTime] | None = None,
-) -> dict[TopicPartition, OffsetAndTime]:  # fmt: skip
+) -> dict[TopicPartition, OffsetAndTime]:
     """For each partition, the first offset whose record is not older than a time in ms. `EARLIEST` and `LATEST` stand for the ends.
 
     The answers are put into `found`, if given: so the caller has them even if others fail.
@@ -62,9 +65,12 @@ async def list_offsets(
 
 
 async def offsets_at(
-    cluster: Cluster, wanted: Mapping[TopicPartition, Start], deadline: float, isolation: int = 0,
+    cluster: Cluster,
+    wanted: Mapping[TopicPartition, Start],
+    deadline: float,
+    isolation: int = 0,
     found: dict[TopicPartition, int] | None = None,
-) -> dict[TopicPartition, int]:  # fmt: skip
+) -> dict[TopicPartition, int]:
     """The offset for which each start stands, but none that the partition does not hold: then its beginning or end.
 
     The answers are put into `found`, if given: so the caller has them even if others fail.

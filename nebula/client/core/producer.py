@@ -491,9 +491,7 @@ class Publisher:
         self._limit(promise, seconds)
         return promise
 
-    def many(
-        self, topic: str, rows: Sequence[Outgoing | ClientError], seconds: float | None = None
-    ) -> Publications:  # fmt: skip
+    def many(self, topic: str, rows: Sequence[Outgoing | ClientError], seconds: float | None = None) -> Publications:
         """Publish records. The promise gives their places in order, or the first error once all records are settled.
 
         Cancelling does not stop them from being published.

@@ -120,8 +120,14 @@ class ShareFetcher:
     """Has the place of a `Fetcher`, and asks for records only when the program has none left."""
 
     def __init__(
-        self, cluster: Cluster, name: str, group: str, member: CoordinatedMembership, news: Callable[[], None], outage: Outage
-    ) -> None:  # fmt: skip
+        self,
+        cluster: Cluster,
+        name: str,
+        group: str,
+        member: CoordinatedMembership,
+        news: Callable[[], None],
+        outage: Outage,
+    ) -> None:
         self._cluster = cluster
         self._loop = cluster.loop
         self._lane = f"share {name}"

@@ -193,9 +193,13 @@ class SharePartition:
     """Its spans cover all offsets from `start` to `end`, without gaps."""
 
     def __init__(
-        self, start: Offset, stored: Iterable[StoredSpan] = (), outcomes: Counter[ShareOutcome] | None = None,
-        now: float = 0.0, wall_ms: int = 0,
-    ) -> None:  # fmt: skip
+        self,
+        start: Offset,
+        stored: Iterable[StoredSpan] = (),
+        outcomes: Counter[ShareOutcome] | None = None,
+        now: float = 0.0,
+        wall_ms: int = 0,
+    ) -> None:
         """`outcomes`: counts records by what happens to them. `now` and `wall_ms` are one moment, by both clocks."""
         self.start = self.end = start
         """Everything before `start` is settled. Nothing from `end` on was given out yet."""

@@ -37,7 +37,7 @@ class Machines(ProcessCluster):
 
     def __init__(
         self, size: int, directory: str, settings: Mapping[str, str], rights: Rights, images: bool, before: str = ""
-    ) -> None:  # fmt: skip
+    ) -> None:
         """Make it before the storm has threads. With `images` each node has a disk that can lose its power.
 
         `before` is a directory with an earlier version of this package. The nodes begin with that one.

@@ -101,9 +101,14 @@ async def create_kept(cluster: OperatedCluster, dice: Random) -> None:
 
 
 async def _make(
-    cluster: OperatedCluster, name: str, partitions: int, replicas: int, configs: Mapping[str, str],
-    again: bool = False, kept: bool = False,
-) -> None:  # fmt: skip
+    cluster: OperatedCluster,
+    name: str,
+    partitions: int,
+    replicas: int,
+    configs: Mapping[str, str],
+    again: bool = False,
+    kept: bool = False,
+) -> None:
     told = cluster.history.topic(name)
     topic = OperatedTopic(name, partitions, replicas, dict(configs), told, cluster.topics.groups, again, kept)
     what = f"{topic.name}, {topic.partitions} partitions on {topic.replicas} nodes {topic.configs or ''}"

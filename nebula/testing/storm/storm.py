@@ -382,8 +382,15 @@ class Writing(Thread):
     """
 
     def __init__(
-        self, kind: str, name: str, history: History, bootstrap: str, topics: OperatedTopics, timeline: Timeline, dice: Random
-    ) -> None:  # fmt: skip
+        self,
+        kind: str,
+        name: str,
+        history: History,
+        bootstrap: str,
+        topics: OperatedTopics,
+        timeline: Timeline,
+        dice: Random,
+    ) -> None:
         super().__init__(name=f"writer {name}", daemon=True)
         self.kind = kind
         self.stop = Event()

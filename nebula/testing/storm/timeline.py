@@ -23,9 +23,11 @@ class Timeline:
     """Writes lines with the seconds since the storm began."""
 
     def __init__(
-        self, write: Callable[[float, str], object], calm_since: Callable[[float], bool],
+        self,
+        write: Callable[[float, str], object],
+        calm_since: Callable[[float], bool],
         clock: Callable[[], float] = time.monotonic,
-    ) -> None:  # fmt: skip
+    ) -> None:
         """
         :param write: gets the time and the text of each line.
         :param calm_since: has no node had a fault since some time of `clock`? Only then must an operation succeed.

@@ -315,9 +315,13 @@ class AssignedGroupApi:
             raise GroupError(errors.TOPIC_AUTHORIZATION_FAILED, text)
 
     def _describe(
-        self, body: Any, caller: Caller, kind: type[GroupOfKind], called: str,
+        self,
+        body: Any,
+        caller: Caller,
+        kind: type[GroupOfKind],
+        called: str,
         details: Callable[[GroupOfKind], Mapping[str, Any]],
-    ) -> Any:  # fmt: skip
+    ) -> Any:
         """The answer of ConsumerGroupDescribe, ShareGroupDescribe or StreamsGroupDescribe. A group of another kind is not found.
 
         :param details: the fields that only this kind has, and the members. It may raise GroupError.

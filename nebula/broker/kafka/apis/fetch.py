@@ -54,9 +54,14 @@ class FetchAttempts:
     """One Fetch request: what it is answered as of now, until that is enough or its time is over."""
 
     def __init__(
-        self, api: FetchApi, body: bodies.FetchRequest, version: int, caller: Caller, session: Session | None,
+        self,
+        api: FetchApi,
+        body: bodies.FetchRequest,
+        version: int,
+        caller: Caller,
+        session: Session | None,
         incremental: bool,
-    ) -> None:  # fmt: skip
+    ) -> None:
         self._api = api
         self._body = body
         self._version = version
@@ -458,11 +463,7 @@ class Sessions:
     """The cache of one node."""
 
     def __init__(
-        self,
-        rng: random.Random,
-        clock: Callable[[], float],
-        slots: int = SLOTS,
-        partitions: int = MAX_PARTITIONS,
+        self, rng: random.Random, clock: Callable[[], float], slots: int = SLOTS, partitions: int = MAX_PARTITIONS
     ) -> None:
         self._rng = rng
         self._clock = clock

@@ -165,9 +165,12 @@ class OffsetApi:
         return shard
 
     def _offsets(
-        self, group: AnyGroup | None, asked: Sequence[bodies.OffsetFetchRequestTopics] | None, caller: Caller,
+        self,
+        group: AnyGroup | None,
+        asked: Sequence[bodies.OffsetFetchRequestTopics] | None,
+        caller: Caller,
         stable: bool,
-    ) -> list[bodies.OffsetFetchAnswerGroupsTopics]:  # fmt: skip
+    ) -> list[bodies.OffsetFetchAnswerGroupsTopics]:
         """The group's offsets of topics that the caller may see. `stable`: not those that an open transaction may replace."""
         offsets = group.offsets if group is not None else {}
         unstable = group.offsets.waiting if group is not None and stable else ()

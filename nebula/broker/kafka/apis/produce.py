@@ -219,9 +219,14 @@ class ProduceApi:
         return call.done
 
     def _append(
-        self, topic: Topic | None, name: str, part: bodies.ProduceRequestPartitionData,
-        row: bodies.ProduceAnswerPartitionResponses, version: int, call: _Produce,
-    ) -> None:  # fmt: skip
+        self,
+        topic: Topic | None,
+        name: str,
+        part: bodies.ProduceRequestPartitionData,
+        row: bodies.ProduceAnswerPartitionResponses,
+        version: int,
+        call: _Produce,
+    ) -> None:
         """Append one partition's batch for `call`.
 
         :raises NebulaError: it is refused, and was not appended.
@@ -269,9 +274,14 @@ class ProduceApi:
                 raise
 
     def _joins(
-        self, call: _Produce, replica: Replica, topic: Topic, part: bodies.ProduceRequestPartitionData,
-        row: bodies.ProduceAnswerPartitionResponses, error: RefusedBatch,
-    ) -> bool:  # fmt: skip
+        self,
+        call: _Produce,
+        replica: Replica,
+        topic: Topic,
+        part: bodies.ProduceRequestPartitionData,
+        row: bodies.ProduceAnswerPartitionResponses,
+        error: RefusedBatch,
+    ) -> bool:
         """Refuse a transaction's batch only after its coordinator was asked, as Kafka does. False if it belongs to none.
 
         So a fenced producer hears that first, and one that goes on without the batch has a transaction to commit.
@@ -284,12 +294,7 @@ class ProduceApi:
         return True
 
     def _put(
-        self,
-        call: _Produce,
-        replica: Replica,
-        batch: bytearray | memoryview,
-        header: Header,
-        done: CommitCallback,
+        self, call: _Produce, replica: Replica, batch: bytearray | memoryview, header: Header, done: CommitCallback
     ) -> None:
         """Put a batch into the log, now or when there is room. :raises NebulaError: it is refused."""
         try:
@@ -504,9 +509,14 @@ class QueuedPublish:
     __slots__ = ("batch", "connection", "done", "header", "line", "refused", "until")
 
     def __init__(
-        self, batch: bytearray | memoryview, header: Header, done: CommitCallback, refused: Callable[[NebulaError], None],
-        connection: KafkaConnection, until: float,
-    ) -> None:  # fmt: skip
+        self,
+        batch: bytearray | memoryview,
+        header: Header,
+        done: CommitCallback,
+        refused: Callable[[NebulaError], None],
+        connection: KafkaConnection,
+        until: float,
+    ) -> None:
         self.batch, self.header, self.done, self.refused = batch, header, done, refused
         self.connection, self.until = connection, until
         self.line: PublishQueue | None = None

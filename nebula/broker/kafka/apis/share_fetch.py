@@ -89,9 +89,7 @@ class ShareSession:
 
 
 class ShareSessions:
-    def __init__(
-        self, over: Callable[[MemberKey], None], most: int = SESSIONS, partitions: int = PARTITIONS
-    ) -> None:  # fmt: skip
+    def __init__(self, over: Callable[[MemberKey], None], most: int = SESSIONS, partitions: int = PARTITIONS) -> None:
         """`over` is told whose session has ended."""
         self._over = over
         self._most = most

@@ -176,9 +176,12 @@ class TopicApi:
         return answer
 
     def _growth(
-        self, name: str, count: int, assignments: list[bodies.CreatePartitionsRequestAssignments] | None,
+        self,
+        name: str,
+        count: int,
+        assignments: list[bodies.CreatePartitionsRequestAssignments] | None,
         load: dict[NodeName, int],
-    ) -> AddPartitions:  # fmt: skip
+    ) -> AddPartitions:
         """The command, checked. :raises NebulaError: with the reason why it cannot be."""
         state, topic = self.cluster.state, self.cluster.topic(name)
         if topic is None:

@@ -29,8 +29,12 @@ class TokenKeys:
     """What a node knows of tokens beside the cluster's state."""
 
     def __init__(
-        self, cluster: ClusterView, wall_ms: Callable[[], int], secrets: Callable[[], Sequence[Secret]], compute: Compute
-    ) -> None:  # fmt: skip
+        self,
+        cluster: ClusterView,
+        wall_ms: Callable[[], int],
+        secrets: Callable[[], Sequence[Secret]],
+        compute: Compute,
+    ) -> None:
         """:param secrets: the cluster's, the one to use first. Without one there are no tokens.
         :param compute: calls a function that takes some milliseconds."""
         self._cluster = cluster

@@ -319,9 +319,15 @@ class Group(OffsetsOwner):
     # ── SyncGroup, Heartbeat, LeaveGroup ────────────────────────────────────────────────────────────────────────────
 
     def sync(
-        self, member_id: str, instance_id: str | None, generation: int, protocol: tuple[str | None, str | None],
-        assignments: dict[str, bytes], now: float, reply: GroupReply[SyncAnswer],
-    ) -> None:  # fmt: skip
+        self,
+        member_id: str,
+        instance_id: str | None,
+        generation: int,
+        protocol: tuple[str | None, str | None],
+        assignments: dict[str, bytes],
+        now: float,
+        reply: GroupReply[SyncAnswer],
+    ) -> None:
         """Handle a SyncGroup: a member asks what to read. The leader's request has the assignments of all members.
 
         `protocol` is (type, name); older clients send None for both.
