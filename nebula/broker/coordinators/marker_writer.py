@@ -6,10 +6,9 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Protocol
 
-from twisted.internet.defer import Deferred, TimeoutError, gatherResults, succeed
-from twisted.python.failure import Failure
+from twisted.internet.defer import Deferred
 
-from nebula.broker.process.clock import Clock, within
+from nebula.broker.process.clock import Clock
 from nebula.broker.replicas.replicas import Replicas
 from nebula.cluster.producers import CoordinatorFenced, InvalidProducerEpoch
 from nebula.model import NebulaError, TopicPartition
@@ -47,48 +46,62 @@ class MarkerWriter:
         self._offsets = offsets
         self._clock = clock
         self._wall_ms = wall_ms
-        self._waiting: dict[MarkerRow, list[Deferred[int]]] = {}
+        self._waiting: dict[MarkerRow, list[MarkerCall]] = {}
 
     def write(self, rows: Iterable[MarkerRow]) -> Deferred[list[int]]:
         """End these transactions; fires with Kafka's code for each, 0 once the marker is committed."""
-        return gatherResults(
-            [
-                self._write((topic, index, producer_id, epoch, committed, term))
-                for topic, index, producer_id, epoch, committed, term in rows
-            ]
+        call = MarkerCall(
+            [(topic, index, number, epoch, counts, term) for topic, index, number, epoch, counts, term in rows],
+            self._clock,
         )
+        for row in list(call.left):
+            calls = self._waiting.get(row)
+            self._waiting[row] = [*(each for each in calls or () if not each.done.called), call]
+            if calls is None:
+                self._append(row)
+        return call.done
 
-    def _write(self, row: MarkerRow) -> Deferred[int]:
+    def _append(self, row: MarkerRow) -> None:
         topic, index, producer_id, epoch, committed, coordinator_epoch = row
-        done: Deferred[int] = Deferred()
-        if row in self._waiting:
-            self._waiting[row] = [*(each for each in self._waiting[row] if not each.called), done]
-        else:
-            place = TopicPartition(topic, index)
-            replica = self._replicas.by_name.get(place)
-            if replica is None or not replica.serving:
-                return succeed(errors.NOT_LEADER_OR_FOLLOWER)
-            if not self._offsets.takes_markers(place):
-                return succeed(errors.COORDINATOR_LOAD_IN_PROGRESS)
-            end = TransactionEnd(committed, coordinator_epoch)
-            self._waiting[row] = [done]
-            try:
-                replica.appends.end_transaction(
-                    end_batch(producer_id, epoch, end, self._wall_ms()), partial(self._done, row)
-                )
-            except NebulaError as refused:
-                self._done(row, -1, refused)
-        return within(self._clock, ANSWER_S, done).addErrback(_late)
+        place = TopicPartition(topic, index)
+        replica = self._replicas.by_name.get(place)
+        if replica is None or not replica.serving:
+            return self._tell(row, errors.NOT_LEADER_OR_FOLLOWER)
+        if not self._offsets.takes_markers(place):
+            return self._tell(row, errors.COORDINATOR_LOAD_IN_PROGRESS)
+        batch = end_batch(producer_id, epoch, TransactionEnd(committed, coordinator_epoch), self._wall_ms())
+        try:
+            replica.appends.end_transaction(batch, partial(self._done, row))
+        except NebulaError as refused:
+            self._done(row, -1, refused)
 
     def _done(self, row: MarkerRow, _offset: int, error: Exception | None) -> None:
         code = 0 if error is None else CODES.get(type(error), errors.NOT_LEADER_OR_FOLLOWER)
         if not code:
             self._offsets.transaction_ended(TopicPartition(row[0], row[1]), row[2], row[4])
-        for done in self._waiting.pop(row):
-            if not done.called:
-                done.callback(code)
+        self._tell(row, code)
+
+    def _tell(self, row: MarkerRow, code: int) -> None:
+        for call in self._waiting.pop(row):
+            call.settle(row, code)
 
 
-def _late(failure: Failure) -> int:
-    failure.trap(TimeoutError)
-    return errors.REQUEST_TIMED_OUT
+class MarkerCall:
+    """The markers that one call has asked for. It is answered when all have their codes, or after `ANSWER_S`."""
+
+    def __init__(self, rows: list[MarkerRow], clock: Clock) -> None:
+        self.done: Deferred[list[int]] = Deferred()
+        self.left = dict.fromkeys(rows)
+        self._rows = rows
+        self._codes: dict[MarkerRow, int] = {}
+        self._timer = clock.callLater(ANSWER_S if rows else 0, self._answer)
+
+    def settle(self, row: MarkerRow, code: int) -> None:
+        self._codes[row] = code
+        del self.left[row]
+        if not self.left and self._timer.active():
+            self._timer.cancel()
+            self._answer()
+
+    def _answer(self) -> None:
+        self.done.callback([self._codes.get(row, errors.REQUEST_TIMED_OUT) for row in self._rows])

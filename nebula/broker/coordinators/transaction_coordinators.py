@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
 from functools import partial
 from itertools import islice
 from typing import Any
@@ -14,7 +15,7 @@ from nebula.broker.control.links import Links
 from nebula.broker.control.producer_ids import ProducerIds
 from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.marker_writer import MARKER_FORM, MarkerRow, MarkerWriter, TransactionalOffsets
-from nebula.broker.coordinators.shard import CoordinatedTopic, Shard, Shards
+from nebula.broker.coordinators.shard import CoordinatedTopic, KeyedRow, Shard, Shards
 from nebula.broker.process.clock import DatedClock, pause, within
 from nebula.broker.replicas.environment import ServeCall
 from nebula.broker.replicas.replica import Replica
@@ -40,18 +41,23 @@ MOST = 256 << 20
 """Bytes that the ids of one shard may take: some 250,000 ids. No new ones are taken then; those that are not used go after a week."""
 PARTITIONS_MOST = 10_000
 """Partitions of one transaction: as many as a topic may have."""
+COMPLETE_S = 0.01
+"""Seconds for which the record of a complete transaction waits for another one, with which it shares a commit."""
 Transition = Callable[[Transaction | None], Transaction]
 
 
 class TransactionShard(Shard):
     """The transactional ids of one partition of ``__transaction_state``.
 
-    Rows by transactional id. A row changes once its record is committed; until then, other changes of it are refused.
+    Rows by transactional id. A row changes once its record is committed; until then, other changes of it are refused. Only `complete`
+    does not wait.
     """
 
     def __init__(self, index: int, replica: Replica, clock: DatedClock) -> None:
         super().__init__(index, replica, clock.wall_ms)
-        self._now = clock.seconds
+        self._clock, self._now = clock, clock.seconds
+        self._unwritten: list[KeyedRow] = []
+        """Records of complete transactions. They go in front of the next record."""
         self.rows: dict[str, Transaction] = {}
         self.ongoing: dict[str, float] = {}
         """Ids with an open transaction, and when that has been open for too long. The wall clock, which somebody may set, does not count
@@ -116,14 +122,30 @@ class TransactionShard(Shard):
             return fail(TransactionRefused(errors.POLICY_VIOLATION, text))
         return self._store(name, row).addCallback(lambda _none: row)
 
-    def settled(self, name: str) -> Deferred[None]:
-        """Fires when no change of the id is under way, and its last transaction has all its markers. It may never fire."""
-        done: Deferred[None] = Deferred()
+    def complete(self, name: str) -> None:
+        """All partitions of the id's transaction have their markers.
+
+        That counts at once. If its record is lost, so is every later one of the id, and the next coordinator only sends the markers again.
+        """
+        row = transitions.complete(self.rows[name], self.wall_ms())
+        if not self._unwritten:
+            self._clock.callLater(COMPLETE_S, self._write_complete, self._unwritten)
+        self._unwritten.append(_record(name, row))
+        self._keep(name, row)
+        self._tell_settled(name)
+
+    def _write_complete(self, records: list[KeyedRow]) -> None:
+        if records is self._unwritten:
+            self._unwritten = []
+            self.write(records, lambda _code: None)
+
+    async def settle(self, name: str) -> None:
+        """Wait until no change of the id is under way and its last transaction has all its markers, for `SETTLED_S` at most."""
         if name in self._changing or name in self.ending:
+            done: Deferred[None] = Deferred()
             self._waiting.setdefault(name, []).append(done)
-        else:
-            done.callback(None)
-        return done
+            with suppress(TimeoutError):
+                await within(self._clock, SETTLED_S, done)
 
     def _tell_settled(self, name: str) -> None:
         for done in self._waiting.pop(name, ()):
@@ -144,7 +166,8 @@ class TransactionShard(Shard):
             if name in self._waiting and name not in self.ending and name not in self._changing:
                 self._tell_settled(name)
 
-        self.write([(formats.transaction_key(name), None if row is None else formats.transaction_value(row))], stored)
+        records, self._unwritten = self._unwritten, []
+        self.write([*records, _record(name, row)], stored)
         return done
 
     def forget(self, names: Iterable[str], before_ms: int) -> None:
@@ -153,6 +176,10 @@ class TransactionShard(Shard):
             row = self.rows.get(name)
             if row is not None and row.expired(before_ms) and name not in self._changing:
                 self._store(name, None).addErrback(lambda failure: failure.trap(TransactionRefused) and None)
+
+
+def _record(name: str, row: Transaction | None) -> KeyedRow:
+    return formats.transaction_key(name), None if row is None else formats.transaction_value(row)
 
 
 def _size(name: str, row: Transaction | None) -> int:
@@ -226,9 +253,7 @@ class TransactionCoordinators(CoordinatedTopic[TransactionShard]):
 
     async def add(self, name: str, asker: ProducerEpoch, places: Iterable[TransactionPartition]) -> Transaction:
         """The transaction has records in these partitions. Quick producers ask while their last one still gets its markers."""
-        await within(self._clock, SETTLED_S, self.shard(name).settled(name)).addErrback(
-            lambda late: late.trap(TimeoutError) and None
-        )
+        await self.shard(name).settle(name)
         now_ms = self._clock.wall_ms()
         return await self._change(name, lambda row, _id: transitions.add(row, asker, places, now_ms))
 
@@ -407,7 +432,6 @@ class MarkerSender:
         self._cluster = cluster
         self._links = links
         self._clock = clock
-        self._wall_ms = clock.wall_ms
         self._here = here
         self._endings: dict[tuple[int, str], Ending] = {}
         self._again_at = 0.0
@@ -495,18 +519,12 @@ class MarkerSender:
         controller.read_point().addCallbacks(told, lambda failure: failure.trap(NebulaError) and None)
 
     def _complete(self, ending: Ending) -> None:
-        """All partitions have their markers. If that cannot be written now, it is tried again with the next round."""
-        shard, name, row = ending.shard, ending.name, ending.row
-        if not shard.alive or shard.rows.get(name) is not row:
-            self._endings.pop((shard.index, name), None)
-            return
-
-        def stored(_row: Transaction) -> None:
-            if self._endings.get((shard.index, name)) is ending:
-                del self._endings[shard.index, name]
-
-        done = shard.change(name, lambda _row: transitions.complete(row, self._wall_ms()))
-        done.addCallbacks(stored, lambda failure: failure.trap(TransactionRefused) and None)
+        """All partitions have their markers."""
+        shard, name = ending.shard, ending.name
+        if self._endings.get((shard.index, name)) is ending:
+            del self._endings[shard.index, name]
+        if shard.alive and shard.rows.get(name) is ending.row:
+            shard.complete(name)
 
 
 LATE_S, EXPIRY_S = 10.0, 3600.0

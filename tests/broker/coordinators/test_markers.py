@@ -88,3 +88,22 @@ class SenderTests(SynchronousTestCase):
         done.callback([0])
         self.node.step_on()
         self.assertEqual((self.status("a"), self.node.asked), (TransactionStatus.COMPLETE_COMMIT, []))
+
+
+class WriterTests(SynchronousTestCase):
+    def test_a_slow_partition_does_not_hold_up_the_others(self) -> None:
+        """If this failed, one partition without a majority would keep all transactions of a call open, or get their markers twice."""
+        node, begun = BrokerInHand(), []
+        node.create("t", 2)
+        slow = node.replicas.by_name["t", 1].appends
+        self.patch(slow, "end_transaction", lambda _batch, done: begun.append(done))
+        rows = [("t", index, 7, 0, True, 1) for index in (0, 1, 2)]
+        first = node.transactions.markers.write(rows)
+        node.step_on()
+        self.assertNoResult(first)
+        node.step_on(1.0)
+        self.assertEqual(self.successResultOf(first), [0, errors.REQUEST_TIMED_OUT, errors.NOT_LEADER_OR_FOLLOWER])
+        again = node.transactions.markers.write([rows[1], rows[1]])
+        (done,) = begun
+        done(5, None)
+        self.assertEqual(self.successResultOf(again), [0, 0])

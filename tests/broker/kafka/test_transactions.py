@@ -10,6 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.broker.coordinators.transaction_coordinators import EXPIRY_MS, EXPIRY_S, LATE_S
 from nebula.cluster.groups.records import TOPIC as OFFSETS
 from nebula.cluster.transactions.records import TOPIC as STATES
+from nebula.cluster.transactions.records import read_value
 from nebula.model import NotLeading, TopicPartition
 from nebula.records.batch import TRANSACTIONAL, walk
 from nebula.records.record import build_batch, read_records
@@ -133,6 +134,46 @@ class TransactionTestCase(SynchronousTestCase):
 
     def state(self) -> Any:
         return self.ask("DescribeTransactions", 0, {"transactional_ids": [NAME]})["transaction_states"][0]
+
+
+class CompleteTests(TransactionTestCase):
+    """The record of a complete transaction does not have a commit of its own, unless nothing else comes."""
+
+    def logged(self) -> list[list[str]]:
+        """The states in the coordinator's log, batch by batch."""
+        replica = self.node.transactions.shard(NAME).replica
+        chunks = dict.fromkeys(bytes(replica.read(offset, 1)[0]) for offset in range(replica.high_watermark))
+        batches = [read_records(chunk, at) for chunk in chunks for at, header in walk(chunk) if not header.is_control]
+        return [[read_value(bytes(record.value)).status.label for record in batch] for batch in batches]
+
+    def commit(self) -> None:
+        """A transaction, up to the moment when its marker is there."""
+        self.assertEqual((self.add(0), self.publish(b"a")), ([0], 0))
+        self.ask("EndTxn", 4, {**self.producer, "committed": True})
+        self.node.step_on(0)
+        self.assertEqual(self.state()["transaction_state"], "CompleteCommit")
+
+    def test_the_next_transaction_takes_it_along(self) -> None:
+        """If this failed, each transaction would cost a third round of syncs, or Kafka's tools would miss a state in the log."""
+        self.commit()
+        self.add(0)
+        self.end(False)
+        wanted = [["Ongoing"], ["PrepareCommit"], ["CompleteCommit", "Ongoing"], ["PrepareAbort"], ["CompleteAbort"]]
+        self.assertEqual(self.logged(), [["Empty"], *wanted])
+
+    def test_it_is_lost(self) -> None:
+        """If this failed, a coordinator's death right after the markers would leave its transaction unfinished, or undo it."""
+        self.commit()
+        replica = self.node.transactions.shard(NAME).replica
+        replica.step_down()
+        self.settle()
+        replica.raft.campaign()
+        replica.touch()
+        for _ in range(3):
+            self.settle()
+        self.assertEqual(self.node.replicas.by_name["t", 0].end.offset, 3)  # the record, and the marker twice
+        self.assertEqual(self.logged()[-2:], [["PrepareCommit"], ["CompleteCommit"]])
+        self.assertEqual((self.add(0), self.publish(b"b"), self.end(False), self.read()), ([0], 0, 0, [b"a"]))
 
 
 class OlderDialectTests(TransactionTestCase):
