@@ -71,7 +71,7 @@ class TableBatches:
         cluster = self._host.core.cluster
 
         async def ask(deadline: float) -> Spans:
-            # It may have grown.
+            # The topic may have grown.
             await cluster.retried(f"finding topic {topic!r}", lambda: cluster.refresh([topic]), deadline)
             count = len((await cluster.topic(topic, deadline)).leaders)
             if partitions and not 0 <= min(partitions) <= max(partitions) < count:

@@ -138,10 +138,8 @@ SHARE_DEFAULTS: dict[str, Definition] = {
 
 
 def _bounds(each: Definition, cluster: Mapping[str, str]) -> tuple[int, int]:
-    low, high = (
-        cluster.get(cluster_name(each.name, "min"), each.low),
-        cluster.get(cluster_name(each.name, "max"), each.high),
-    )
+    low = cluster.get(cluster_name(each.name, "min"), each.low)
+    high = cluster.get(cluster_name(each.name, "max"), each.high)
     return int(low), int(high)
 
 

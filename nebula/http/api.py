@@ -77,12 +77,10 @@ class Leaf(Resource):
 
     def failed(self, error: Any, request: Request) -> tuple[int, bytes]:
         """An error as the API tells of it. What nobody expected is in the node's log, and not in the answer."""
-        status, code, text, todo = (
-            getattr(error, "status", 500),
-            "NEB-0000",
-            "This answer failed.",
-            "Read the node's log.",
-        )
+        status = getattr(error, "status", 500)
+        code = "NEB-0000"
+        text = "This answer failed."
+        todo = "Read the node's log."
         if status == 500:
             self.log.failure("{uri} failed", uri=request.path)
         else:
@@ -152,33 +150,19 @@ async def following(lines: AsyncIterator[SearchLine]) -> SearchLine | None:
 
 
 @implementer(IPushProducer)
-class SentLines:
-    """Sends the lines of a search as they come, no quicker than the client reads."""
+class PacedSender:
+    """Knows whether the socket of a request has room, and whether its client has gone."""
 
-    def __init__(self, request: Request, lines: AsyncIterator[SearchLine]) -> None:
+    def __init__(self, request: Request) -> None:
         self._request = request
-        self._lines = lines
         self._room: Deferred[None] | None = None
         """Fires when the socket has room; None while it has."""
-        self.gone = False
+        self._gone = False
         request.notifyFinish().addErrback(lambda _gone: self.stopProducing())
 
-    async def send(self, first: SearchLine | None, form: Callable[[SearchLine], bytes]) -> None:
-        """Send them all. `form` makes of each line what is sent."""
-        self._request.registerProducer(self, True)
-        line = first
-        while line is not None and not self.gone:
-            if told := form(line):
-                self._request.write(told)
-            if self._room is not None:
-                await self._room
-            line = await following(self._lines)
-        if not self.gone:
-            self._request.unregisterProducer()
-            self._request.finish()
-
     def pauseProducing(self) -> None:
-        self._room = self._room or Deferred()
+        if self._room is None and not self._gone:
+            self._room = Deferred()
 
     def resumeProducing(self) -> None:
         """There is room again, or nobody who needs it."""
@@ -187,8 +171,30 @@ class SentLines:
             room.callback(None)
 
     def stopProducing(self) -> None:
-        self.gone = True
+        self._gone = True
         self.resumeProducing()
+
+
+class SentLines(PacedSender):
+    """Sends the lines of a search as they come, no quicker than the client reads."""
+
+    def __init__(self, request: Request, lines: AsyncIterator[SearchLine]) -> None:
+        super().__init__(request)
+        self._lines = lines
+
+    async def send(self, first: SearchLine | None, form: Callable[[SearchLine], bytes]) -> None:
+        """Send them all. `form` makes of each line what is sent."""
+        self._request.registerProducer(self, True)
+        line = first
+        while line is not None and not self._gone:
+            if told := form(line):
+                self._request.write(told)
+            if self._room is not None:
+                await self._room
+            line = await following(self._lines)
+        if not self._gone:
+            self._request.unregisterProducer()
+            self._request.finish()
 
 
 class RecordsLeaf(Leaf):

@@ -6,14 +6,13 @@ from importlib.resources import files
 from typing import IO, cast
 
 from twisted.internet.defer import Deferred
-from twisted.internet.interfaces import IPushProducer, IReactorTime
+from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 from twisted.web.resource import Resource
 from twisted.web.server import NOT_DONE_YET, Request
 from twisted.web.static import Data
-from zope.interface import implementer
 
-from nebula.http.api import CHALLENGE, queried, who
+from nebula.http.api import CHALLENGE, PacedSender, queried, who
 from nebula.http.source import AnswerCall, HttpCall, HttpReply
 from nebula.model import NebulaError
 
@@ -24,17 +23,12 @@ AT_ONCE = 256 << 10
 """Bytes that are handed to the socket between two looks at whether it is full."""
 
 
-@implementer(IPushProducer)
-class PacedAnswer:
+class PacedAnswer(PacedSender):
     """Sends one reply."""
 
     def __init__(self, request: Request, reactor: IReactorTime) -> None:
-        self._request = request
+        super().__init__(request)
         self._reactor = reactor
-        self._room: Deferred[None] | None = None
-        """Fires when the socket has room; None while it has."""
-        self._gone = False
-        request.notifyFinish().addErrback(lambda _gone: self.stopProducing())
 
     async def send(self, reply: HttpReply) -> None:
         request, body = self._request, reply.body
@@ -76,20 +70,6 @@ class PacedAnswer:
         if not self._gone and self._request.channel is not None:
             self._request.channel.forceAbortClient()
         self.stopProducing()
-
-    def pauseProducing(self) -> None:
-        if self._room is None and not self._gone:
-            self._room = Deferred()
-
-    def resumeProducing(self) -> None:
-        """There is room again, or nobody who needs it."""
-        room, self._room = self._room, None
-        if room is not None:
-            room.callback(None)
-
-    def stopProducing(self) -> None:
-        self._gone = True
-        self.resumeProducing()
 
 
 class RestLeaf(Resource):

@@ -52,7 +52,7 @@ PageAnswer = tuple[int, bytes, bytes]
 
 
 class Page(Resource):
-    """A leaf that answers GET with what `body` gives: an `PageAnswer`, or a Deferred of one."""
+    """A leaf that answers GET with what `body` gives: a `PageAnswer`, or a Deferred of one."""
 
     isLeaf = True
     log = Logger()

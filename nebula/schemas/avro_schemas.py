@@ -37,8 +37,8 @@ class IndexedRecord(RecordSchema):
 class AvroSchema:
     def __init__(self, text: str, imports: Sequence[tuple[str, str]]) -> None:
         names = Names()
+        # The library warns of unknown logical types, which the specification allows.
         with warnings.catch_warnings(action="ignore"):
-            # Of logical types that are unknown, which the specification allows.
             for each in dict.fromkeys(each for _name, each in imports):
                 make_avsc_object(_spelt(read_json(each), "", False), names)
             self._json = read_json(text)

@@ -55,7 +55,7 @@ class ClusterAnswers:
         if name not in self._snapshot.heard:
             since = self._since(name)
             silence = self._links.silence(name)  # its news may be old only because nobody looked
-            # It is endless once the process has ended.
+            # The silence is endless once the process has ended.
             if since is None and silence is not None and silence < float("inf"):
                 since = round(time.time() - silence, 1)
             if self._links.up(name):

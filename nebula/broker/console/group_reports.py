@@ -65,10 +65,8 @@ class GroupReports:
                 if not group.members and known is not None and known[0] == mark:
                     found[name], units = known[1], PART_UNITS
                 else:
-                    found[name], units = (
-                        {**self._numbers(group), "members": len(group.members), "partitions": len(parts)},
-                        UNITS,
-                    )
+                    found[name] = {**self._numbers(group), "members": len(group.members), "partitions": len(parts)}
+                    units = UNITS
                 if not group.members:
                     idle[name] = mark, found[name]
                 if pace.spend(units + PART_UNITS * len(parts)):

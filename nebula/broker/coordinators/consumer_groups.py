@@ -95,11 +95,9 @@ class GroupShard(Shard):
         self._epochs = EpochHistory(owner.rebalances)
         self._in_transactions: dict[int, set[str]] = {}
         """Producer id → the groups with offsets in its open transaction."""
-        self.rebalances, self.settings, self.consumer_settings = (
-            owner.rebalances,
-            owner.settings,
-            owner.consumer_settings,
-        )
+        self.rebalances = owner.rebalances
+        self.settings = owner.settings
+        self.consumer_settings = owner.consumer_settings
         self.now, self.new_id, self.alarm = owner.now, owner.new_id, owner.alarm
         self.topic, self.topics_version, self.assign = owner.topics.topic, owner.topics.version, owner.topics.assign
         self.configured = owner.topics.configured
@@ -435,11 +433,9 @@ class Coordinators(CoordinatedTopic[GroupShard]):
         group = self.shard(name, nameless=True).groups.get(name)
         if group is None:
             return None
-        latest, now, wall_s = (
-            self._shards.rebalances.newest(name, REBALANCES),
-            self.now(),
-            self._shards.wall_ms() / 1000,
-        )
+        latest = self._shards.rebalances.newest(name, REBALANCES)
+        now = self.now()
+        wall_s = self._shards.wall_ms() / 1000
         if isinstance(group, AssignedGroup):
             return describe_assigned_group(group, latest, now, wall_s)
         return describe_group(group, latest, now, wall_s)

@@ -49,14 +49,12 @@ class InProcessPublisher:
         wall_ms: Callable[[], int],
         schemas: SchemaTopic,
     ) -> None:
-        self._cluster, self._replicas, self._topics, self._peers, self._reactor, self._wall_ms = (
-            cluster,
-            replicas,
-            topics,
-            peers,
-            reactor,
-            wall_ms,
-        )
+        self._cluster = cluster
+        self._replicas = replicas
+        self._topics = topics
+        self._peers = peers
+        self._reactor = reactor
+        self._wall_ms = wall_ms
         self._schemas = schemas
         self._turn = 0
 

@@ -165,7 +165,6 @@ class ClientProtocol(FramedProtocol):
         return self._large
 
     def admitted(self) -> None:
-        """There is memory for the request that has begun."""
         self._large, self._waits = True, False
         self._frames.begin()
         self.flush_soon()
@@ -358,7 +357,6 @@ class ClientProtocol(FramedProtocol):
 
     @property
     def certificate(self) -> Callable[[], x509.Certificate | None] | None:
-        """Returns what the client has shown in its TLS handshake; None where there is no TLS."""
         look = getattr(self.transport, "getPeerCertificate", None)
         if look is None:
             return None
@@ -378,7 +376,6 @@ class ClientProtocol(FramedProtocol):
             self._server.connections.spoke(self)
 
     def say(self, token: bytes) -> None:
-        """Answer with bytes that have no header."""
         self.owe(AnswerSlot(self)).fill([len(token).to_bytes(4, "big") + token])
 
     def complain(self, why: str) -> None:
@@ -392,7 +389,6 @@ class ClientProtocol(FramedProtocol):
         self.end()
 
     def end(self) -> None:
-        """Close the connection once all answers have left."""
         self.recall()
         self.transport.loseConnection()
 

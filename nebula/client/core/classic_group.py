@@ -188,7 +188,6 @@ class GroupMembership:
 
     @property
     def joined(self) -> bool:
-        """Does the group know this member?"""
         return bool(self.member)
 
     def forget(self) -> None:

@@ -82,7 +82,6 @@ class CoordinatedMembership:
 
     @property
     def joined(self) -> bool:
-        """Does the group know this member?"""
         return self.generation > JOINS
 
     def forget(self) -> None:
@@ -349,7 +348,6 @@ class CoordinatedGroupConsumer(GroupConsumer):
         self._move_soon()
 
     def close(self) -> None:
-        """Close at once, without leaving the group."""
         super().close()
         if self._moving is not None:
             self._moving.cancel()

@@ -32,7 +32,7 @@ from nebula.cluster.groups.assigned.member import (
 )
 from nebula.cluster.groups.classic.member import CONSUMER
 from nebula.cluster.groups.group_error import GroupError
-from nebula.model import DecodeError, TopicPartition
+from nebula.model import TopicPartition
 from nebula.wire import errors
 
 
@@ -70,12 +70,10 @@ class ConsumerMember(AssignedMember[TopicIdPartition]):
 
     @property
     def speaks_classic(self) -> bool:
-        """Does it speak the classic protocol, in a group that is being upgraded?"""
         return self.classic is not None
 
     @property
     def wants_nbytes(self) -> int:
-        """How much `wants` takes, about."""
         metadata = sum(len(data) for _name, data in self.classic.protocols) if self.classic is not None else 0
         return len(self.pattern) + 60 * len(self.topics) + sum(map(len, self.topics)) + metadata
 
@@ -213,7 +211,6 @@ class ConsumerGroup(AssignedGroup[ConsumerHeartbeat, ConsumerMember, TopicIdPart
 
     @property
     def settings(self) -> ConsumerGroupSettings:
-        """Its limits, as they are configured now."""
         return self._host.configured(self.name, self._settings)
 
     @property
@@ -222,12 +219,10 @@ class ConsumerGroup(AssignedGroup[ConsumerHeartbeat, ConsumerMember, TopicIdPart
         return preferred(member.assignor for member in self.roster)
 
     def ends_at(self, member: ConsumerMember) -> float:
-        """When a member is removed, if nothing is heard of it until then."""
         session_s = member.classic.session_ms / 1000 if member.classic is not None else self.settings.session_s
         return min(member.heard_at + session_s, member.revoke_until)
 
     def reads(self, member: ConsumerMember) -> dict[str, list[int]]:
-        """The partitions that a member reads, by topic."""
         version = self._host.topics_version(), self.epoch
         if self._named[0] != version:
             found = {name: self._host.topic(name) for name in self.subscribed()}
@@ -237,7 +232,6 @@ class ConsumerGroup(AssignedGroup[ConsumerHeartbeat, ConsumerMember, TopicIdPart
         return {name: numbers for name, numbers in sorted(rows) if any(name in some for some in wanted)}
 
     def place_of(self, topic: str, number: int) -> TopicIdPartition | None:
-        """What a member must have to commit offsets of this partition."""
         found = self._host.topic(topic)
         return TopicIdPartition(found.topic_id, number) if found is not None else None
 
@@ -252,7 +246,6 @@ class ConsumerGroup(AssignedGroup[ConsumerHeartbeat, ConsumerMember, TopicIdPart
         return member.topics | found if member.topics and found else member.topics or found
 
     def subscribed(self) -> frozenset[str]:
-        """The topics that members want to read."""
         return frozenset().union(*{member.topics for member in self.roster}, *self.patterns.values())
 
     # ── members ─────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -296,7 +289,6 @@ class ConsumerGroup(AssignedGroup[ConsumerHeartbeat, ConsumerMember, TopicIdPart
             self._set_goal(member.member_id, Goal(place for place in goal if place.topic_id in known))
 
     def remove(self, member: ConsumerMember) -> None:
-        """Remove a member. Others get its partitions with the next assignment."""
         super().remove(member)
         self._drop_patterns()
 
@@ -343,7 +335,7 @@ class ConsumerGroup(AssignedGroup[ConsumerHeartbeat, ConsumerMember, TopicIdPart
         self._note(pattern, RecordKind.PATTERN)
         self._changed, self._seen_version = True, -1
         self._go_on(now)
-        self._journal.write(lambda _code: None)
+        self._journal.write(lambda _failed: None)
 
     def _drop_patterns(self) -> None:
         used = {member.pattern for member in self.roster} if self.patterns else set()
@@ -357,11 +349,36 @@ class ConsumerGroup(AssignedGroup[ConsumerHeartbeat, ConsumerMember, TopicIdPart
         return super()._names() | {RecordName(RecordKind.PATTERN, pattern) for pattern in self.patterns}
 
     def _body(self, name: RecordName) -> dict[str, Any] | None:
-        return body_of(self, name, self._host.wall_ms())
+        if name.kind != RecordKind.PATTERN:
+            return super()._body(name)
+        topics = self.patterns.get(name.detail)
+        return None if topics is None else {"topics": sorted(topics), "version": 0, "resolved_ms": self._host.wall_ms()}
 
-    def take_record(self, name: RecordName, body: Mapping[str, Any], now: float) -> None:
-        """Fill the group from one of its records. They may come in any order. :raises DecodeError: the record contradicts itself."""
-        take_record(self, name, body, now)
+    def _goal_body(self, goal: Goal) -> dict[str, Any]:
+        return {"places": _grouped(dict.fromkeys(goal, -1))}
+
+    def _member_body(self, member: ConsumerMember, current: bool) -> dict[str, Any]:
+        if current:
+            return {"assigned": _grouped(member.assigned), "revoking": _grouped(member.revoking)}
+        classic = None
+        if member.classic is not None:
+            protocols = [{"name": name, "metadata": metadata} for name, metadata in member.classic.protocols]
+            classic = {"session_ms": member.classic.session_ms, "protocols": protocols}
+        return {
+            "topics": sorted(member.topics),
+            "pattern": member.pattern,
+            "assignor": member.assignor,
+            "classic": classic,
+        }
+
+    def _restore(self, name: RecordName, body: Mapping[str, Any], now: float) -> None:
+        kind, detail = name
+        if kind == RecordKind.PATTERN:
+            self.patterns[detail] = frozenset(body["topics"])
+        elif kind == RecordKind.MEMBER_GOAL:
+            self.restore_goal(detail, frozenset(_places(body["places"])))
+        elif kind in KINDS.of_member:
+            self.restore_member(detail, _said(body) if kind == RecordKind.MEMBER else _reached(body), now)
 
 
 # What a group of the consumer protocol gets from its coordinator.
@@ -385,46 +402,7 @@ class ConsumerGroupHost(AssignedGroupHost, Protocol):
         """All members speak the classic protocol: put a classic group into the place of this one."""
 
 
-# A group of the consumer protocol as records: what each record holds now, and the group that they make together.
-
-
-def body_of(group: ConsumerGroup, name: RecordName, wall_ms: int) -> dict[str, Any] | None:
-    """What the record has to hold now; None if it has to go."""
-    kind, detail = name
-    member = group.roster.get(detail)
-    if kind == RecordKind.GROUP:
-        return {"epoch": group.epoch, "metadata_hash": group.topics_hash}
-    if kind == RecordKind.GOAL:
-        return {"epoch": group.goal_epoch, "computed_ms": wall_ms}
-    if kind == RecordKind.PATTERN:
-        topics = group.patterns.get(detail)
-        return None if topics is None else {"topics": sorted(topics), "version": 0, "resolved_ms": wall_ms}
-    if kind == RecordKind.MEMBER_GOAL:
-        goal = group.goals.get(detail)
-        return None if goal is None else {"places": _grouped(dict.fromkeys(goal, -1))}
-    if member is None:
-        return None
-    return _current(member) if kind == RecordKind.CURRENT else _member(member)
-
-
-def _member(member: ConsumerMember) -> dict[str, Any]:
-    classic = None
-    if member.classic is not None:
-        protocols = [{"name": name, "metadata": metadata} for name, metadata in member.classic.protocols]
-        classic = {"session_ms": member.classic.session_ms, "protocols": protocols}
-    return {
-        "instance_id": member.instance_id, "rack": member.rack, "client_id": member.client_id,
-        "client_host": member.client_host, "topics": sorted(member.topics), "pattern": member.pattern,
-        "rebalance_ms": member.rebalance_ms, "assignor": member.assignor,
-        "classic": classic,
-    }  # fmt: skip
-
-
-def _current(member: ConsumerMember) -> dict[str, Any]:
-    return {
-        "epoch": member.epoch, "previous_epoch": member.previous_epoch, "state": member.state,
-        "assigned": _grouped(member.assigned), "revoking": _grouped(member.revoking),
-    }  # fmt: skip
+# Partitions and members as records have them.
 
 
 def _grouped(places: Mapping[TopicIdPartition, int]) -> list[dict[str, Any]]:
@@ -445,25 +423,6 @@ def _places(rows: Iterable[Mapping[str, Any]], epoch: int = -1) -> dict[TopicIdP
         for number, since in zip(row["partitions"], epochs, strict=True):
             found[TopicIdPartition(bytes(row["topic_id"]), number)] = since
     return found
-
-
-def take_record(group: ConsumerGroup, name: RecordName, body: Mapping[str, Any], now: float) -> None:
-    """Fill a group from one of its records. They may come in any order. :raises DecodeError: the record contradicts itself."""
-    kind, detail = name
-    try:
-        if kind == RecordKind.GROUP:
-            group.epoch, group.topics_hash = body["epoch"], body.get("metadata_hash", 0)
-        elif kind == RecordKind.GOAL:
-            group.goal_epoch = body["epoch"]
-        elif kind == RecordKind.PATTERN:
-            group.patterns[detail] = frozenset(body["topics"])
-        elif kind == RecordKind.MEMBER_GOAL:
-            group.restore_goal(detail, frozenset(_places(body["places"])))
-        else:
-            read = _said if kind == RecordKind.MEMBER else _reached
-            group.restore_member(detail, read(body), now)
-    except ValueError as bad:
-        raise DecodeError(f"a record of group {group.name} that contradicts itself: {bad}") from bad
 
 
 def _said(body: Mapping[str, Any]) -> dict[str, Any]:

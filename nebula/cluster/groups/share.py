@@ -55,7 +55,6 @@ class ShareMember(AssignedMember[TopicIdPartition]):
 
     @property
     def wants_nbytes(self) -> int:
-        """How much `wants` takes, about."""
         return 60 * len(self.topics) + sum(map(len, self.topics))
 
 
@@ -90,7 +89,7 @@ def check_share_heartbeat(ask: ShareHeartbeat) -> None:
         raise GroupError(errors.INVALID_REQUEST, "SubscribedTopicNames must be set in first request.")
 
 
-# The records of a share group, in the formats of Kafka 4.3: what each holds now, and the group that they make together.
+# The records of a share group, in the formats of Kafka 4.3.
 
 
 class ShareRecordKind(IntEnum):
@@ -148,62 +147,12 @@ response 15 ShareBegunValue 0
 )
 
 
-def body_of(group: ShareGroup, name: RecordName, wall_ms: int) -> dict[str, Any] | None:
-    """What the record has to hold now; None if it has to go."""
-    kind, detail = name
-    member = group.roster.get(detail)
-    if kind == ShareRecordKind.GROUP:
-        return {"epoch": group.epoch, "metadata_hash": group.topics_hash}
-    if kind == ShareRecordKind.GOAL:
-        return {"epoch": group.goal_epoch, "computed_ms": wall_ms}
-    if kind == ShareRecordKind.BEGUN:
-        begun = [
-            {"topic_id": topic_id, "name": topic.name, "partitions": sorted(topic.partitions)}
-            for topic_id, topic in sorted(group.begun.items())
-        ]
-        return {"beginning": [], "begun": begun, "ending": []} if begun else None
-    if kind == ShareRecordKind.MEMBER_GOAL:
-        goal = group.goals.get(detail)
-        return None if goal is None else {"places": _grouped(goal)}
-    if member is None:
-        return None
-    if kind == ShareRecordKind.MEMBER:
-        return {
-            "rack": member.rack, "client_id": member.client_id, "client_host": member.client_host,
-            "topics": sorted(member.topics),
-        }  # fmt: skip
-    return {
-        "epoch": member.epoch, "previous_epoch": member.previous_epoch, "state": member.state,
-        "assigned": _grouped(member.assigned),
-    }  # fmt: skip
-
-
 def _grouped(places: Iterable[TopicIdPartition]) -> list[dict[str, Any]]:
     return [{"topic_id": topic_id, "partitions": numbers} for topic_id, numbers in by_topic(places).items()]
 
 
 def _places(rows: Iterable[Mapping[str, Any]]) -> list[TopicIdPartition]:
     return [TopicIdPartition(bytes(row["topic_id"]), number) for row in rows for number in row["partitions"]]
-
-
-def take_record(group: ShareGroup, name: RecordName, body: Mapping[str, Any], now: float) -> None:
-    """Fill a group from one of its records. They may come in any order."""
-    kind, detail = name
-    if kind == ShareRecordKind.GROUP:
-        group.epoch, group.topics_hash = body["epoch"], body["metadata_hash"]
-    elif kind == ShareRecordKind.GOAL:
-        group.goal_epoch = body["epoch"]
-    elif kind == ShareRecordKind.BEGUN:
-        for row in body["begun"]:
-            group.restore_begun(bytes(row["topic_id"]), row["name"], row["partitions"])
-    elif kind == ShareRecordKind.MEMBER_GOAL:
-        group.restore_goal(detail, frozenset(_places(body["places"])))
-    elif kind == ShareRecordKind.MEMBER:
-        group.restore_member(detail, {**body, "topics": frozenset(body["topics"])}, now)
-    else:
-        assigned = dict.fromkeys(_places(body["assigned"]), body["epoch"])
-        reached = {"epoch": body["epoch"], "previous_epoch": body["previous_epoch"], "assigned": assigned}
-        group.restore_member(detail, reached, now)
 
 
 SIMPLE = "simple"
@@ -252,7 +201,6 @@ class ShareRoster(AssignedRoster[ShareMember, TopicIdPartition]):
     """Any number of members may have a partition."""
 
     def free(self, member: ShareMember, place: TopicIdPartition) -> bool:
-        """May the member have it now?"""
         return True
 
     def _take(self, member: ShareMember, places: Iterable[TopicIdPartition]) -> None:
@@ -281,12 +229,10 @@ class ShareGroup(AssignedGroup[ShareHeartbeat, ShareMember, TopicIdPartition]):
 
     @property
     def settings(self) -> ShareGroupSettings:
-        """Its limits, as they are configured now."""
         return self._host.configured(self.name, self._settings)
 
     @property
     def state(self) -> str:
-        """Its state as Kafka's tools call it."""
         found = super().state
         return found if found in ("Dead", "Empty") else "Stable"
 
@@ -301,11 +247,9 @@ class ShareGroup(AssignedGroup[ShareHeartbeat, ShareMember, TopicIdPartition]):
         return super().unused and not self._beginning
 
     def subscribed(self) -> frozenset[str]:
-        """The topics that members want to read."""
         return frozenset().union(*{member.topics for member in self.roster})
 
     def reads(self, member: ShareMember) -> dict[str, list[int]]:
-        """The partitions that a member reads, by topic."""
         found: dict[str, list[int]] = {}
         for topic_id, number in sorted(member.assigned):
             if topic_id in self.begun:
@@ -437,17 +381,35 @@ class ShareGroup(AssignedGroup[ShareHeartbeat, ShareMember, TopicIdPartition]):
         return super()._names() | {RecordName(ShareRecordKind.BEGUN)}
 
     def _body(self, name: RecordName) -> dict[str, Any] | None:
-        return body_of(self, name, self._host.wall_ms())
+        if name.kind != ShareRecordKind.BEGUN:
+            return super()._body(name)
+        begun = [
+            {"topic_id": topic_id, "name": topic.name, "partitions": sorted(topic.partitions)}
+            for topic_id, topic in sorted(self.begun.items())
+        ]
+        return {"beginning": [], "begun": begun, "ending": []} if begun else None
 
-    def take_record(self, name: RecordName, body: Mapping[str, Any], now: float) -> None:
-        """Fill the group from one of its records. They may come in any order."""
-        take_record(self, name, body, now)
+    def _goal_body(self, goal: Goal) -> dict[str, Any]:
+        return {"places": _grouped(goal)}
 
-    def restore_begun(self, topic_id: bytes, name: str, partitions: Iterable[int]) -> None:
-        """Partitions with which the group has begun were read from the log."""
-        self.begun[topic_id] = BegunTopic(name, frozenset(partitions))
-        vars(self).pop("places", None)
-        self._grown(PLACE_BYTES * len(self.begun[topic_id].partitions))
+    def _member_body(self, member: ShareMember, current: bool) -> dict[str, Any]:
+        return {"assigned": _grouped(member.assigned)} if current else {"topics": sorted(member.topics)}
+
+    def _restore(self, name: RecordName, body: Mapping[str, Any], now: float) -> None:
+        kind, detail = name
+        if kind == ShareRecordKind.BEGUN:
+            for row in body["begun"]:
+                topic = self.begun[bytes(row["topic_id"])] = BegunTopic(row["name"], frozenset(row["partitions"]))
+                self._grown(PLACE_BYTES * len(topic.partitions))
+            vars(self).pop("places", None)
+        elif kind == ShareRecordKind.MEMBER_GOAL:
+            self.restore_goal(detail, frozenset(_places(body["places"])))
+        elif kind == ShareRecordKind.MEMBER:
+            self.restore_member(detail, {**body, "topics": frozenset(body["topics"])}, now)
+        elif kind == ShareRecordKind.CURRENT:
+            assigned = dict.fromkeys(_places(body["assigned"]), body["epoch"])
+            reached = {"epoch": body["epoch"], "previous_epoch": body["previous_epoch"], "assigned": assigned}
+            self.restore_member(detail, reached, now)
 
 
 @dataclass(frozen=True, slots=True)

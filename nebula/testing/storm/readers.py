@@ -61,7 +61,7 @@ class Reading(Thread):
             try:
                 self._stint(topic, kind, self._dice.choice(STINTS_S))
             except Exception as error:
-                # One node is being restarted.
+                # A connection fails while its node is restarted.
                 if topic.ended is None and type(error).__name__ != "KafkaConnectionError":
                     self.failed[f"{kind}{' in a group' * self._grouped}: {type(error).__name__}: {error}"] += 1
 

@@ -57,11 +57,8 @@ def _wait_for(child: int) -> int:
         os.kill(child, signal.SIGKILL)  # the storm dies with it, and all that it made
         raise SystemExit(128 + signum)
 
-    # The storm gets it too.
-    before = (
-        signal.signal(signal.SIGTERM, pass_on),
-        signal.signal(signal.SIGINT, signal.SIG_IGN),
-    )
+    # SIGINT reaches the storm too.
+    before = signal.signal(signal.SIGTERM, pass_on), signal.signal(signal.SIGINT, signal.SIG_IGN)
     try:
         return os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
     finally:

@@ -465,6 +465,6 @@ class Writing(Thread):
             if offset is not None and offset >= 0:  # a client may learn only that the record was stored before
                 sender.stored(number, partition, offset)
         elif topic.ended is None and not (topic.again and "_UNKNOWN_TOPIC" in error):
-            # librdkafka has not asked again yet.
+            # Not counted: a topic that was made again is unknown to librdkafka until it asks anew.
             self._row += 1
             self.refused[f"{topic.name}{' (made again)' if topic.again else ''}: {error}"] += 1

@@ -156,11 +156,9 @@ def _rule(row: Any) -> Rule:
 
     :raises CallRefused: the rule would never fit anything, or nobody could tell what.
     """
-    resource, name, principal = (
-        _word(Resource, row["resource_type"], Resource.ANY),
-        row["resource_name"],
-        row["principal"],
-    )
+    resource = _word(Resource, row["resource_type"], Resource.ANY)
+    name = row["resource_name"]
+    principal = row["principal"]
     wrong = ""
     if resource is Resource.CLUSTER and name != CLUSTER_NAME:
         wrong = f"The only valid name for the CLUSTER resource is {CLUSTER_NAME}."

@@ -267,10 +267,8 @@ class AssignedGroupApi:
         if answer.epoch < 0 or member is None:
             return body
         heartbeat_s = group.settings.heartbeat_s
-        body["heartbeat_interval_ms"], body["endpoint_information_epoch"] = (
-            round(heartbeat_s * 1000),
-            group.endpoint_epoch,
-        )
+        body["heartbeat_interval_ms"] = round(heartbeat_s * 1000)
+        body["endpoint_information_epoch"] = group.endpoint_epoch
         if answer.assigned is not None:
             body["active_tasks"] = task_rows(answer.assigned, TaskRole.ACTIVE)
             body["standby_tasks"] = task_rows(answer.assigned, TaskRole.STANDBY)
@@ -491,13 +489,11 @@ class InternalTopics:
     def __init__(
         self, cluster: ClusterView, topics: TopicCreation, rights: Authorizer, quotas: ClientQuotas, reactor: Clock
     ) -> None:
-        self._cluster, self._topics, self._rights, self._quotas, self._reactor = (
-            cluster,
-            topics,
-            rights,
-            quotas,
-            reactor,
-        )
+        self._cluster = cluster
+        self._topics = topics
+        self._rights = rights
+        self._quotas = quotas
+        self._reactor = reactor
         self._coming: set[str] = set()
         self._refused: dict[str, tuple[float, str]] = {}
         """Topic -> until when it is not tried again, and why it could not be created."""

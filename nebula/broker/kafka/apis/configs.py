@@ -273,7 +273,7 @@ class ConfigApi:
                 "nebula." + setting.name.replace("_", "."), _kind(setting.name, value)
             )
             default = _text(setting.default, name) if setting.default is not MISSING else ""
-            # Tests make them directly.
+            # Settings that a test has made directly do not say which were given.
             given = setting.name in settings.given if settings.given else value != setting.default
             doc = f"{meanings()[setting.name]} Set at the node's start."
             yield Static(_definition(name.kafka, name.type, default, doc), _text(value, name), given)

@@ -62,10 +62,8 @@ class TransactionApi:
         Without one, each producer gets an id that nobody had, whatever id it names (some name 0 when they have none). Two producers with
         one id would take each other's records for retries, which are answered and not stored.
         """
-        name, given = (
-            body["transactional_id"],
-            ProducerEpoch(body.get("producer_id", -1), body.get("producer_epoch", -1)),
-        )
+        name = body["transactional_id"]
+        given = ProducerEpoch(body.get("producer_id", -1), body.get("producer_epoch", -1))
         nobody: bodies.InitProducerIdAnswer = {"producer_id": -1, "producer_epoch": -1}
         if (given.producer_id == -1) != (given.epoch == -1):
             return {**nobody, "error_code": errors.INVALID_REQUEST}

@@ -81,7 +81,6 @@ class TokenKeys:
         return token if token is not None and token.ends_ms > self._wall_ms() else None
 
     def credential(self, token_id: str, mechanism: str) -> Deferred[SetCredential | None]:
-        """What the proof of a client with this token is checked with; None if there is no such token."""
         token = self.living(token_id)
         password = self.password(token) if token is not None else None
         if token is None or password is None:

@@ -27,11 +27,14 @@ from nebula.cluster.groups.assigned.member import (
 )
 from nebula.cluster.groups.group_error import GroupError, GroupReply, OnSaved
 from nebula.cluster.groups.offsets import OffsetsOwner
+from nebula.model import DecodeError
 from nebula.wire import errors
 from nebula.wire.log_records import LogRecords
 
 FIRST_EPOCH = 1
 """An empty group's. Its first member has a goal to go to, an empty one, if the assignment is not computed at once."""
+RECORDED = ("instance_id", "rack", "client_id", "client_host", "rebalance_ms", "epoch", "previous_epoch", "state")
+"""Fields of members that records of every kind of group have as they are."""
 
 
 class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyPlace]):
@@ -84,12 +87,15 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyPlace]):
         """What a member must have to commit offsets of this partition."""
 
     @abstractmethod
-    def take_record(self, name: RecordName, body: Mapping[str, Any], now: float) -> None:
-        """Fill the group from one of its records. They may come in any order. :raises DecodeError: the record contradicts itself."""
+    def _restore(self, name: RecordName, body: Mapping[str, Any], now: float) -> None:
+        """Take from a record what is special to the kind of group. :raises ValueError, IndexError: it contradicts itself."""
 
     @abstractmethod
-    def _body(self, name: RecordName) -> dict[str, Any] | None:
-        """What the record has to hold now; None if it has to go."""
+    def _member_body(self, member: AnyMember, current: bool) -> dict[str, Any]:
+        """What is special to the kind of group in a member's record: in that of what it has now, or of what it says of itself."""
+
+    @abstractmethod
+    def _goal_body(self, goal: frozenset[AnyPlace]) -> dict[str, Any]: ...
 
     @abstractmethod
     def _new_member(self, member_id: str) -> AnyMember: ...
@@ -150,7 +156,6 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyPlace]):
         return min(member.heard_at + self.settings.session_s, member.revoke_until)
 
     def read_since(self, since_ms: int) -> frozenset[str] | None:
-        """The topics that it may have read since then."""
         if self.live:
             return self.subscribed()
         return frozenset() if self.since_ms <= since_ms else None
@@ -415,6 +420,31 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyPlace]):
     def _row(self, name: RecordName) -> JournalRow:
         body, key = self._body(name), self.records.encode_key(self.name, name)
         return key, self.records.encode_value(name.kind, body) if body is not None else None
+
+    def _body(self, name: RecordName) -> dict[str, Any] | None:
+        """What the record has to hold now; None if it has to go. Fields that its format does not have are left out when it is written."""
+        kind, detail = name
+        if kind == self.kinds.group:
+            return {"epoch": self.epoch, "metadata_hash": self.topics_hash}
+        if kind == self.kinds.goal:
+            return {"epoch": self.goal_epoch, "computed_ms": self._coordinator.wall_ms()}
+        if kind == self.kinds.member_goal:
+            return self._goal_body(self.goals[detail]) if detail in self.goals else None
+        member, current = self.roster.get(detail), kind == self.kinds.current
+        if member is None:
+            return None
+        return {field: getattr(member, field) for field in RECORDED} | self._member_body(member, current)
+
+    def take_record(self, name: RecordName, body: Mapping[str, Any], now: float) -> None:
+        """Fill the group from one of its records. They may come in any order. :raises DecodeError: the record contradicts itself."""
+        if name.kind == self.kinds.group:
+            self.epoch, self.topics_hash = body["epoch"], body.get("metadata_hash", 0)
+        elif name.kind == self.kinds.goal:
+            self.goal_epoch = body["epoch"]
+        try:
+            self._restore(name, body, now)
+        except (ValueError, IndexError) as bad:
+            raise DecodeError(f"a record of group {self.name} that contradicts itself: {bad}") from bad
 
     def forget_members(self) -> None:
         """Give their memory back: another group has its name now."""

@@ -37,15 +37,11 @@ from nebula.cluster.groups.streams.topology import (
     read_topology,
     topology_body,
 )
-from nebula.model import DecodeError
 from nebula.wire import errors
 
 
 class StreamsRecordKind(IntEnum):
-    """The records of a streams group, in the formats of Kafka 4.3.
-
-    What a record is about.
-    """
+    """The records of a streams group, in the formats of Kafka 4.3."""
 
     GROUP = 17
     MEMBER = 19
@@ -159,22 +155,18 @@ class StreamsGroup(AssignedGroup[StreamsHeartbeat, StreamsMember, StreamsTask]):
 
     @property
     def settings(self) -> StreamsGroupSettings:
-        """Its limits, as they are configured now."""
         return self._coordinator.configured(self.name, self._settings)
 
     @property
     def state(self) -> str:
-        """Its state as Kafka's tools call it."""
         ready = self.topology is not None and self.validated == self.topology.epoch
         return super().state if ready or self._refusal or not self.live else "NotReady"
 
     def subscribed(self) -> frozenset[str]:
-        """The topics that members read."""
         parts = self.topology.subtopologies if self.topology is not None and self.live else ()
         return frozenset(name for part in parts for name in part.inputs)
 
     def reads(self, member: StreamsMember) -> dict[str, list[int]]:
-        """The partitions that a member reads, by topic."""
         return self.partitions_of(member, TaskRole.ACTIVE)
 
     def partitions_of(self, member: StreamsMember, role: TaskRole) -> dict[str, list[int]]:
@@ -277,7 +269,6 @@ class StreamsGroup(AssignedGroup[StreamsHeartbeat, StreamsMember, StreamsTask]):
         self.topology, self._brought, self._seen_version = topology, None, -1
 
     def remove(self, member: StreamsMember) -> None:
-        """Remove a member. Others get its tasks with the next assignment."""
         super().remove(member)
         if member.endpoint is not None:
             self.endpoint_epoch += 1
@@ -326,11 +317,43 @@ class StreamsGroup(AssignedGroup[StreamsHeartbeat, StreamsMember, StreamsTask]):
         return super()._names() | {RecordName(StreamsRecordKind.TOPOLOGY)}
 
     def _body(self, name: RecordName) -> dict[str, Any] | None:
-        return body_of(self, name, self._coordinator.wall_ms())
+        if name.kind == StreamsRecordKind.TOPOLOGY:
+            return topology_body(self.topology) if self.topology is not None else None
+        body = super()._body(name)
+        if body is not None and name.kind == StreamsRecordKind.GROUP:
+            body["validated_topology_epoch"] = self.validated
+            body["last_assignment_configs"] = [{"key": STANDBYS, "value": str(self.standbys)}]
+        return body
 
-    def take_record(self, name: RecordName, body: Mapping[str, Any], now: float) -> None:
-        """Fill the group from one of its records. They may come in any order. :raises DecodeError: the record contradicts itself."""
-        take_record(self, name, body, now)
+    def _goal_body(self, goal: frozenset[StreamsTask]) -> dict[str, Any]:
+        return _grouped(dict.fromkeys(goal, 0))
+
+    def _member_body(self, member: StreamsMember, current: bool) -> dict[str, Any]:
+        if current:
+            return {
+                "state": member.state + _STABLE,
+                **_grouped(member.assigned),
+                **_grouped(member.revoking, "_revoking"),
+            }
+        return {
+            "topology_epoch": member.topology_epoch,
+            "process_id": member.process_id,
+            "endpoint": member.endpoint._asdict() if member.endpoint is not None else None,
+            "tags": [{"key": key, "value": value} for key, value in member.tags],
+        }
+
+    def _restore(self, name: RecordName, body: Mapping[str, Any], now: float) -> None:
+        kind, detail = name
+        if kind == StreamsRecordKind.GROUP:
+            self.validated = body.get("validated_topology_epoch", -1)
+            configs = {row["key"]: row["value"] for row in body.get("last_assignment_configs") or ()}
+            self.standbys = int(configs.get(STANDBYS, 0))
+        elif kind == StreamsRecordKind.TOPOLOGY:
+            self.adopt(read_topology(body))
+        elif kind == StreamsRecordKind.MEMBER_GOAL:
+            self.restore_goal(detail, frozenset(_tasks(body, 0)))
+        elif kind in STREAMS_KINDS.of_member:
+            self.restore_member(detail, _said(body) if kind == StreamsRecordKind.MEMBER else _reached(body), now)
 
 
 # What a streams group gets from its coordinator: limits, and one computation of who shall have which task.
@@ -374,50 +397,12 @@ class TaskAssignment:
         return assign_tasks(self.members, self.tasks, self.stateful, self.standbys)
 
 
-# A streams group as records: what each record holds now, and the group that they make together.
+# Tasks and members as records have them.
 
 STANDBYS = "num.standby.replicas"
 """The config that assignments depend on, as records name it."""
 _STABLE = 1
 """The number of the first state in the log."""
-
-
-def body_of(group: StreamsGroup, name: RecordName, wall_ms: int) -> dict[str, Any] | None:
-    """What the record has to hold now; None if it has to go."""
-    kind, detail = name
-    member = group.roster.get(detail)
-    if kind == StreamsRecordKind.GROUP:
-        configs = [{"key": STANDBYS, "value": str(group.standbys)}]
-        return {
-            "epoch": group.epoch, "metadata_hash": group.topics_hash, "validated_topology_epoch": group.validated,
-            "last_assignment_configs": configs,
-        }  # fmt: skip
-    if kind == StreamsRecordKind.GOAL:
-        return {"epoch": group.goal_epoch, "computed_ms": wall_ms}
-    if kind == StreamsRecordKind.TOPOLOGY:
-        return topology_body(group.topology) if group.topology is not None else None
-    if kind == StreamsRecordKind.MEMBER_GOAL:
-        goal = group.goals.get(detail)
-        return None if goal is None else _grouped(dict.fromkeys(goal, 0))
-    if member is None:
-        return None
-    return _current(member) if kind == StreamsRecordKind.CURRENT else _member(member)
-
-
-def _member(member: StreamsMember) -> dict[str, Any]:
-    return {
-        "instance_id": member.instance_id, "rack": member.rack, "client_id": member.client_id,
-        "client_host": member.client_host, "rebalance_ms": member.rebalance_ms, "topology_epoch": member.topology_epoch,
-        "process_id": member.process_id, "endpoint": member.endpoint._asdict() if member.endpoint is not None else None,
-        "tags": [{"key": key, "value": value} for key, value in member.tags],
-    }  # fmt: skip
-
-
-def _current(member: StreamsMember) -> dict[str, Any]:
-    return {
-        "epoch": member.epoch, "previous_epoch": member.previous_epoch, "state": member.state + _STABLE,
-        **_grouped(member.assigned), **_grouped(member.revoking, "_revoking"),
-    }  # fmt: skip
 
 
 def _grouped(tasks: Mapping[StreamsTask, int], suffix: str = "") -> dict[str, list[dict[str, Any]]]:
@@ -443,28 +428,6 @@ def _tasks(body: Mapping[str, Any], epoch: int, suffix: str = "") -> dict[Stream
 
 def _dated(numbers: list[int], epochs: list[int] | None, epoch: int) -> Iterable[tuple[int, int]]:
     return zip(numbers, epochs if epochs is not None else [epoch] * len(numbers), strict=True)
-
-
-def take_record(group: StreamsGroup, name: RecordName, body: Mapping[str, Any], now: float) -> None:
-    """Fill a group from one of its records. They may come in any order. :raises DecodeError: the record contradicts itself."""
-    kind, detail = name
-    try:
-        if kind == StreamsRecordKind.GROUP:
-            group.epoch, group.topics_hash = body["epoch"], body["metadata_hash"]
-            group.validated = body.get("validated_topology_epoch", -1)
-            configs = {row["key"]: row["value"] for row in body.get("last_assignment_configs") or ()}
-            group.standbys = int(configs.get(STANDBYS, 0))
-        elif kind == StreamsRecordKind.GOAL:
-            group.goal_epoch = body["epoch"]
-        elif kind == StreamsRecordKind.TOPOLOGY:
-            group.adopt(read_topology(body))
-        elif kind == StreamsRecordKind.MEMBER_GOAL:
-            group.restore_goal(detail, frozenset(_tasks(body, 0)))
-        else:
-            read = _said if kind == StreamsRecordKind.MEMBER else _reached
-            group.restore_member(detail, read(body), now)
-    except (ValueError, IndexError) as bad:
-        raise DecodeError(f"a record of group {group.name} that contradicts itself: {bad}") from bad
 
 
 def _said(body: Mapping[str, Any]) -> dict[str, Any]:

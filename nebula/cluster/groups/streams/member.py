@@ -58,7 +58,6 @@ class StreamsMember(AssignedMember[StreamsTask]):
 
     @property
     def wants_nbytes(self) -> int:
-        """How much `wants` takes, about."""
         host = len(self.endpoint.host) if self.endpoint is not None else 0
         return len(self.process_id) + host + sum(100 + len(key) + len(value) for key, value in self.tags)
 
