@@ -288,10 +288,7 @@ SLOWEST = 5
 
 
 class Progress:
-    """What a leader knows of one peer. As in etcd's tracker, it probes until the peer answers, and then streams.
-
-    One follower or learner.
-    """
+    """What a leader knows of one peer. As in etcd's tracker, it probes until the peer answers, and then streams."""
 
     __slots__ = (
         "asking", "compacted", "heard", "in_flight", "installing", "match", "moved", "next", "probing", "round", "start", "unacked",

@@ -346,10 +346,7 @@ AT_ONCE = 200
 
 
 class NodeRemoval:
-    """Leaderships and replicas leave a node, and then the node leaves the cluster.
-
-    Actions about nodes.
-    """
+    """Leaderships and replicas leave a node, and then the node leaves the cluster."""
 
     def __init__(
         self,

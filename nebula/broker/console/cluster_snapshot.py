@@ -181,10 +181,7 @@ def replica_row(row: Sequence[object]) -> ReplicaRow:
 
 
 class NodeSnapshot:
-    """What one node has told of itself, as another node remembers it, and how quickly its counters grow.
-
-    All that is known of one node.
-    """
+    """What one node has told of itself, as another node remembers it, and how quickly its counters grow."""
 
     def __init__(self, name: NodeName) -> None:
         self.name = name

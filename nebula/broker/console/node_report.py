@@ -361,10 +361,7 @@ def _text(value: object) -> str:
 
 
 class Gauges:
-    """The numbers of now that a node's account has beside its replicas: disk, clients, stalls, links to the others.
-
-    Reads them off a node's parts.
-    """
+    """The numbers of now that a node's account has beside its replicas: disk, clients, stalls, links to the others."""
 
     def __init__(
         self,

@@ -150,10 +150,7 @@ def whole(body: ActionBody, name: str, default: int, most: int = 1 << 63) -> int
 
 
 class ActionOutcome(NamedTuple):
-    """What came of an action, or would come of it.
-
-    The answer of one action.
-    """
+    """What came of an action, or would come of it."""
 
     text: str
     command: str | None = None

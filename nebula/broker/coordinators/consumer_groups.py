@@ -708,7 +708,7 @@ BESIDE = 5_000
 class GroupTopics:
     """Topics and the groups' own configs, for a coordinator that decides itself who reads what (KIP-848).
 
-    Answers for all groups of a node. Without a view there are no topics.
+    Without a view there are no topics.
     """
 
     log = Logger()

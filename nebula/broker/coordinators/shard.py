@@ -159,7 +159,7 @@ class Loading:
     First the newest values are gathered, undecoded. Then they are taken up. Both in slices. Values that were written in a transaction
     count once that is committed, but never in the place of a value that follows them in the log.
 
-    The way of one shard from nothing to loaded. Only its own leader writes there, and not before it is loaded.
+    Only its own leader writes there, and not before it is loaded.
     """
 
     log = Logger()
@@ -397,7 +397,7 @@ class LeadershipChanges(ReplicaListener):
 class CoordinatedTopic(ClusterListener, Generic[S]):
     """An internal topic whose partitions are coordinators: which of its keys this node answers for.
 
-    The shards of the topic that are led here. `tick` must be called every few tens of milliseconds.
+    `tick` must be called every few tens of milliseconds.
     """
 
     def __init__(

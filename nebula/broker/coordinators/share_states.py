@@ -38,7 +38,7 @@ MOST = 256 << 20
 class ShareStateShard(Shard):
     """What share groups have done with partitions, in one partition of ``__share_group_state``.
 
-    States by key. What is in memory is ahead of the log; whoever asked is answered when the log has it.
+    What is in memory is ahead of the log; whoever asked is answered when the log has it.
     """
 
     def __init__(self, index: int, replica: Replica, clock: DatedClock) -> None:

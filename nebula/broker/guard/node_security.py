@@ -256,8 +256,6 @@ class DistrustCheck:
     """A node that the others do not trust any more serves no clients. They would hear old news from it, and stay with it.
 
     A node that merely cannot reach the others goes on: it is asked most when half of a cluster is down.
-
-    One node's look at how the others see it.
     """
 
     log = Logger()
@@ -292,7 +290,7 @@ class DistrustCheck:
 class FirstLogin:
     """The password of `admin` is computed from the secret, and changes with it, until somebody chooses another.
 
-    One node's care for it. The node that leads the controller replaces the password; the others would do it if that node ended.
+    The node that leads the controller replaces the password; the others would do it if that node ended.
     """
 
     def __init__(self, logins: Logins, leads: Callable[[], bool]) -> None:
@@ -388,8 +386,6 @@ class Invitations:
 class PreviousCertificate:
     """Clients may trust a certificate that the cluster had before its secret was replaced. What proves that they may go
     on, a node that joined later has not seen: it asks the others.
-
-    One node's part in it.
     """
 
     def __init__(self, trust: ClientTrust, connected: Callable[[], Iterable[NodeName]], ask: CallPeer) -> None:

@@ -252,10 +252,7 @@ STEP_S = 0.05
 
 
 class RotationOrder:
-    """A person has ordered a new secret, perhaps to expel a node. What has to be clear before the nodes begin.
-
-    One node's part in it.
-    """
+    """A person has ordered a new secret, perhaps to expel a node. What has to be clear before the nodes begin."""
 
     log = Logger()
 

@@ -161,10 +161,7 @@ class AnsweredConnection(KafkaConnection, LentConnection, Protocol):
 
 
 class AnswerSlot:
-    """A place in the row of answers that a connection owes. They leave in the order of their requests (gotcha 7).
-
-    The place for the answer to one request: filled when the request is done.
-    """
+    """A place in the row of answers that a connection owes. They leave in the order of their requests (gotcha 7)."""
 
     __slots__ = ("api", "began", "chunks", "connection", "count", "done")
 
@@ -303,8 +300,6 @@ class ProduceRuns:
     Their batches go into the open runs of their partitions (`replicas/appends.py`), and their answers are ready and wait for the
     commits. Nothing is refused here: in front of the first request that is not an everyday one it stops, and the generic call goes on
     there.
-
-    The everyday publishes of all clients of a node.
     """
 
     def __init__(

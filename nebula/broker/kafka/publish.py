@@ -153,8 +153,6 @@ class DeadLetters:
 
     A letter says in its headers where the record was, who gave it up and why. If the group wants that, it also has the record's key,
     value and headers. A record does not wait for its letter for ever: where none can be written, the log says why.
-
-    Writes the letters of this node's partitions.
     """
 
     log = Logger()

@@ -533,7 +533,7 @@ NOBODY = -1
 class NearbyReplicas:
     """Nodes in the client's rack that serve partitions in the place of their leaders (KIP-392).
 
-    Those that one consumer reads from. The leaders name them, in answers without records.
+    The leaders name them, in answers without records.
     """
 
     def __init__(self, loop: Loop, rack: str, lasts_s: float) -> None:

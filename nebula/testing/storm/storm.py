@@ -378,7 +378,7 @@ PAUSES_S = (0.01, 1.0, 2.0, 3.0)
 class Writing(Thread):
     """Threads that write bursts of numbered records to random topics.
 
-    One writer. It replaces its producer when that has ended for good.
+    It replaces its producer when that has ended for good.
     """
 
     def __init__(

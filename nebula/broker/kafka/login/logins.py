@@ -395,8 +395,6 @@ class Login:
 
     A session ends after a while. The client may log in again on the same connection, as the same user, and goes on as if nothing had
     happened (KIP-368). What else it asks for after the end closes the connection.
-
-    The login of one connection, and its next ones.
     """
 
     def __init__(self, connection: KafkaConnection, logins: Logins, needed: bool = True) -> None:

@@ -106,7 +106,7 @@ AnyMember = TypeVar("AnyMember", bound=AssignedMember)  # type: ignore[type-arg]
 class AssignedRoster(ABC, Generic[AnyMember, AnyPlace]):
     """The members of a group whose coordinator assigns, and who has which place.
 
-    Members by id. What a member has to give up is still its own.
+    What a member has to give up is still its own.
     """
 
     def __init__(self) -> None:

@@ -585,7 +585,7 @@ MEMBER = 900
 class Roster:
     """The members of a group, their ids, and the protocols that all of them know.
 
-    Members by id. It counts how many know each protocol, so a join costs the same in a group of 2 and of 2,000.
+    It counts how many know each protocol, so a join costs the same in a group of 2 and of 2,000.
     """
 
     def __init__(self, grown: Callable[[int, str], None] = lambda _bytes, _host: None) -> None:
