@@ -185,8 +185,7 @@ def makeService(options: Options) -> IService:
         print(f"nebula: {refused}", file=sys.stderr)
         raise SystemExit(1) from refused
     reactor.addSystemEventTrigger("after", "shutdown", _exit_with, node)  # type: ignore[attr-defined]
-    service: IService = node
-    return service
+    return node
 
 
 def _machine(options: Options, reactor: Any) -> IService:
@@ -196,8 +195,7 @@ def _machine(options: Options, reactor: Any) -> IService:
     stop_on_signals(reactor)
     machine = Machine(options.settings, options.words, options.log_form, reactor)
     reactor.addSystemEventTrigger("after", "shutdown", _exit_with, machine)
-    service: IService = machine
-    return service
+    return machine
 
 
 def attach_all(node: Any, reactor: Any) -> None:

@@ -60,8 +60,7 @@ def _password(name: str, password_file: BinaryIO | None, generate: bool) -> str:
         return given
     if not sys.stdin.isatty():
         raise click.UsageError("there is no terminal to ask for the password: use --password-file or --generate")
-    typed: str = click.prompt(f"Password of {name}", hide_input=True, confirmation_prompt=True, err=True)
-    return typed
+    return click.prompt(f"Password of {name}", hide_input=True, confirmation_prompt=True, err=True)
 
 
 def _set(name: str, brokers: Any, password_file: BinaryIO | None, generate: bool, there: bool) -> None:

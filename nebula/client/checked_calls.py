@@ -141,8 +141,6 @@ def checks_itself(method: F) -> F:
 
 
 class _Arguments:
-    """Checks the arguments of one method."""
-
     def __init__(self, method: Callable[..., Any]) -> None:
         every = list(inspect.signature(method).parameters.values())[1:]
         self._checks = {each.name: check_of(each.annotation) for each in every}

@@ -473,8 +473,7 @@ FOREVER = float("inf")
 
 def clock_of(reactor: Any) -> Callable[[], float]:
     """The clock for a client on `reactor`. A reactor of tests has a clock of its own, and timers that follow it."""
-    now: Callable[[], float] = time.monotonic if isinstance(reactor, ReactorBase) else reactor.seconds
-    return now
+    return time.monotonic if isinstance(reactor, ReactorBase) else reactor.seconds
 
 
 class Watched:

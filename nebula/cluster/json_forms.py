@@ -17,8 +17,7 @@ T = TypeVar("T")
 
 def from_json(kind: type[T], given: Any) -> T:
     """:raises ValueError, TypeError, AttributeError: it has not the form of this type."""
-    value: T = _reader(kind)(given)  # type: ignore[arg-type]  # classes can be hashed
-    return value
+    return _reader(kind)(given)  # type: ignore[arg-type]  # classes can be hashed
 
 
 @cache
@@ -34,8 +33,7 @@ def _reader(kind: Any) -> Callable[[Any], Any]:
     if origin is tuple:
         return lambda given: tuple([read(each) for read, each in zip(inner, given, strict=True)])
     if not (is_dataclass(kind) or issubclass(kind, tuple)):
-        plain: Callable[[Any], Any] = kind  # a number, a text, or a member of an enumeration
-        return plain
+        return kind  # a number, a text, or a member of an enumeration
     make: Any = kind
     fields, whole = {name: _reader(hint) for name, hint in get_type_hints(kind).items()}, not is_dataclass(kind)
 

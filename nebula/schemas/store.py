@@ -191,7 +191,6 @@ class SchemaStore:
         return [each for _, each in sorted(self.subjects.get(subject, {}).items()) if deleted or not each.deleted]
 
     def everything(self) -> Iterator[SchemaVersion]:
-        """All versions of all subjects."""
         return (each for versions in self.subjects.values() for each in versions.values())
 
     def having(self, name: int | str, context: str = DEFAULT) -> list[SchemaVersion]:

@@ -37,7 +37,6 @@ def owner_of(directory: str) -> tuple[int, ...]:
 
 
 def remove_directory(directory: str) -> None:
-    """Remove a directory that `new_directory` made."""
     _remove(directory)
     owner = _owners.pop(directory, None)
     if owner is not None:

@@ -92,8 +92,7 @@ class ForkServer:
 
     def exit_code(self, pid: int) -> int | None:
         """How a process has ended, to be asked until it is told; None while it runs."""
-        code: int | None = self._ask(pid)
-        return code
+        return self._ask(pid)
 
     def close(self) -> None:
         """End it, and all that it has started."""

@@ -15,8 +15,6 @@ from nebula.records.record import build_batch, read_records
 
 
 class WireClient:
-    """One connection to one node."""
-
     def __init__(
         self,
         address: HostPort,

@@ -48,8 +48,7 @@ class _Decoder:
 
     def finished(self, name: str) -> Decode:
         self.source.line("return result, at")
-        made: Decode = self.source.compile(f"decode {name} v{self.version}")
-        return made
+        return self.source.compile(f"decode {name} v{self.version}")
 
     def struct(self, fields: list[Field], target: str) -> None:
         """Write the code that reads the fields into a new dict named `target`. Adjacent numbers are unpacked with one call."""

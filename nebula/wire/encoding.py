@@ -25,8 +25,7 @@ def struct_encoder(fields: list[Field], version: int, flexible: bool, name: str 
     """The encoder of a struct that is given as a dict."""
     writer = _Encoder(version, flexible, fields)
     writer.struct(fields, "body")
-    made: Encode = writer.source.compile(f"encode {name} v{version}")
-    return made
+    return writer.source.compile(f"encode {name} v{version}")
 
 
 class Encoded(NamedTuple):

@@ -107,8 +107,7 @@ class Chaos:
                 line.settimeout(PATIENCE_S)
                 line.connect(short)
                 line.sendall(json.dumps({"node": node, "do": do}).encode() + b"\n")
-                told: dict[str, Any] = json.loads(line.makefile("rb").readline())
-                return told
+                return json.loads(line.makefile("rb").readline())
         except (OSError, ValueError) as error:
             return {"error": f"The demo does not answer: {error}"}
 

@@ -83,8 +83,7 @@ class InternalCalls:
         """What its coordinator knows of a group."""
 
         async def attempt() -> GroupPortrait | None:
-            found: GroupPortrait | None = await self._ask(await coordinator(), "group", name)
-            return found
+            return await self._ask(await coordinator(), "group", name)
 
         return await patiently(self._reactor, attempt)
 

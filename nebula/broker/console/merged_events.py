@@ -46,8 +46,6 @@ def decoded(place: str) -> dict[NodeName, int]:
 
 
 class MergedEvents:
-    """The newest events of all nodes."""
-
     def __init__(self) -> None:
         self._entries: deque[MergedEvent] = deque(maxlen=KEPT)
         self._last: dict[NodeName, int] = {}

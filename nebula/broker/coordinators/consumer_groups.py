@@ -645,7 +645,6 @@ class Sweeps:
 
 
 def _forget(shard: GroupShard, deleted: DeletedTopics) -> Iterator[int]:
-    """Delete the offsets of deleted topics."""
     for name in list(shard.groups):
         group = shard.groups.get(name)
         if group is None or not shard.alive:

@@ -60,8 +60,6 @@ def step_of(secrets: Sequence[Secret], new: Secret) -> RotationStep:
 
 
 class Rotation:
-    """One node's part in it."""
-
     log = Logger()
 
     def __init__(

@@ -124,8 +124,7 @@ class ClientTrust:
         here = getattr(protocol.transport.getHost(), "host", "localhost")
         if here not in self._options or is_due(self._options[here][0], self._now()):
             self._options[here] = self._issue(here)
-        connection: Connection = self._options[here][1].serverConnectionForTLS(protocol)
-        return connection
+        return self._options[here][1].serverConnectionForTLS(protocol)
 
     def _issue(self, here: str) -> tuple[datetime, CertificateOptions]:
         names = [_general(name) for name in dict.fromkeys((*self._names, here))]

@@ -93,8 +93,7 @@ class NodeTrust:
     def serverConnectionForTLS(self, protocol: Any) -> Connection:
         """The listener's side of one connection. Whose certificate the other side shows, and whether it does, `believes` says."""
         self._look()
-        connection: Connection = self._listening.serverConnectionForTLS(protocol)
-        return connection
+        return self._listening.serverConnectionForTLS(protocol)
 
     def believes(self, connection: Connection, node: NodeName) -> bool:
         """Has the other side shown a certificate of `node`, by an authority that counts now? It may have counted at the handshake only."""

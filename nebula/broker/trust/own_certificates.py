@@ -86,8 +86,7 @@ class OwnCertificates:
         """The node's side of one connection."""
         self.look()
         here = getattr(protocol.transport.getHost(), "host", "")
-        connection: SSL.Connection = self._by_name.get(here, self._default).serverConnectionForTLS(protocol)
-        return connection
+        return self._by_name.get(here, self._default).serverConnectionForTLS(protocol)
 
     def _read(self) -> None:
         found, problems = self._found()
@@ -182,8 +181,7 @@ def _pairs(contents: Contents) -> Iterator[tuple[Any, x509.Certificate]]:
 
 
 def _fingerprint(public_key: Any) -> bytes:
-    data: bytes = public_key.public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
-    return data
+    return public_key.public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
 
 
 def _why_no_pair(contents: Contents, place: str) -> str:

@@ -191,8 +191,7 @@ class TopicCalls:
                 raise from_kafka(row["error_code"], f"deleting records of {place}")
             return int(row["low_watermark"])
 
-        low: int = await self._cluster.leader_call(place, ask, deadline)
-        return low
+        return await self._cluster.leader_call(place, ask, deadline)
 
     async def configs(self, name: str, deadline: float, kind: int = TOPIC) -> dict[str, Config]:
         """The configs of a topic (or of another `kind`), by their names. :raises NoSuchTopic: there is none of this name."""

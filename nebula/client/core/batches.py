@@ -302,8 +302,7 @@ def _parts(record: Any) -> tuple[Any, ...]:
 
 def topic_name(topic: Any) -> str:
     """A topic's name as plain text. :raises InvalidRecord: it is none."""
-    name: str = _or_invalid_record(text, "topic", topic)
-    return name
+    return _or_invalid_record(text, "topic", topic)
 
 
 def _or_invalid_record(check: Any, name: str, value: Any, *limits: int) -> Any:

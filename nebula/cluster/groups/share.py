@@ -349,7 +349,6 @@ class ShareGroup(AssignedGroup[ShareHeartbeat, ShareMember, TopicIdPartition]):
 
     @cached_property
     def places(self) -> frozenset[tuple[str, int]]:
-        """The same partitions, by topic and number."""
         return frozenset((topic.name, number) for topic in self.begun.values() for number in topic.partitions)
 
     def begun_places(self) -> list[TopicIdPartition]:

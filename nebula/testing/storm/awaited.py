@@ -33,7 +33,6 @@ def finished(program: Coroutine[Any, Any, T]) -> T:
     try:
         program.send(None)
     except StopIteration as over:
-        result: T = over.value
-        return result
+        return over.value
     program.close()
     raise RuntimeError(f"{program} waits for something that only a reactor can bring")

@@ -288,8 +288,7 @@ def _offsets(world: World, topic: OperatedTopic) -> dict[int, tuple[int, int]]:
         found = world.client.offsets(topic.name)
         return found if all(min(row) >= 0 for row in found.values()) else None
 
-    found: dict[int, tuple[int, int]] = eventually(f"each partition of {topic.name} has a leader", known, CALM_S)
-    return found
+    return eventually(f"each partition of {topic.name} has a leader", known, CALM_S)
 
 
 def read_back(world: World) -> int:

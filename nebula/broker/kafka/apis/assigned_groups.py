@@ -129,8 +129,7 @@ class AssignedGroupApi:
                 "members": [self._consumer_member(group, member) for member in group.roster],
             }
 
-        answer: bodies.ConsumerGroupDescribeAnswer = self._describe(body, caller, ConsumerGroup, "consumer", details)
-        return answer
+        return self._describe(body, caller, ConsumerGroup, "consumer", details)
 
     def _consumer_member(
         self, group: ConsumerGroup, member: ConsumerMember
@@ -188,8 +187,7 @@ class AssignedGroupApi:
         def details(group: ShareGroup) -> dict[str, Any]:
             return {"assignor_name": SIMPLE, "members": [self._share_member(member) for member in group.roster]}
 
-        answer: bodies.ShareGroupDescribeAnswer = self._describe(body, caller, ShareGroup, "share", details)
-        return answer
+        return self._describe(body, caller, ShareGroup, "share", details)
 
     def _share_member(self, member: ShareMember) -> bodies.ShareGroupDescribeAnswerMembers:
         return {
@@ -299,8 +297,7 @@ class AssignedGroupApi:
                 "members": [_streams_member(group, member) for member in group.roster],
             }
 
-        answer: bodies.StreamsGroupDescribeAnswer = self._describe(body, caller, StreamsGroup, "streams", details)
-        return answer
+        return self._describe(body, caller, StreamsGroup, "streams", details)
 
     def _check_topology(self, group: StreamsGroup, caller: Caller) -> None:
         """:raises GroupError: nothing is known of its topics yet, or the caller may not see all of them."""

@@ -177,7 +177,6 @@ class GroupApi:
         }  # fmt: skip
 
     def list_groups(self, body: bodies.ListGroupsRequest, version: int, caller: Caller) -> bodies.ListGroupsAnswer:
-        """ListGroups: the groups this node coordinates."""
         states = {state.lower() for state in body.get("states_filter") or []}
         types = {kind.lower() for kind in body.get("types_filter") or []}
         if self.groups.loading:

@@ -295,7 +295,6 @@ class MetadataApi:
         return name in self.topics.creating
 
     def missing_row(self, name: str | None, topic_id: bytes | None) -> bodies.MetadataAnswerTopics:
-        """The row of a topic that is not there."""
         row: bodies.MetadataAnswerTopics = {
             "name": name,
             "topic_id": topic_id or NO_ID,

@@ -181,5 +181,4 @@ class Provider:
         with urllib.request.urlopen(asked, timeout=LATE_S) as answer:
             if not str(answer.url).startswith("https://"):
                 raise ValueError("it was redirected to an address without https")
-            data: bytes = answer.read(LONGEST)
-            return data
+            return answer.read(LONGEST)

@@ -38,7 +38,5 @@ class Reply(NamedTuple):
 
 
 class Exchange(Protocol):
-    """One login by one mechanism."""
-
     def answer(self, token: bytes) -> Reply | Deferred[Reply]:
         """The reply to the client's next token. :raises LoginFailed: (perhaps as failure) that ends the login."""

@@ -124,7 +124,6 @@ class AssignedRoster(ABC, Generic[AnyMember, AnyPlace]):
         return self.members.get(member_id)
 
     def of_instance(self, instance_id: str | None) -> AnyMember | None:
-        """The static member with this instance id."""
         return self.members.get(self._static.get(instance_id, "")) if instance_id is not None else None
 
     def add(self, member: AnyMember) -> None:

@@ -622,7 +622,6 @@ class Roster:
         return member
 
     def of_instance(self, instance_id: str | None) -> GroupMember | None:
-        """The static member with this instance id."""
         return self.members.get(self._static.get(instance_id, "")) if instance_id is not None else None
 
     def same(self, member: GroupMember) -> bool:
