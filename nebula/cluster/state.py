@@ -45,7 +45,7 @@ from nebula.levels import FIRST, FOURTH, NEWEST, SECOND, THIRD, Level
 from nebula.model import DecodeError, GroupID, NodeName, Voter
 from nebula.ports import Ports
 
-PARTITIONS_A_PART = 1000
+PARTITIONS_A_PART = 500
 SNAPSHOT_VERSIONS = range(1, 3)
 """Version 2 names the finalized level, which is the third at least. Releases that do not know it refuse the snapshot."""
 MAX_ID_BLOCK = 1_000_000

@@ -101,10 +101,12 @@ class StartRecord:
                 "voters": self.voters,
                 "learners": self.learners,
                 "producers": base64.b64encode(self.producers).decode(),
-                "snapshot": base64.b64encode(self.snapshot).decode(),
+                "snapshot": "",
                 "visible": self.visible,
             }
         ).encode()
+        at = body.rindex(b'""') + 1  # JSON would look for characters to escape in megabytes that have none
+        body = b"".join((body[:at], base64.b64encode(self.snapshot), body[at:]))
         return _CRC.pack(crc32c(body)) + body
 
     @classmethod

@@ -327,9 +327,9 @@ class AnswersByPath:
         self._identity, self._wall_ms = identity, wall_ms
         self._groups = GroupAnswers(snapshot, lambda node, group: ask(node, "group", group))
         self._cluster = ClusterAnswers(snapshot, links, events.gone)
-        self._topics = TopicAnswers(snapshot, self._groups.readers)
-        history, raft = HistoryAnswers(snapshot, past, time.time), RaftAnswers(snapshot)
         pace = partial(Pace, turns)
+        self._topics = TopicAnswers(snapshot, lambda: self._groups.readers(pace()))
+        history, raft = HistoryAnswers(snapshot, past, time.time), RaftAnswers(snapshot)
         self._pages: ApiPages = {
             "cluster": lambda _query, reader: self._overview(reader),
             "me": lambda _query, reader: me(reader),
@@ -344,7 +344,7 @@ class AnswersByPath:
                 query, lambda name: readers.sees(reader, Resource.GROUP, name), pace()
             ),
             "transactions": lambda query, reader: transactions(
-                snapshot, lambda node: ask(node, "transactions", None), self._groups.readers(),
+                snapshot, lambda node: ask(node, "transactions", None), self._groups.readers(pace()),
                 lambda name: readers.sees(reader, Resource.TRANSACTIONAL_ID, name), query,
             ),
             "history": lambda query, _reader: history.history(query, pace()),

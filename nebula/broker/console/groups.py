@@ -61,10 +61,10 @@ class GroupAnswers:
             return "Some groups have no coordinator right now."
         return "Not all nodes have told of their groups yet." if None in leaders or not leaders else None
 
-    def readers(self) -> dict[str, list[TopicReader]]:
+    async def readers(self, pace: Pace) -> dict[str, list[TopicReader]]:
         """The groups that read each topic."""
         found: dict[str, list[TopicReader]] = {}
-        for _name, row in self._all():
+        async for _name, row in pace.through(self._all(), 4):
             for topic, lag in row["topics"].items():
                 records, seconds = lag or (None, None)
                 found.setdefault(topic, []).append({"group": row["group"], "lag": records, "seconds": seconds})
@@ -140,11 +140,11 @@ async def open_here(coordinators: TransactionCoordinators, troubles: Troubles) -
 async def transactions(
     snapshot: ClusterSnapshot,
     ask: Callable[[NodeName], Awaitable[OpenHere]],
-    readers: Mapping[str, list[TopicReader]],
+    all_readers: Awaitable[Mapping[str, list[TopicReader]]],
     seen: Callable[[str], bool],
     query: Query,
 ) -> TransactionsAnswer:
-    """The list. `readers`: the groups of each topic. `seen`: may whoever asks know of this transactional id?"""
+    """The list. `all_readers`: the groups of each topic. `seen`: may whoever asks know of this transactional id?"""
 
     async def one(name: NodeName) -> OpenHere | None:
         try:
@@ -153,6 +153,7 @@ async def transactions(
         except (NebulaError, TimeoutError):
             return None
 
+    readers = await all_readers
     names = sorted(snapshot.heard)
     answers = await gatherResults([Deferred.fromCoroutine(one(name)) for name in names])
     told = {name: each for name, each in zip(names, answers, strict=True) if each is not None}

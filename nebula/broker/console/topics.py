@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 
 from nebula.broker.console.cluster_snapshot import ClusterSnapshot, per_s
 from nebula.broker.console.partition_health import LETTERS, PartitionHealth
@@ -31,14 +31,16 @@ def _records(health: list[PartitionHealth]) -> int | None:
 class TopicAnswers:
     """Answers about topics, from the snapshot of now."""
 
-    def __init__(self, snapshot: ClusterSnapshot, readers: Callable[[], Mapping[str, list[TopicReader]]]) -> None:
+    def __init__(
+        self, snapshot: ClusterSnapshot, readers: Callable[[], Awaitable[Mapping[str, list[TopicReader]]]]
+    ) -> None:
         """:param readers: gives the consumer groups that read each topic."""
         self._snapshot = snapshot
         self._readers = readers
 
     async def rows(self, query: Query, seen: Callable[[str], bool], pace: Pace) -> TopicsAnswer:
         """The list. `seen`: may the reader know of this topic?"""
-        internal, part, readers = one(query, "internal"), one(query, "q").lower(), self._readers()
+        internal, part, readers = one(query, "internal"), one(query, "q").lower(), await self._readers()
         everything = pace.through(self._snapshot.state.topics.topics.items(), 3)
         topics = {name: topic async for name, topic in everything if (internal or name not in INTERNAL) and seen(name)}
         names = sorted(name for name in topics if part in name.lower())
@@ -66,7 +68,7 @@ class TopicAnswers:
 
     async def one(self, name: str) -> TopicAnswer:
         """A topic with its partitions, groups and configs, for nobody in particular. :raises BadQuestion: there is none of this name."""
-        snapshot = self._snapshot
+        snapshot, readers = self._snapshot, await self._readers()
         topic = snapshot.state.topics.topics.get(name)
         if topic is None:
             raise no_topic(name, snapshot)
@@ -74,7 +76,7 @@ class TopicAnswers:
         return {
             "topic": name, "id": topic.topic_id, "internal": name in INTERNAL, "replicas": len(topic.partitions[0].goal),
             "state": worst(health), "partitions": [self._partition(topic, health) for health in health],
-            "groups": self._readers().get(name, []), "configs": _configs(topic), "may_publish": False,
+            "groups": readers.get(name, []), "configs": _configs(topic), "may_publish": False,
         }  # fmt: skip
 
     def _partition(self, topic: Topic, health: PartitionHealth) -> TopicPartitionRow:

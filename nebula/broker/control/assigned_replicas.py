@@ -34,7 +34,7 @@ from nebula.cluster.state import ClusterState
 from nebula.cluster.topics import INTERNAL, PartitionPlacement, Topic
 from nebula.model import GroupID, NodeName, TopicPartition, Voter
 
-OPENED_A_TURN, TURN_S = 50, 0.025
+OPENED_A_TURN, TURN_S = 50, 0.015
 """Replicas made or opened in one turn at most, and after how many seconds it takes no more of them: a disk that is busy may
 take long for every new file, and a turn of an election timeout would cost this node all that it leads."""
 ReplicaOpened = Callable[[Replica, bool], None]

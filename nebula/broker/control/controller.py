@@ -42,8 +42,8 @@ from nebula.records.record import build_batch, read_records
 
 CONTROLLER_TOPIC = "controller"
 """Directory name of group 0; it is no topic, clients cannot name it."""
-APPLY_BYTES = 1 << 14
-"""So much of the controller's log is applied in one turn: some fifty commands, or one large one."""
+APPLY_BYTES = 1 << 13
+"""So much of the controller's log is applied in one turn: some thirty commands, or one large one."""
 
 SEGMENT_BYTES = 1 << 20
 """Of group 0's log: small, so that what a snapshot covers can be deleted soon."""

@@ -35,7 +35,7 @@ from nebula.broker.replicas.rounds import Rounds
 from nebula.broker.settings import NodeSettings
 from nebula.cluster.commands import Command, FinishReassign, RegisterNode
 from nebula.cluster.results import Result
-from nebula.cluster.state import ClusterState, NodeInfo
+from nebula.cluster.state import PARTITIONS_A_PART, ClusterState, NodeInfo
 from nebula.levels import THIRD, Level
 from nebula.model import TERMS, GroupID, NebulaError, NodeName, Offset, Position, Term, Voter
 
@@ -276,7 +276,11 @@ class ClusterMembership(ReplicaListener):
             if self._full_disk.look():
                 self._links.greet_again()
             self._removal.look(controller)
-            self._host.drain.guard(controller.replica, controller.compact)
+            compact = partial(self._host.drain.guard, controller.replica, controller.compact)
+            if len(state.topics.by_group) > PARTITIONS_A_PART:  # this turn has been long enough
+                self._clock.callLater(0, compact)
+            else:
+                compact()
 
     def _reached(self, group: GroupID, goal: tuple[Voter, ...]) -> None:
         """Tell the controller; what is lost is told again at the next look."""
@@ -364,7 +368,7 @@ class LeaderAnnouncements:
 
     def tell_all(self, name: NodeName) -> None:
         """Tell a node that was just met everything: it may have missed some."""
-        self._tell(name, self._replicas.groups.values())
+        self._replicas.visit(partial(self._tell, name))
 
     def _tell(self, name: NodeName, replicas: Iterable[Replica]) -> None:
         me = self._replicas.me.node

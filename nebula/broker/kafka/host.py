@@ -195,7 +195,7 @@ class ServiceHost:
             CoordinatorApi(cluster, partitions, topics, groups, self.transactions),
             AclApi(cluster, rights),
             QuotaApi(cluster, quotas),
-            UserApi(cluster),
+            UserApi(cluster, self.turns),
             TokenApi(cluster, rights, self.tokens, self.wall_ms),
             GroupApi(rights, groups),
             OffsetApi(cluster, partitions, rights, groups, self.transactions, self.wall_ms),

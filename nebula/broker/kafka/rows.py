@@ -22,7 +22,7 @@ from nebula.broker.kafka.refusals import CallRefused, CloseConnection, code_of
 from nebula.broker.process.turns import Turns
 from nebula.wire import errors
 
-AT_ONCE = 100
+AT_ONCE = 50
 """Rows of one request that are under way. A forwarded command is a call to a peer, and those are bounded too."""
 MAX_BYTES = 100 << 20
 """Of an answer, as of a request: who asks for more (the configs of ten thousand topics with their docs) is not answered."""

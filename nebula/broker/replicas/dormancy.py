@@ -25,14 +25,13 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterable
-from functools import cache, partial
 from heapq import heappop, heappush
 from typing import Any
 
 from nebula.broker.replicas.environment import CONTROLLER, ReplicaLinks
 from nebula.broker.replicas.presence import Presence
 from nebula.broker.replicas.replica import Replica
-from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.replicas import VISITED, Replicas
 from nebula.model import GroupID, NodeName, Position, Term, Voter
 from nebula.raft import RaftSettings
 from nebula.raft.leader import majority
@@ -102,9 +101,9 @@ class Dormancy:
             self._greetings.pop(name, None)
             self.election_queue.lost(name)
         if lost:
-            has_majority = cache(partial(self._presence.reaches_majority, self._replicas.me))
-            led = (replica for replica in self._replicas.dormant() if replica.raft.lead is not None)
-            self._doubt(replica for replica in led if not has_majority(replica.raft.voters))
+            self._replicas.visit(
+                lambda lot: self._doubt(p for p in lot if p.dormant and p.leads and not self._has_majority(p))
+            )
         for name in back:
             self.greet(name)
 
@@ -158,9 +157,7 @@ class Dormancy:
         """`name` is back: ask it about the sleeping groups that are led here and in which it votes."""
         if name in self._presence.opening:
             return
-        votes = cache(lambda voters: any(voter.node == name for voter in voters))
-        led = (replica for replica in self._replicas.dormant() if replica.raft.lead is not None)
-        self._greetings[name] = deque(replica.group for replica in led if votes(replica.raft.voters))
+        self._greetings[name] = deque(self._replicas.groups)
         for group, voters in self._given_up.items():
             if group not in self._replicas.groups and any(voter.node == name for voter in voters):
                 self._tell_given_up(name, group)
@@ -170,13 +167,15 @@ class Dormancy:
         if name in self._greeting or self._replicas.crowded:
             return
         groups, rows = self._greetings[name], list[SleepQuestion]()
-        while groups and len(rows) < AT_ONCE:
+        until = max(0, len(groups) - VISITED)
+        while len(groups) > until and len(rows) < AT_ONCE:
             replica = self._replicas.groups.get(groups[0])
             if replica is not None and replica.dormant and replica.leads:
                 voter = next((voter for voter in replica.raft.voters if voter.node == name), None)
                 if voter is not None and not self._presence.reached(voter):
                     break  # its connection is not up yet, or its disk is another: then `ReplicaMover` sees to it
-                rows.append(sleep_question(replica))
+                if voter is not None:
+                    rows.append(sleep_question(replica))
             groups.popleft()
         if rows:
             self._ask_greeted(name, rows)
@@ -377,10 +376,14 @@ class ElectionQueue:
         """`node` is gone or silent, or has another disk: the sleeping groups that it led join the line. One that is only silent may be
         busy: elections of thousands of groups would make it and the others busier, so they wait for a while."""
         now = self._clock() + (SILENT * self._timeout if self._presence.may_be_busy(node) else 0.0)
-        for replica in self._replicas.dormant():
-            leader = replica.raft.leader
-            if leader is not None and leader.node == node and not self._presence.lives(leader):
-                self._enter(replica.group, now)
+
+        def look(lot: list[Replica]) -> None:
+            for replica in lot:
+                leader = replica.raft.leader
+                if replica.dormant and leader is not None and leader.node == node and not self._presence.lives(leader):
+                    self._enter(replica.group, now)
+
+        self._replicas.visit(look)
 
     def tick(self) -> None:
         """Wake the groups whose turn has come, as many as may hold elections at a time."""

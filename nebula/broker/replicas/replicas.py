@@ -7,6 +7,7 @@ from collections import deque
 from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import replace
+from functools import partial
 from heapq import nlargest
 from itertools import chain, islice
 from typing import Any
@@ -56,6 +57,8 @@ checkpoint's three small files. And it writes at most so many, for supervisors k
 `CHECKPOINT_BYTES` behind, which costs the next start some milliseconds each."""
 CLOSED_AT_ONCE = 200
 """Sleeping replicas that are closed in the turn of their deletion. The others only stop, and are closed when their files go."""
+VISITED = 1000
+"""Replicas of one lot of `Replicas.visit`. They have not been used for a while, and each takes some microseconds."""
 CHECKPOINTS_A_LOOK = 8
 """At most so many at once: they wait in one line with the preparation of files."""
 
@@ -107,6 +110,7 @@ class Replicas(ReplicaListener):
         """Highest group that was ever here: ids only grow, so what is above is new, and what is below was deleted."""
         self._listeners: list[ReplicaListener] = []
         self._early = EarlyMessages()
+        self._visits: deque[Callable[[], None]] = deque()
         self._confirmed_asleep = confirmed_asleep
         self._doubt = doubt
         self._repairs = repairs
@@ -324,6 +328,8 @@ class Replicas(ReplicaListener):
                     replica.raft.elector.allow_for_delay(EXCUSED * late)
         now = self._ticked = self._clock()
         self._removal.let_go(now)
+        if self._visits:
+            self._visits.popleft()()
         for replica in list(self.active.values()):
             self._drain.guard(replica, replica.tick, now)
         try:
@@ -338,8 +344,8 @@ class Replicas(ReplicaListener):
 
     @property
     def is_changing(self) -> bool:
-        """Are replicas being opened, or files deleted?"""
-        return self.opening or bool(self._removal)
+        """Are replicas being opened or visited, or files deleted?"""
+        return self.opening or bool(self._removal or self._visits)
 
     @property
     def disk_full(self) -> bool:
@@ -358,6 +364,18 @@ class Replicas(ReplicaListener):
             for group, replica in self.active.items():
                 if group != CONTROLLER:
                     replica.raft.settings = wanted
+
+    def visit(self, call: Callable[[list[Replica]], None]) -> None:
+        """Call `call` with all replicas, lot by lot: with the first one now, and with the others in the next ticks."""
+
+        def lot(first: int) -> None:
+            call([replica for replica in rows[first : first + VISITED] if not replica.stopped])
+
+        rows = list(self.groups.values())
+        self._visits.extend(partial(lot, first) for first in range(VISITED, len(rows), VISITED))
+        if self._visits:
+            self._stirred()
+        lot(0)
 
     def dormant(self) -> list[Replica]:
         """Replicas that sleep: they are not ticked."""

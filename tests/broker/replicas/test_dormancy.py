@@ -9,6 +9,7 @@ from twisted.internet.defer import Deferred, fail, succeed
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.network.peer_calls import PeerCalls
+from nebula.broker.replicas import dormancy, replicas
 from nebula.broker.replicas.appends import ReplicasLost
 from nebula.broker.replicas.host import PATIENCE_S
 from nebula.broker.replicas.replica import Replica
@@ -19,6 +20,7 @@ from nebula.records.record import build_batch
 from nebula.storage import DamagedLog
 from tests.simulator.disk import SimulatedDisk
 from tests.simulator.host import HostInHand
+from tests.work import growth
 
 VOTERS = tuple(Voter(f"n{i}", "i") for i in (1, 2, 3))
 TICK, TIMEOUT, HEARTBEAT = 0.02, 1.0, 0.1
@@ -433,3 +435,30 @@ class DormancyTests(SynchronousTestCase):
             self.assertEqual(follower.term, leader.term)
         row = [1, leader.term, [leader.end().term, leader.end().offset], leader.start_goal]
         self.assertEqual(self.successResultOf(calls.answer("rest", [list(leader.me), [row]])), [])
+
+
+class LotsTests(SynchronousTestCase):
+    """A node has more replicas than one turn looks at."""
+
+    def test_a_node_goes_and_comes_back(self) -> None:
+        """If this failed, a node's death or return would hold the others up by the number of their replicas, or some would be forgotten."""
+        for module in (replicas, dormancy):
+            self.patch(module, "VISITED", 2)
+        world, groups = World(12), range(1, 12)
+        world.run(6)
+        gone = world.leader(11).raft.me.node
+        world.cut.add(gone)
+        world.run(8)
+        for group in groups:
+            self.successResultOf(world.publish(group))
+        world.run(3)
+        world.restart(gone)
+        world.run(4)
+        self.assertEqual({p.high_watermark for group in groups for p in world.of(group)}, {1})
+
+        def prepare(size: int) -> Any:
+            node = World(size).nodes["n1"]
+            return lambda: node.dormancy.met(VOTERS[1])
+
+        self.patch(replicas, "VISITED", 10)
+        self.assertLess(growth(prepare, 10), 2)

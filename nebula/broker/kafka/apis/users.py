@@ -15,6 +15,7 @@ from uuid import uuid4
 
 from twisted.internet.defer import Deferred, DeferredList
 
+from nebula import wire
 from nebula.broker.control.change_refusals import judged
 from nebula.broker.control.view import ClusterView
 from nebula.broker.kafka.connection import Caller
@@ -22,14 +23,17 @@ from nebula.broker.kafka.login.tokens import TokenKeys
 from nebula.broker.kafka.refusals import CallRefused, code_of
 from nebula.broker.kafka.rights import Authorizer
 from nebula.broker.kafka.rows import Rows, each_row
+from nebula.broker.process.turns import Pace, Turns
 from nebula.cluster.access.acls import Operation, Resource
 from nebula.cluster.access.tokens import DelegationToken, EndToken, MakeToken
 from nebula.cluster.access.users import DropCredential, SetCredential, UserCommand
-from nebula.model import NebulaError
+from nebula.model import Buffer, NebulaError
 from nebula.wire import bodies, errors
 from nebula.wire.scram import HASHES, ITERATIONS, MOST_ITERATIONS, NUMBERS, is_ambiguous, keys
 
 LONGEST_NAME = 255
+ENCODED = 500
+"""Users that are encoded at a time."""
 NO_LOGINS = "Clients do not log in here: connect without a user name."
 MOST_MS = 7 * 86_400_000
 """delegation.token.max.lifetime.ms of Kafka."""
@@ -46,17 +50,19 @@ class UserApi:
     """Users, and their logins (`nebula.broker.kafka.login`)."""
 
     cluster: ClusterView
+    turns: Turns
 
     ALTERED = Rows("", "results", "user")
 
-    def describe_user_scram_credentials(
+    async def describe_user_scram_credentials(
         self, body: bodies.DescribeUserScramCredentialsRequest, version: int, caller: Caller
-    ) -> bodies.DescribeUserScramCredentialsAnswer:
+    ) -> Any:
         """DescribeUserScramCredentials: mechanisms and iterations of all users, or of those that are named."""
         users = self.cluster.state.access.users.credentials
         wanted = Counter(row["name"] for row in body["users"] or []) or Counter(sorted(users))
         rows: list[bodies.DescribeUserScramCredentialsAnswerResults] = []
-        for user, times in wanted.items():
+        pace = Pace(self.turns)
+        async for user, times in pace.through(wanted.items(), 3):
             code, text = 0, ""
             if times > 1:
                 text = f"Cannot describe SCRAM credentials for the same user twice in a single request: {user}"
@@ -71,7 +77,12 @@ class UserApi:
                 if name in found
             ]
             rows.append({"user": user, "error_code": code, "error_message": text, "credential_infos": infos})
-        return {"error_code": 0, "error_message": "", "results": rows}
+        data: list[Buffer] = []
+        async for first in pace.through(range(0, len(rows), ENCODED), ENCODED * 3):
+            data += wire.encode_rows(
+                wire.NUMBERS["DescribeUserScramCredentials"], version, "results", rows[first : first + ENCODED]
+            ).data
+        return {"error_code": 0, "error_message": "", "results": wire.Encoded(len(rows), data)}
 
     async def alter_user_scram_credentials(
         self, body: bodies.AlterUserScramCredentialsRequest, version: int, caller: Caller
