@@ -19,7 +19,7 @@ from collections.abc import Callable
 from typing import Any
 
 from nebula.broker.disk.files import RealDisk
-from nebula.broker.replicas.replica_producers import ReplicaProducers
+from nebula.broker.replicas.appends import ReplicaProducers
 from nebula.broker.upkeep.cleaner import fold_producers
 from nebula.model import START, Position, Voter
 from nebula.records.batch import stamp

@@ -28,9 +28,9 @@ OFFERED_TWICE = {"Client", "Records", "Entry", "Wanted"}
 """The clients for asyncio and for Twisted, what `consume` returns, and two released names: programs import them by these names."""
 CIRCLES = {
     "raft": ("node", "leader", "follower", "election"),
-    "broker.replicas": ("replica", "appends", "members", "drain", "listener"),
+    "broker.replicas": ("replica", "drain"),
 }
-"""Modules that import each other, if only for types: a Raft node and its roles, a replica and its parts. This list may only shrink."""
+"""Modules that import each other, if only for types: a Raft node and its roles, a replica and its drain. This list may only shrink."""
 ABSENT_TOOLS = ROOT / "longtests" / "tools.py"
 """The only module that may skip a test."""
 

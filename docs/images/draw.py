@@ -154,7 +154,7 @@ def publish() -> Picture:
     steps = (
         ("1 read the request", "broker/kafka/server.py"),
         ("2 check the batch", "broker/kafka/client_sockets.py"),
-        ("3 give it an offset", "broker/replicas/appends.py"),
+        ("3 give it an offset", "broker/replicas/replica.py"),
     )
     for number, (words, module) in enumerate(steps):
         x = 138 + 204 * number

@@ -17,10 +17,8 @@ from typing import Any
 from longtests.tables.test_batches import rows_by, some_batches
 from nebula.kernel import reference
 from tests.fuzzing.inputs import mutated
-from tests.kernel.publishes import stream
 from tests.kernel.test_kernel import loaded, some_run
 from tests.kernel.test_lanes import compare_appends, compare_publishes
-from tests.kernel.test_take import taken
 
 
 def damaged(rng: random.Random, data: bytearray) -> bytearray:
@@ -41,12 +39,8 @@ def remembered(kernel: Any, data: Any) -> Any:
 
 def compare(kernel: Any, rng: random.Random, seed: int) -> None:
     """One input for each function. :raises AssertionError: the two kernels differ."""
-    run, sent = (array("B", damaged(rng, data)) for data in (some_run(rng), stream(rng)))
-    every, bare, most = rng.choice((0, 1, 1000)), rng.random() < 0.1, rng.choice((1, 100))
-    pairs = {
-        "follow": [each.follow(run, 5, 3, every) for each in (kernel, reference)],
-        "take": [taken(each, sent, seed, bare, most) for each in (kernel, reference)],
-    }
+    run, every = array("B", damaged(rng, some_run(rng))), rng.choice((0, 1, 1000))
+    pairs = {"follow": [each.follow(run, 5, 3, every) for each in (kernel, reference)]}
     whole = array("B", run[: reference.follow(run, 5, 3, 0)[0]])
     pairs["remember"] = [remembered(each, whole) for each in (kernel, reference)]
     remembered(kernel, run)  # what is no run may be refused later than in Python, but nothing is read behind it
@@ -58,7 +52,7 @@ def compare(kernel: Any, rng: random.Random, seed: int) -> None:
     compare_publishes(kernel, rng)
     compare_appends(kernel, rng)
     for name, (found, expected) in pairs.items():
-        assert found == expected, f"{name}, input {seed}: {bytes(run).hex()} {bytes(sent).hex()}"
+        assert found == expected, f"{name}, input {seed}: {bytes(run).hex()}"
 
 
 def main() -> None:

@@ -28,9 +28,9 @@ The way of a publish
 Nearly all publishes go these steps in the kernel, while Python waits (`replicas/lanes.py`). In Python they are:
 
 1. `kafka/server.py` has the clients' connections.
-2. `kafka/client_sockets.py` takes everyday publishes, all that were read together. All other requests go through the table in
+2. `kafka/client_sockets.py` takes publishes of one plain batch. All other requests go through the table in
    `kafka/calls.py`, and publishes among them to `kafka/apis/produce.py`.
-3. `replicas/appends.py` collects what came for a partition in this turn, with offsets, and gives it to Raft. The publishes wait.
+3. `replicas/replica.py` gives each batch its offsets, and gives it to Raft. The publish waits.
 4. At the end of the reactor's turn `replicas/drain.py` sends, writes and syncs what all replicas want. Its order is a contract: read it
    before you change anything there.
 5. When a majority has the batch on disk, `replicas/appends.py` answers.

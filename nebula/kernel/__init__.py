@@ -50,6 +50,6 @@ LANGUAGE = "Python" if _functions is reference else "C"
 
 columns, json_lines = getattr(_functions, "columns", None), getattr(_functions, "json_lines", None)
 """These two fill the buffers of Arrow (`columns.h`). Without the kernel in C they are None, and `nebula/tables/batches.py` stands in."""
-follow, remember, take = _functions.follow, _functions.remember, _functions.take
+follow, remember = _functions.follow, _functions.remember
 IN_C: Any = None if _functions is reference else _functions
 """For the lanes, which exist only in C."""

@@ -239,77 +239,18 @@ static PyObject *remember(PyObject *self, PyObject *const *args, Py_ssize_t give
     return PyErr_Occurred() ? NULL : PyLong_FromLongLong(grown);
 }
 
-/* ── everyday publishes ── */
+/* ── everyday publishes, for `lanes.c` ── */
 
-enum { LOWEST = 7, FLEXIBLE = 9, BY_ID = 13, HIGHEST = 13, MOST_BATCHES = 64, MAX_RECORDS = 1 << 17, PER_BYTE = 4, RUNS = 128 };
+enum { LOWEST = 7, FLEXIBLE = 9, BY_ID = 13, HIGHEST = 13, MOST_BATCHES = 64, MAX_RECORDS = 1 << 17, PER_BYTE = 4 };
 
-/* An open run of a partition, as it was read from its Python object; or what a lane takes, which may be for records with keys only. */
-typedef struct {
-    PyObject *object, *data, *producers; int64_t offset, term, log_start, room, most_bytes, oldest_ms, latest_ms, grown; int keyed;
-} Run;
+/* What the lane of a partition takes, which may be records with keys only. */
+typedef struct { PyObject *producers; int64_t offset, term, log_start, room, most_bytes, oldest_ms, latest_ms, grown; int keyed; } Run;
 typedef struct { int32_t index; Run *run; const uint8_t *batch; Py_ssize_t size; int64_t base; } Row;
 typedef struct { const uint8_t *name; Py_ssize_t size; int rows; } Topic;
 /* `who` is its bytes from the client id to the transactional id, and `transaction` the length of that: -1 if it has none. */
 typedef struct {
     int version, topics, rows; const uint8_t *correlation_id, *who; int64_t who_size, transaction; Topic topic[MOST_BATCHES]; Row row[MOST_BATCHES];
 } Request;
-
-static const char *const names[] = {"data", "producers", "offset", "term", "log_start", "room", "most_bytes", "oldest_ms", "latest_ms", "grown"};
-enum { DATA, PRODUCERS, OFFSET, TERM, LOG_START, ROOM, MOST_BYTES, OLDEST_MS, LATEST_MS, GROWN, NAMES };
-static PyObject *interned[NAMES];
-
-static int64_t number_of(PyObject *object, int name) {
-    PyObject *value = PyObject_GetAttr(object, interned[name]);
-    int64_t number = value ? PyLong_AsLongLong(value) : -1;
-    if (value) Py_DecRef(value);
-    return number;
-}
-
-static int set_number(PyObject *object, int name, int64_t number) {
-    PyObject *value = PyLong_FromLongLong(number);
-    int failed = !value || PyObject_SetAttr(object, interned[name], value);
-    if (value) Py_DecRef(value);
-    return failed;
-}
-
-/* The runs of one call. They are written back at its end, or when the table is full. */
-typedef struct { int count; Run run[RUNS]; } Runs;
-
-static int write_back(Runs *runs) {
-    int failed = 0;
-    for (int i = 0; i < runs->count; i++) {
-        Run *run = &runs->run[i];
-        failed |= set_number(run->object, OFFSET, run->offset) || set_number(run->object, GROWN, run->grown);
-        Py_DecRef(run->data), Py_DecRef(run->producers);
-    }
-    runs->count = 0;
-    return failed;
-}
-
-static Run *read_run(Runs *runs, PyObject *object) {
-    for (int i = runs->count - 1; i >= 0; i--)
-        if (runs->run[i].object == object) return &runs->run[i];
-    PyObject *data = PyObject_GetAttr(object, interned[DATA]), *producers = PyObject_GetAttr(object, interned[PRODUCERS]);
-    if (data && PyObject_IsInstance(data, (PyObject *)&PyByteArray_Type) != 1 && !PyErr_Occurred())
-        PyErr_Format(PyExc_TypeError, "the data of a run must be a bytearray");
-    Run run = {
-        object, data, producers, number_of(object, OFFSET), number_of(object, TERM), number_of(object, LOG_START),
-        number_of(object, ROOM), number_of(object, MOST_BYTES), number_of(object, OLDEST_MS), number_of(object, LATEST_MS), number_of(object, GROWN), 0,
-    };
-    if (PyErr_Occurred()) {
-        if (data) Py_DecRef(data);
-        if (producers) Py_DecRef(producers);
-        return NULL;
-    }
-    runs->run[runs->count] = run;
-    return &runs->run[runs->count++];
-}
-
-/* The run that is open there and not full. */
-static Run *run_of(void *runs, PyObject *object) {
-    Run *run = read_run(runs, object);
-    return run && PyByteArray_Size(run->data) <= run->room ? run : NULL;
-}
 
 /* What is left of a frame. A read behind its end yields 0, and `cut` is set. */
 typedef struct { const uint8_t *at, *end; int cut; } Frame;
@@ -425,9 +366,9 @@ static int read_head(Frame *frame, Request *request) {
     return !frame->cut && (acks == 1 || acks == -1);
 }
 
-/* Read the rest. Returns 1 if all of it is everyday, and 0 if not: `missing` says so if a partition without a run is why. `topics` has
+/* Read the rest. Returns 1 if all of it is everyday, and 0 if not: `missing` is set if a partition without a run is why. `topics` has
    for each partition what `find` makes a run of. */
-static int read_rows(Frame *frame, PyObject *topics, Run *(*find)(void *, PyObject *), void *where, Request *request, PyObject **missing) {
+static int read_rows(Frame *frame, PyObject *topics, Run *(*find)(void *, PyObject *), void *where, Request *request, int *missing) {
     int version = request->version, compact = version >= FLEXIBLE;
     int64_t count = count_of(frame, compact);
     if (frame->cut || count < 1) return 0;
@@ -450,7 +391,7 @@ static int read_rows(Frame *frame, PyObject *topics, Run *(*find)(void *, PyObje
             if (partition) Py_DecRef(partition);
             Run *run = object ? find(where, object) : NULL;
             if (PyErr_Occurred()) break;
-            if (!run) { *missing = Py_BuildValue("(Oi)", key, index); break; }
+            if ((*missing = !run)) break;
             int64_t bytes = count_of(frame, compact);
             if (frame->cut || bytes < HEADER_SIZE || bytes > run->most_bytes) break;
             const uint8_t *batch = skip(frame, bytes);
@@ -509,125 +450,19 @@ static void write_answer(Out *out, const Request *request, Py_ssize_t size) {
     emit(out, "\0\0\0\0\0", compact ? 5 : 4);
 }
 
-/* Room for so many more bytes behind those of a bytearray; NULL with an exception. */
-static uint8_t *grow(PyObject *array, Py_ssize_t bytes) {
-    Py_ssize_t have = PyByteArray_Size(array);
-    return PyByteArray_Resize(array, have + bytes) ? NULL : (uint8_t *)PyByteArray_AsString(array) + have;
-}
-
-/* Give the batch of a row, which lies at `batch`, the next offsets of its run. */
-static void stamp(Row *row, uint8_t *batch) {
+/* Give the batch of a row the next offsets of its run, where it lies. */
+static void stamp(Row *row) {
     Run *run = row->run;
+    uint8_t *batch = (uint8_t *)row->batch;
     put(batch, run->offset, 8), put(batch + 12, run->term, 4);
     row->base = run->offset;
     run->offset += (int32_t)big_endian(batch + 23, 4) + 1;
     if ((int64_t)big_endian(batch + 43, 8) >= 0) run->grown += note(run->producers, batch, batch[22] & TRANSACTIONAL);
 }
 
-/* Put the batches of a request into their runs. Returns 0, or 1 with an exception. */
-static int carry_out(Request *request) {
-    for (Row *row = request->row; row < request->row + request->rows; row++) {
-        uint8_t *to = grow(row->run->data, row->size);
-        if (!to) return 1;
-        memcpy(to, row->batch, row->size);
-        stamp(row, to);
-        if (PyErr_Occurred()) return 1;
-    }
-    return 0;
-}
-
-/* Answers to requests of one producer and version, whose batches are in the same runs; and the last header for each run. */
-typedef struct {
-    PyObject *frames; Py_ssize_t count; int version, runs; PyObject *run[MOST_BATCHES]; uint8_t headers[MOST_BATCHES * HEADER_SIZE];
-} Answers;
-
-static int hand_over(Answers *answers, PyObject *list) {
-    if (!answers->count) return 0;
-    PyObject *runs = PyTuple_New(answers->runs), *frames = answers->frames;
-    for (int i = 0; runs && i < answers->runs; i++) {
-        Py_IncRef(answers->run[i]);
-        PyTuple_SetItem(runs, i, answers->run[i]);
-    }
-    Py_ssize_t count = answers->count;
-    answers->frames = NULL, answers->count = 0;
-    PyObject *headers = PyBytes_FromStringAndSize((const char *)answers->headers, (Py_ssize_t)answers->runs * HEADER_SIZE);
-    if (!runs || !headers) return 1;
-    return append(list, Py_BuildValue("(NnNiN)", frames, count, runs, answers->version, headers));
-}
-
-static int add_answer(Answers *answers, PyObject *list, const Request *request) {
-    int same = answers->count && answers->runs == request->rows && answers->version == request->version;
-    for (int i = 0; same && i < request->rows; i++)
-        same = answers->run[i] == request->row[i].run->object && !memcmp(answers->headers + i * HEADER_SIZE + 43, request->row[i].batch + 43, 8);
-    if (!same) {
-        if (hand_over(answers, list) || !(answers->frames = PyByteArray_FromStringAndSize(NULL, 0))) return 1;
-        answers->runs = request->rows, answers->version = request->version;
-        for (int i = 0; i < request->rows; i++) answers->run[i] = request->row[i].run->object;
-    }
-    for (int i = 0; i < request->rows; i++) memcpy(answers->headers + i * HEADER_SIZE, request->row[i].batch, HEADER_SIZE);
-    answers->count++;
-    Out out = {NULL, 0};
-    write_answer(&out, request, 0);
-    Py_ssize_t size = out.at;
-    out = (Out){grow(answers->frames, size), 0};
-    if (!out.memory) return 1;
-    write_answer(&out, request, size - 4);
-    return 0;
-}
-
-/* What a call has taken so far, and what it has met. */
-typedef struct { Runs runs; Request request; Answers answers; PyObject *missing; } Taken;
-
-/* Take the everyday publishes between two places of the data, and append their answers to a list. Returns where the rest begins. */
-static int64_t take_some(Taken *taken, const uint8_t *bytes, int64_t at, int64_t end, int bare, int64_t most, PyObject *topics, PyObject *list) {
-    taken->answers.count = 0;
-    for (; most > 0 && (bare || end - at >= 4); most--) {
-        int64_t start = bare ? at : at + 4, stop = bare ? end : start + (int32_t)big_endian(bytes + at, 4);
-        if (start >= stop || stop > end) break;
-        if (taken->runs.count + MOST_BATCHES > RUNS && write_back(&taken->runs)) break;
-        Frame frame = {bytes + start, bytes + stop, 0};
-        Request *request = &taken->request;
-        if (!read_head(&frame, request) || request->transaction >= 0 || !read_rows(&frame, topics, run_of, &taken->runs, request, &taken->missing)
-            || carry_out(request) || add_answer(&taken->answers, list, request)) break;
-        at = stop;
-    }
-    return at;
-}
-
-/* The end of a call: the runs hold what was taken also if there is an exception, which has to wait meanwhile. Returns 0 if all is well; else
-   there is an exception, and nothing is returned to Python. */
-static int finish(Taken *taken, PyObject *list) {
-    PyObject *type, *value, *trace;
-    PyErr_Fetch(&type, &value, &trace);
-    int failed = write_back(&taken->runs) || (list && hand_over(&taken->answers, list));
-    if (type) PyErr_Restore(type, value, trace);
-    if (!type && !failed) return 0;
-    if (taken->missing) Py_DecRef(taken->missing);
-    return 1;
-}
-
 static PyObject *or_none(PyObject *object) {
     if (!object) Py_IncRef(object = Py_None);
     return object;
-}
-
-static PyObject *take(PyObject *self, PyObject *const *args, Py_ssize_t given) {
-    (void)self;
-    if (given != 6) return PyErr_Format(PyExc_TypeError, "take() takes 6 arguments, not %zd", given);
-    int64_t at = PyLong_AsLongLong(args[1]), end = PyLong_AsLongLong(args[2]), most = PyLong_AsLongLong(args[4]);
-    int bare = PyObject_IsTrue(args[3]);
-    Py_buffer data;
-    if (PyErr_Occurred() || PyObject_GetBuffer(args[0], &data, PyBUF_SIMPLE)) return NULL;
-    PyObject *list = at < 0 || end > data.len ? PyErr_Format(PyExc_ValueError, "take(): places outside of the data") : PyList_New(0);
-    Taken taken;
-    taken.runs.count = 0, taken.answers.count = 0, taken.missing = NULL;
-    if (list) at = take_some(&taken, data.buf, at, end, bare, most, args[5], list);
-    PyBuffer_Release(&data);
-    if (finish(&taken, list)) {
-        if (list) Py_DecRef(list);
-        return NULL;
-    }
-    return Py_BuildValue("(LNN)", (long long)at, list, or_none(taken.missing));
 }
 
 #include "lanes.c"
@@ -641,15 +476,13 @@ static int begin(PyObject *module) {
 #ifdef WITH_INSTRUCTION
     if (has_instruction()) { make_moved(); crc = crc_by_instruction; }
 #endif
-    for (int i = 0; i < NAMES; i++)
-        if (!(interned[i] = PyUnicode_InternFromString(names[i]))) return -1;
     return PyModule_AddIntConstant(module, "SOURCE", SOURCE);
 }
 
 #define FUNCTION(name) {#name, (PyCFunction)(void *)name, METH_FASTCALL, NULL}
 static PyMethodDef functions[] = {
     FUNCTION(columns), FUNCTION(json_lines),
-    FUNCTION(follow), FUNCTION(remember), FUNCTION(take),
+    FUNCTION(follow), FUNCTION(remember),
     FUNCTION(new_lanes), FUNCTION(lend), FUNCTION(recall), FUNCTION(tell), FUNCTION(watch), FUNCTION(set_free), FUNCTION(publishes),
     FUNCTION(allow), FUNCTION(release), FUNCTION(play),
 #ifdef HAS_WAIT

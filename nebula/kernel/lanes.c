@@ -302,14 +302,13 @@ static Run *run_of_group(void *lanes, PyObject *group) {
 /* Is it an everyday publish of what the client was granted? If only a grant is missing, the stream `asks` for one. */
 static int is_everyday(Lanes *all, Stream *stream, Frame frame) {
     Request *request = &all->request;
-    PyObject *missing = NULL;
+    int missing = 0;
     char *who; Py_ssize_t size;
     if (!read_head(&frame, request) || PyBytes_AsStringAndSize(stream->who, &who, &size)) return 0;
     int known = size == request->who_size && !memcmp(who, request->who, (size_t)size);
     all->without_lane = 0;
     int everyday = known && read_rows(&frame, stream->grants, run_of_group, all, request, &missing);
     if (!known || (missing && !all->without_lane)) stream->asks = PyBytes_FromStringAndSize((const char *)request->who, request->who_size);
-    clear(&missing);
     int64_t left = stream->allowance;
     for (const Row *row = request->row; everyday && row < request->row + request->rows; row++)
         everyday = row->size <= row->run->room && (left -= row->size) >= 0;
@@ -323,7 +322,7 @@ static int take_publish(Lanes *all, Stream *stream, const uint8_t *frame, int64_
     if (!stream->owed.size) PUSH(all->owing, Stream *, {stream});
     for (Row *row = request->row; row < request->row + request->rows; row++) {
         Lane *lane = (Lane *)row->run;
-        stamp(row, (uint8_t *)row->batch);
+        stamp(row);
         PUSH(lane->parts, Part, {row->batch, (size_t)row->size});
         lane->run.room -= row->size, lane->taken += (size_t)row->size, all->turn_bytes += (size_t)row->size, lane->owed++;
         stream->allowance -= row->size, touch(all, lane);
@@ -614,7 +613,7 @@ CALL(lend) {
     if (peers > MOST_PEERS || (!n[10] && peers != 1) || (lane && lane->run.term != n[1])) return PyLong_FromLongLong(0);
     if (!lane) lane = *slot = zeros(sizeof(Lane)), lane->marks = PyList_New(0);
     clear(&lane->run.producers), Py_IncRef(args[18]);
-    lane->run = (Run){NULL, NULL, args[18], n[2], n[1], n[12], n[5], n[13], n[14], n[15], 0, (int)n[16]};
+    lane->run = (Run){args[18], n[2], n[1], n[12], n[5], n[13], n[14], n[15], 0, (int)n[16]};
     lane->group = n[0], lane->end = n[2], lane->file = (int)n[3], lane->size = n[4], lane->newest = n[6], lane->marked = n[7];
     lane->persisted = n[8], lane->caching = (int)n[9], lane->leads = (int)n[10], lane->round = n[11], lane->peers = (int)peers;
     for (int i = 0; i < peers; i++) {

@@ -27,7 +27,7 @@ class Outline:
         self._begin(start, terms or Terms(), configs)
 
     def _begin(self, start: StartRecord, terms: Terms, configs: Sequence[GroupMembers]) -> None:
-        self.start = start
+        self.start, self.log_start = start, start.log_start
         self.terms = terms.since(start.position, start.terms)
         later = [config for config in configs if config[0] > start.position]
         self.configs = [(start.position, start.voters, start.learners), *later]
@@ -130,7 +130,7 @@ class Outlined(ABC):
 
     @property
     def log_start(self) -> Offset:
-        return self.outline.start.log_start
+        return self.outline.log_start
 
     def epoch_end(self, term: Term) -> tuple[Term, Offset]:
         """The largest term up to `term` that is here, and where its records end; (-1, -1) if there is none (KIP-101)."""

@@ -61,9 +61,6 @@ class FrameReader:
         self._first = FIRST
         """As large as the largest frame that came whole."""
         self._admit = admit
-        self.early: Callable[[bytearray, int], int] | None = None
-        """Looks at so many bytes of the shared block before they are cut, takes the frames that it knows, and returns where the rest
-        begins."""
         self._put_off = 0
         """Size of the frame that was not admitted yet; `_rest` has its beginning."""
         self._block = block if block is not None else bytearray(BLOCK)
@@ -121,14 +118,13 @@ class FrameReader:
             self._view[:have] = self._rest
         return self._view[have:]
 
-    def filled(self, count: int, behind: bool = False) -> list[memoryview]:
+    def filled(self, count: int) -> list[memoryview]:
         """The frames that are complete after `count` bytes were written into `buffer()`.
 
-        :param behind: earlier frames are not carried out yet, so `early` gets none: they would overtake those.
         :raises DecodeError: a frame's length is negative, zero or above the bound.
         """
         if self._own is None:
-            return self._cut(len(self._rest) + count, behind)
+            return self._cut(len(self._rest) + count)
         self._got += count
         if self._got < len(self._own):
             return []
@@ -150,13 +146,13 @@ class FrameReader:
             room = self.buffer()
             count = min(len(room), len(view))
             room[:count] = view[:count]
-            frames += self.filled(count, bool(frames))
+            frames += self.filled(count)
             view = view[count:]
         return frames
 
-    def _cut(self, have: int, behind: bool) -> list[memoryview]:
+    def _cut(self, have: int) -> list[memoryview]:
         frames: list[memoryview] = []
-        at = self.early(self._block, have) if self.early is not None and not behind else 0
+        at = 0
         while have - at >= 4:
             size = LENGTH.unpack_from(self._block, at)[0]
             if not 0 < size <= self.max:

@@ -16,7 +16,7 @@ NOW = 1_700_000_000_000
 
 
 class Run:
-    """An open run, with the fields that the kernel uses."""
+    """What a partition has taken (`model.RunFields`)."""
 
     __slots__ = (
         "data", "grown", "latest_ms", "log_start", "most_bytes", "number", "offset", "oldest_ms", "producers", "room", "term",
@@ -26,12 +26,8 @@ class Run:
         self.number = number
         self.data, self.producers = bytearray(b"before"), dict[int, bytes]()
         self.offset, self.term, self.log_start, self.grown = 1000 * number, 7, number, 0
-        self.room = 5_000
+        self.room = 1 << 30
         self.most_bytes, self.oldest_ms, self.latest_ms = 20_000, NOW - 1000, NOW + 1000
-
-    def state(self) -> tuple[Any, ...]:
-        """Everything that `take` may change. The order of producers counts."""
-        return bytes(self.data), self.offset, self.grown, list(self.producers.items())
 
 
 def open_runs(rng: random.Random, missing: float = 0.03) -> dict[bytes, dict[int, Run]]:

@@ -1,4 +1,4 @@
-"""The lanes take what the kernel in Python takes, however the bytes are cut or damaged. `tests.simulation` has them in whole nodes."""
+"""The lanes take what their model in Python takes, however the bytes are cut or damaged. `tests.simulation` has them in whole nodes."""
 
 from __future__ import annotations
 
@@ -9,14 +9,16 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from nebula import wire
 from nebula.broker.replicas.lanes import CLIENT, FRAME, INLET, NEVER, OUTLET, RETURNED, Moved, Released
 from nebula.kernel import reference
 from nebula.model import Position
 from nebula.raft import codec
 from nebula.raft.messages import Append, AppendReply
-from nebula.records.batch import stamp
+from nebula.records.batch import stamp, walk
 from nebula.records.entries import Run
 from nebula.records.record import build_batch
+from tests.kernel.model import take
 from tests.kernel.publishes import NOW, TOPICS, Producer, open_runs, stream
 from tests.kernel.test_kernel import kernel_in_c, some_run
 
@@ -62,7 +64,7 @@ def compare_publishes(kernel: Any, rng: random.Random) -> int:
     groups, producers = {id(run): group for group, run in enumerate(runs)}, [dict[int, bytes]() for _ in runs]
     grants = {key: {index: groups[id(run)] for index, run in each.items()} for key, each in topics.items()}
     for group, run in enumerate(runs):
-        run.room, rules = 1 << 30, (run.log_start, run.most_bytes, run.oldest_ms, run.latest_ms, False)
+        rules = (run.log_start, run.most_bytes, run.oldest_ms, run.latest_ms, False)
         kernel.lend(
             lanes,
             group,
@@ -93,10 +95,8 @@ def compare_publishes(kernel: Any, rng: random.Random) -> int:
         if back.asks in (None, who):
             break
         who = back.asks or b""
-    at, answers, _missing = reference.take(data, 0, len(data), False, 100, topics)  # type: ignore[arg-type]
-    assert (rest, hands.sent[0], hands.unsynced) == (data[at:], b"".join(each[0] for each in answers), set()), (
-        data.hex()
-    )
+    at, answers = take(data, topics)  # type: ignore[arg-type]
+    assert (rest, hands.sent[0], hands.unsynced) == (data[at:], b"".join(answers), set()), data.hex()
     found = [(hands.files[group], list(known.items())) for group, known in enumerate(producers)]
     assert found == [(run.data[6:], list(run.producers.items())) for run in runs], data.hex()
     return taken
@@ -137,6 +137,37 @@ class LaneTests(SynchronousTestCase):
     def test_publishes(self) -> None:
         """If this failed, a node with lanes would store or answer something else than one without."""
         self.assertGreater(sum(compare_publishes(kernel_in_c(), random.Random(seed)) for seed in range(300)), 300)
+
+    def test_the_models_answers(self) -> None:
+        """If this failed, batches would get other offsets than their answers say, or answers that clients cannot read."""
+        rng = random.Random(3)
+        for version in range(7, 14):
+            producer, runs = Producer(-1), open_runs(random.Random(0), 0.0)
+            frames = b"".join(producer.request(rng, version) for _ in range(20))
+            at, answers = take(frames, runs)  # type: ignore[arg-type]
+            bodies = [wire.decode_response(0, version, memoryview(each)[4:])[1] for each in answers]
+            told = [row for body in bodies for topic in body["responses"] for row in topic["partition_responses"]]
+            stored = [
+                (run.log_start, header.base_offset)
+                for name in TOPICS
+                for run in runs[name.encode()].values()
+                for _at, header in walk(run.data[6:])
+            ]
+            self.assertEqual((at, len(answers)), (len(frames), 20))
+            self.assertCountEqual([(row["log_start_offset"], row["base_offset"]) for row in told], stored)
+
+    def test_producers_are_remembered(self) -> None:
+        """If this failed, a follower that becomes the leader would store a batch twice that is sent again."""
+        rng, runs, producers = random.Random(4), open_runs(random.Random(0), 0.0), list(map(Producer, range(-1, 9)))
+        frames = b"".join(rng.choice(producers).request(rng, 9) for _ in range(100))
+        self.assertEqual(take(frames, runs)[0], len(frames))  # type: ignore[arg-type]
+        run = runs[b"alerts"][0]
+        self.assertGreater(len(run.producers), 5)
+        for kernel in (reference, kernel_in_c()):
+            known: dict[int, bytes] = {}
+            self.assertEqual(kernel.remember(bytes(run.data[6:]), known), run.grown)
+            self.assertEqual(list(known.items()), list(run.producers.items()))
+            self.assertRaises((ValueError, struct.error), kernel.remember, b"x" * 30, known)
 
     def test_appends(self) -> None:
         """If this failed, a follower's lane would acknowledge what Python refuses, or lose what it leaves to Python."""

@@ -13,21 +13,20 @@ from nebula.broker.coordinators.shard import Shard
 from nebula.broker.coordinators.transaction_coordinators import MarkerSender, TransactionCoordinators
 from nebula.broker.disk.commit import GroupCommit
 from nebula.broker.kafka.apis.fetch import FetchAttempts, Sessions
-from nebula.broker.kafka.client_sockets import RunAnswers
+from nebula.broker.kafka.client_sockets import PublishAnswer
 from nebula.broker.kafka.login.scram import ScramExchange
 from nebula.broker.kafka.partition_servers import PartitionServers
 from nebula.broker.kafka.server import ClientProtocol
 from nebula.broker.network import duplicate_names
 from nebula.broker.network.peers import Peers
 from nebula.broker.network.transport import FramedProtocol
-from nebula.broker.replicas.appends import Appends
+from nebula.broker.replicas.appends import ReplicaProducers
 from nebula.broker.replicas.dormancy import Dormancy
 from nebula.broker.replicas.drain import Drain
 from nebula.broker.replicas.host import DoubtedLeaders
 from nebula.broker.replicas.lanes import Lanes
 from nebula.broker.replicas.presence import Presence
-from nebula.broker.replicas.replica import Replica, StraightLane
-from nebula.broker.replicas.replica_producers import ReplicaProducers
+from nebula.broker.replicas.replica import Appends, Replica, StraightLane
 from nebula.broker.replicas.replicas import Replicas
 from nebula.cluster import cleaning
 from nebula.cluster.access import acls
@@ -100,7 +99,7 @@ ELECTIONS = (
            RaftNode.step, "message.term - self.term > LEAP", "False",
            (Test("raft.test_codec.CodecTests.test_a_term_far_ahead"),)),
     Mutant("a sleeping leader that lost its majority sleeps on",
-           Dormancy._presence_changed, "if not self._has_majority(replica)", "if False",
+           Dormancy._presence_changed, "if not has_majority(replica.raft.voters)", "if False",
            (Test("broker.replicas.test_dormancy.DormancyTests.test_a_leader_without_majority_wakes"),)),
     Mutant("a leader that hears no majority goes on",
            Leader._check_quorum, "self.reachable() < majority(len(raft.members.voters))", "False",
@@ -329,15 +328,12 @@ PRODUCERS = (
     Mutant("compaction removes the end of a transaction before its records",
            EndedTransactions.rewritten, "needed or number in self._alive", "needed",
            (Test("storage.test_ended_transactions.TransactionTests.test_how_long_an_end_stays"),)),
-    Mutant("a run of batches enters the log of a later term",
-           Appends.close_run, "lead is None or self._raft.term != run.term", "lead is None and False",
-           (Test("broker.replicas.test_open_runs.OpenRunTests.test_a_run_of_an_older_term"),)),
-    Mutant("producers are remembered by a run that was lost",
-           Appends.close_run, "replica.producers.end = entry.end", "pass",
-           (Test("broker.replicas.test_open_runs.OpenRunTests.test_a_run_of_an_older_term"),)),
     Mutant("a request is answered when the first of its partitions is committed",
-           RunAnswers.committed, "if not self._left:", "if not self.done:",
-           (Test("broker.replicas.test_open_runs.OpenRunTests.test_one_of_two_partitions_is_lost"),)),
+           PublishAnswer.committed, "if not self._left:", "if not self.done:",
+           (Test(f"{SOCKETS}.test_requests_for_two_partitions"),)),
+    Mutant("what comes behind a lost batch hears of a gap",
+           PublishAnswer.settled, "self.connection.refused.note(", "(",
+           (Test("broker.replicas.test_short_way.ShortWayTests.test_what_comes_behind_a_lost_batch"),)),
     Mutant("an answer in a lane goes to the next client with its descriptor",
            FramedProtocol.connectionLost, "self.recall()", "pass",
            (Test(f"{SOCKETS}.test_the_next_client_with_its_descriptor"),)),

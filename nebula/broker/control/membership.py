@@ -28,8 +28,7 @@ from nebula.broker.process.clock import Clock
 from nebula.broker.process.turns import at_turn_end
 from nebula.broker.replicas.environment import CONTROLLER, CallPeer, Hello, ServeCall
 from nebula.broker.replicas.host import ReplicaHost
-from nebula.broker.replicas.listener import ReplicaListener
-from nebula.broker.replicas.replica import Replica
+from nebula.broker.replicas.replica import Replica, ReplicaListener
 from nebula.broker.replicas.replicas import Replicas
 from nebula.broker.replicas.rounds import Rounds
 from nebula.broker.settings import NodeSettings

@@ -17,9 +17,8 @@ from nebula.broker.control.links import Links
 from nebula.broker.process.clock import Clock
 from nebula.broker.process.turns import at_turn_end
 from nebula.broker.replicas.environment import CONTROLLER
-from nebula.broker.replicas.listener import ReplicaListener
 from nebula.broker.replicas.presence import Presence
-from nebula.broker.replicas.replica import Replica
+from nebula.broker.replicas.replica import Replica, ReplicaListener
 from nebula.broker.replicas.replicas import Replicas
 from nebula.cluster.access.tokens import TokenCommand
 from nebula.cluster.access.users import UserCommand

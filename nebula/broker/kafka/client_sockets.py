@@ -1,6 +1,7 @@
 """Everyday publishes, and the answers that a connection is owed.
 
-A client that publishes is lent to the lanes (`replicas/lanes.py`). What Python reads of it goes into open runs (`ProduceRuns`).
+A client that publishes is lent to the lanes (`replicas/lanes.py`). What Python reads of it has a short way if it is one plain
+batch (`EverydayPublishes.short_way`).
 
 The kernel takes a client's publishes only to topics that it was *granted*, under the client id and transactional id that it had then.
 In front of any other request the client comes back, and Python answers that. It is lent again with its next publish.
@@ -17,7 +18,7 @@ from nebula import wire
 from nebula.broker.control.view import ClusterView
 from nebula.broker.kafka.connection import Caller, KafkaConnection
 from nebula.broker.kafka.quotas import ClientQuotas
-from nebula.broker.kafka.refusals import code_of
+from nebula.broker.kafka.refusals import code_of, known_code
 from nebula.broker.kafka.rights import Authorizer
 from nebula.broker.process.clock import Clock
 from nebula.broker.process.turns import at_turn_end
@@ -27,14 +28,12 @@ from nebula.cluster.access.acls import Operation, Resource
 from nebula.cluster.admission import PLAIN
 from nebula.cluster.configs import effective
 from nebula.cluster.topics import INTERNAL, Topic
-from nebula.kernel import take
-from nebula.model import Buffer, Position
-from nebula.records.batch import HEADER_SIZE, read_header
+from nebula.model import Buffer, NebulaError, Offset, Position
+from nebula.records.batch import HEADER_SIZE, plain_batch, read_header
+from nebula.wire.fast_produce import Layout, SingleBatch
 
 if TYPE_CHECKING:
-    from nebula.broker.replicas.appends import OpenRun, Runs
     from nebula.broker.replicas.replica import Replica
-    from nebula.kernel.reference import Answers
     from nebula.wire.bodies.core import ProduceAnswer
 
 MOST_PASSED = 63
@@ -44,9 +43,11 @@ SILENT_S = 3.0
 
 
 class ClientSockets:
-    def __init__(self, reactor: Clock, runs: ProduceRuns | None, lanes: Lanes | None) -> None:
+    """The sockets of one node's clients."""
+
+    def __init__(self, reactor: Clock, everyday: EverydayPublishes | None, lanes: Lanes | None) -> None:
         self._reactor = reactor
-        self._runs = runs
+        self._everyday = everyday
         self._lanes = lanes
         self._lent: dict[AnsweredConnection, tuple[int, int]] = {}
         """Their numbers, and how many publishes the kernel had taken at the last look."""
@@ -80,7 +81,7 @@ class ClientSockets:
     def _lend(self, lanes: Lanes, connection: AnsweredConnection) -> None:
         writable = connection.writable
         grants = writable.granted(lanes.rules, writable.who)
-        allowance = self._runs.allowance(connection) if self._runs is not None else None
+        allowance = self._everyday.allowance(connection) if self._everyday is not None else None
         nbytes, give_back = allowance or (NEVER, lambda _left: None)
         back = partial(self._back, lanes, connection, give_back)
         number = lanes.watch(connection, CLIENT, back, 0, grants, writable.who) if nbytes else -1
@@ -126,7 +127,7 @@ class ClientSockets:
     def _owe(self, lanes: Lanes, connection: AnsweredConnection, rows: list[Owed]) -> None:
         """The answer to one request."""
         headers = b"".join(row.header for row in rows)
-        slot = RunAnswers(connection, (rows[-1].answer, 1, (), rows[-1].version, headers))
+        slot = PublishAnswer(connection, rows[-1].answer, rows[-1].version, headers)
         connection.owe(slot)
         for number, row in enumerate(rows):
             replica = lanes.led[row.group]
@@ -140,7 +141,7 @@ class ClientSockets:
         """Grant the topics of the request at the head of `rest`. False if one of them has to stay in Python."""
         try:
             request = wire.decode_request(memoryview(rest)[4 : 4 + int.from_bytes(rest[:4], "big")])
-            return self._runs is not None and self._runs.grant(lanes, connection, who, request)
+            return self._everyday is not None and self._everyday.grant(lanes, connection, who, request)
         except Exception:  # the request's own way meets the same error, and ends this connection alone
             return False
 
@@ -151,8 +152,6 @@ class AnsweredConnection(KafkaConnection, LentConnection, Protocol):
     asked: float
     writable: Any
 
-    @property
-    def free_places(self) -> int: ...
     def caller(self, client_id: str | None) -> Caller: ...
     def recall(self) -> None: ...
     def owe(self, slot: AnswerSlot) -> AnswerSlot: ...
@@ -163,12 +162,10 @@ class AnsweredConnection(KafkaConnection, LentConnection, Protocol):
 class AnswerSlot:
     """A place in the row of answers that a connection owes. They leave in the order of their requests (gotcha 7)."""
 
-    __slots__ = ("api", "began", "chunks", "connection", "count", "done")
+    __slots__ = ("api", "began", "chunks", "connection", "done")
 
-    def __init__(self, connection: AnsweredConnection, count: int = 1) -> None:
+    def __init__(self, connection: AnsweredConnection) -> None:
         self.connection = connection
-        self.count = count
-        """Requests that are answered here."""
         self.api = 0
         """Whose time this counts as; a publish's, unless it is said."""
         self.done = False
@@ -181,86 +178,55 @@ class AnswerSlot:
         self.connection.slot_filled(self, perf_counter() - self.began)
 
 
-class RunAnswers(AnswerSlot):
-    """The answers to everyday publishes, ready made. They become true when the runs with their batches are committed.
+class PublishAnswer(AnswerSlot):
+    """The answer to an everyday publish, ready made. It becomes true when all of its batches are committed."""
 
-    Those of a run that is lost are made anew, with the error in its rows.
-    """
+    __slots__ = ("_headers", "_left", "_version")
 
-    __slots__ = ("_headers", "_left", "_runs", "_version")
-
-    def __init__(self, connection: AnsweredConnection, answers: Answers) -> None:
-        """Each batch's run has to tell this slot; for batches that a lane has appended, `settled` is called."""
-        frames, count, self._runs, self._version, self._headers = answers
-        super().__init__(connection, count)
-        self.chunks.append(frames)
-        self._left = len(self._headers) // HEADER_SIZE
+    def __init__(self, connection: AnsweredConnection, frame: Buffer, version: int, headers: bytes) -> None:
+        super().__init__(connection)
+        self.chunks.append(frame)
+        self._version, self._headers, self._left = version, headers, len(headers) // HEADER_SIZE
 
     def committed(self) -> None:
+        """One of the batches is committed."""
         self._left -= 1
         if not self._left:
-            self.done = True
-            self.connection.slot_filled(self, perf_counter() - self.began)
+            self.fill(self.chunks)
 
-    def lost(self, run: OpenRun, error: Exception) -> None:
-        """Nobody knows whether `run` will be committed: its rows say so, and the batches behind them are refused alike."""
-        self._refuse(self._runs.index(run), run.entered, error)
-
-    def settled(self, number: int, _offset: int, error: Exception | None) -> None:
-        """A `CommitCallback` for one of the batches."""
-        if error is None:
-            self.committed()
-        else:
-            self._refuse(number, True, error)
-
-    def _refuse(self, number: int, entered: bool, error: Exception) -> None:
-        header = read_header(self._headers, number * HEADER_SIZE)
-        told, answers = memoryview(self.chunks[0]), list[Buffer]()
-        while told:
-            size = 4 + int.from_bytes(told[:4], "big")
-            serial, found = wire.decode_response(0, self._version, told[4:size])
+    def settled(self, number: int, _offset: Offset, error: Exception | None) -> None:
+        """A `CommitCallback` for one of the batches. After an error its row says so, and the batches behind it are refused alike."""
+        if error is not None:
+            serial, found = wire.decode_response(0, self._version, memoryview(self.chunks[0])[4:])
             body: ProduceAnswer = found  # type: ignore[assignment]
-            rows = [(topic, row) for topic in body["responses"] for row in topic["partition_responses"]]
-            topic, row = rows[number]
-            row["error_code"], row["error_message"] = code_of(error), str(error) or None
-            row["log_start_offset"] = -1
-            if not entered:
-                row["base_offset"] = -1
-            answers += wire.encode_response(0, self._version, serial, found)
-            told = told[size:]
-        place = topic.get("name") or topic.get("topic_id"), row["index"]
-        self.connection.refused.note(place, header, code_of(error))
-        self.chunks = [b"".join(answers)]
+            topic, row = [(topic, row) for topic in body["responses"] for row in topic["partition_responses"]][number]
+            code = row["error_code"] = known_code("Produce", self._version, code_of(error))
+            row["error_message"], row["log_start_offset"] = str(error) or None, -1
+            place = topic.get("name") or topic.get("topic_id"), row["index"]
+            self.connection.refused.note(place, read_header(self._headers, number * HEADER_SIZE), code)
+            self.chunks = [b"".join(wire.encode_response(0, self._version, serial, found))]
         self.committed()
+
+    def appended(
+        self, layout: Layout, serial: int, index: int, replica: Replica, offset: Offset, error: Exception | None
+    ) -> None:
+        """The same for the short way, whose only batch has its offset now."""
+        self.chunks = [layout.encode(serial, index, offset, replica.log_start)]
+        self.settled(0, offset, error)
 
 
 BY_ID = b"\0"
 """Before a topic's id. Names have no such byte."""
 IN_LANES = ("cleanup.policy", "min.insync.replicas")
 """Configs that lanes keep to, whatever they say."""
-OpenTopics = dict[bytes, "Runs"]
-"""The open runs of this turn, by what clients call their topic."""
 
 
 class Writable:
     """The topics that a connection has published to lately, for as long as nothing can have changed that."""
 
-    __slots__ = (
-        "_allowed",
-        "_granted_at",
-        "_grants",
-        "_rules",
-        "_turn",
-        "caller",
-        "passed",
-        "patience",
-        "topics",
-        "who",
-    )
+    __slots__ = ("_allowed", "_granted_at", "_grants", "_rules", "caller", "passed", "patience", "who")
 
     def __init__(self) -> None:
-        self.topics: OpenTopics = {}
-        self._turn = -1
         self._rules = -1
         self._allowed: set[str] = set()
         self._grants: Grants = {}
@@ -277,12 +243,6 @@ class Writable:
             self._granted_at, self.who, self._grants = rules, who, {}
         return self._grants
 
-    def in_turn(self, turn: int) -> OpenTopics:
-        """The runs that may be open in this turn. What clients call by a topic's name may be another one in the next."""
-        if self._turn != turn:
-            self._turn, self.topics = turn, {}
-        return self.topics
-
     def allows(self, topic: Topic, rules: int) -> bool:
         """Is it known that the client may write there, by this version of the cluster's rules?"""
         if self._rules != rules:
@@ -294,34 +254,14 @@ class Writable:
         self._allowed.add(topic.name)
 
 
-class ProduceRuns:
-    """Everyday publishes, all that Python has read of a connection in one call of the kernel; and what lanes may take.
-
-    Their batches go into the open runs of their partitions (`replicas/appends.py`), and their answers are ready and wait for the
-    commits. Nothing is refused here: in front of the first request that is not an everyday one it stops, and the generic call goes on
-    there.
-    """
+class EverydayPublishes:
+    """What the lanes may take of a node's clients, and Python's short way. Nothing is refused here: the generic call does that."""
 
     def __init__(
-        self,
-        cluster: ClusterView,
-        replicas: Replicas,
-        rights: Authorizer,
-        quotas: ClientQuotas,
-        wall_ms: Callable[[], int],
-    ) -> None:
+        self, cluster: ClusterView, replicas: Replicas, rights: Authorizer, quotas: ClientQuotas, wall_ms: Callable[[], int]
+    ) -> None:  # fmt: skip
         self._cluster, self._replicas, self._rights = cluster, replicas, rights
         self._quotas, self._wall_ms = quotas, wall_ms
-        self._everybody = Writable()
-        """Where no rights are asked for, all connections share this."""
-        self._runs: dict[str, Runs] = {}
-        """By the topic's name."""
-        self._turn = -1
-
-    @property
-    def off(self) -> bool:
-        """Is nothing everyday now? With quotas, each publish is charged by itself."""
-        return self._quotas.on
 
     def allowance(self, connection: AnsweredConnection) -> tuple[int, Callable[[int], None]] | None:
         """See `ClientQuotas.allowance`."""
@@ -332,22 +272,32 @@ class ProduceRuns:
         """Are rights checked? That may begin while the node runs."""
         return self._rights.guarded
 
-    def take(self, connection: AnsweredConnection, data: Buffer, at: int, end: int, bare: bool) -> int:
-        """Take the everyday publishes between `at` and `end`, and owe `connection` their answers. `bare`: there is one, without its length.
-
-        Returns where the first other request begins.
-        """
-        if self.off:
-            return at
+    def short_way(self, connection: AnsweredConnection, single: SingleBatch) -> bool:
+        """Append the batch where it lies, and owe `connection` the answer; or do nothing at all and return False."""
+        if self._quotas.on:  # each publish is charged by itself
+            return False
         self._replicas.step_down_after_pause()
-        writable = connection.writable if self._rights.guarded else self._everybody
-        topics = writable.in_turn(self._replicas.turn)
-        while True:
-            at, answers, missing = take(data, at, end, bare, connection.free_places, topics)
-            for each in answers:
-                owe(connection, each)
-            if missing is None or not self._open(connection, writable, *missing):
-                return at
+        (layout, serial, index, records), topics = single, self._cluster.state.topics
+        topic = topics.by_id.get(layout.topic_id) if layout.topic_id else topics.topics.get(layout.topic)
+        if topic is None or not self._may_write(connection, topic):
+            return False
+        replica = self._replicas.by_name.get((topic.name, index))  # type: ignore[call-overload]  # equal as tuples
+        if replica is None or not replica.leads:
+            return False
+        admission = replica.admission if replica.admission.configs is topic.configs else replica.admit(topic.configs)
+        now = self._wall_ms()
+        header = admission.plain and plain_batch(
+            records, admission.max_bytes, now - admission.before_ms, now + admission.after_ms
+        )
+        if not header:
+            return False
+        answer = PublishAnswer(connection, b"", layout.version, bytes(records[:HEADER_SIZE]))
+        try:
+            replica.append_then(records, header, partial(answer.appended, layout, serial, index, replica))
+        except NebulaError:
+            return False
+        connection.owe(answer)
+        return True
 
     def grant(self, lanes: Lanes, connection: AnsweredConnection, who: bytes, request: wire.Request) -> bool:
         """Let lanes take what the client publishes as in this request. False: Python has to look at that."""
@@ -374,33 +324,6 @@ class ProduceRuns:
             known, grants[key] = known and key in grants, lanes.wanted[topic.name][1]
         return not known
 
-    def _open(self, connection: AnsweredConnection, writable: Writable, key: bytes, index: int) -> bool:
-        """Open a run of the partition that a client calls so. False: the generic call has to look at the request."""
-        topics = self._cluster.state.topics
-        by_id = key[:1] == BY_ID
-        topic = topics.by_id.get(key[1:].hex()) if by_id else topics.topics.get(str(key, "utf-8", "replace"))
-        replica = self.everyday_replica(connection, topic, index)
-        if topic is None or replica is None:
-            return False
-        if self._turn != self._replicas.turn:
-            self._turn = self._replicas.turn
-            self._runs.clear()
-        runs = writable.topics[key] = self._runs.setdefault(topic.name, {})
-        if index in runs and len(runs[index].data) <= runs[index].room:
-            return True  # it was opened under the topic's other name
-        return replica.appends.open_run(runs, index, self._wall_ms())
-
-    def everyday_replica(self, connection: AnsweredConnection, topic: Topic | None, index: int) -> Replica | None:
-        """The replica that takes a client's everyday publishes to a partition. None: the generic call has to look at them."""
-        if topic is None or not self._may_write(connection, topic):
-            return None
-        replica = self._replicas.by_name.get((topic.name, index))  # type: ignore[call-overload]  # equal as tuples
-        if replica is None or not replica.leads:
-            return None
-        if replica.admission.configs is not topic.configs:
-            replica.admit(topic.configs)
-        return replica if replica.admission.plain else None
-
     def _may_write(self, connection: AnsweredConnection, topic: Topic) -> bool:
         """Has the client the right to write there? It is judged again only when a rule has changed."""
         if not self._rights.guarded or connection.writable.allows(topic, self._cluster.state.access.acls.version):
@@ -410,11 +333,3 @@ class ProduceRuns:
             return False
         connection.writable.allow(topic)
         return True
-
-
-def owe(connection: AnsweredConnection, answers: Answers) -> None:
-    """Owe a client answers that become true by the commit of their runs."""
-    slot = RunAnswers(connection, answers)
-    for run in answers[2]:
-        run.waiters.append(slot)  # type: ignore[attr-defined]  # the kernel knows less of a run
-    connection.owe(slot)

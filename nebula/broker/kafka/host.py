@@ -42,7 +42,7 @@ from nebula.broker.kafka.apis.topics import PlacementApi, TopicApi
 from nebula.broker.kafka.apis.transactions import TransactionApi
 from nebula.broker.kafka.apis.users import TokenApi, UserApi
 from nebula.broker.kafka.calls import CALLS, Calls
-from nebula.broker.kafka.client_sockets import ProduceRuns
+from nebula.broker.kafka.client_sockets import EverydayPublishes
 from nebula.broker.kafka.connection_limits import IdleClients
 from nebula.broker.kafka.login.logins import Checks, Logins
 from nebula.broker.kafka.login.tokens import TokenKeys
@@ -103,7 +103,7 @@ class ServiceHost:
         self._guard(trust, jobs)
         self.partitions = PartitionServers(cluster, replicas, peers, listeners, settings.rack)
         self.follower_reads = FollowerReads(replicas, peers.call, serve, clock.seconds)
-        self.runs = ProduceRuns(cluster, replicas, self.rights, self.quotas, self.wall_ms)
+        self.everyday = EverydayPublishes(cluster, replicas, self.rights, self.quotas, self.wall_ms)
         self.backlog = PublishQueues(reactor)
         self.topic_metadata = TopicMetadataCache(cluster, replicas)
         self.share_sessions = ShareSessions(self._session_ended)
@@ -116,7 +116,6 @@ class ServiceHost:
             replicas,
             self.partitions,
             self.quotas,
-            self.runs,
             batches,
             self.backlog,
             reactor,
@@ -126,7 +125,7 @@ class ServiceHost:
         owners = produce, *self._owners(serve, listeners, report, order, awaited)
         self.calls = Calls(owners, cluster, replicas, self.rights, self.quotas, self.turns)
         self.server = NodeServer(
-            reactor, self.calls.dispatch, produce.produce_single, runs=self.runs, lanes=lanes, log_in=self.logins.begin,
+            reactor, self.calls.dispatch, everyday=self.everyday, lanes=lanes, log_in=self.logins.begin,
             limits=client_limits(settings.connections, settings.connections_each, self.quotas.connect),
         )  # fmt: skip
         self._idle = IdleClients(self.server.connections, settings.client_idle)

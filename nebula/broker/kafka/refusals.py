@@ -10,8 +10,7 @@ from twisted.python.failure import Failure
 from nebula.broker.control import change_refusals
 from nebula.broker.control.controller import ControllerUnreachable
 from nebula.broker.network.peers import PeerGone
-from nebula.broker.replicas.appends import ReplicasLost, ReplicasUnreachable
-from nebula.broker.replicas.replica import TooManyWaits
+from nebula.broker.replicas.appends import ReplicasLost, ReplicasUnreachable, TooManyWaits
 from nebula.cluster.configs import BadConfig
 from nebula.cluster.groups import GroupError
 from nebula.cluster.producers import CoordinatorFenced, InvalidProducerEpoch, SequenceGap, TransactionMismatch

@@ -25,7 +25,7 @@ from twisted.python.failure import Failure
 from nebula import wire
 from nebula.broker.disk.descriptors import connections
 from nebula.broker.disk.system import allowed
-from nebula.broker.kafka.client_sockets import AnswerSlot, ClientSockets, ProduceRuns, Writable
+from nebula.broker.kafka.client_sockets import AnswerSlot, ClientSockets, EverydayPublishes, Writable
 from nebula.broker.kafka.connection import ANONYMOUS, Caller, ConnectionLogin, RefusedBatches
 from nebula.broker.kafka.connection_limits import UNTAKEN_MS, WAITS, ConnectionLimits, RequestMemory, limit_silence
 from nebula.broker.kafka.refusals import NO_HTTP, CloseConnection
@@ -35,15 +35,13 @@ from nebula.broker.process.counters import Histogram
 from nebula.broker.replicas.lanes import Lanes
 from nebula.model import Buffer, DecodeError
 from nebula.wire import API_VERSIONS, errors
-from nebula.wire.fast_produce import SingleBatch, SingleBatchReader
+from nebula.wire.fast_produce import SingleBatchReader
 from nebula.wire.frames import SpeaksHTTP
 
 MAX_FRAME = 100 << 20
 """socket.request.max.bytes of Kafka."""
 FIRST_ANSWER = 256 << 10
 """Bytes of records in a client's first answer, if it asks for so many. Later ones grow with what it takes."""
-COPIED = 128 << 10
-"""Bytes of the largest publish whose batches are copied behind others of their partition. Larger ones stay where they are."""
 PRODUCE = b"\0\0"
 """How a publish begins: with the call's number."""
 MAX_OWED = 256
@@ -74,8 +72,6 @@ class ClientProtocol(FramedProtocol):
         self.software = ""
         self.writable = Writable()
         """What it may publish to, as far as that was asked (`client_sockets.py`)."""
-        self.owed = 0
-        """Answers; a slot in the row may have many."""
         self.most_owed = MAX_OWED
         self.paused = False
         """No request is looked at now."""
@@ -125,7 +121,6 @@ class ClientProtocol(FramedProtocol):
             self.transport.setTcpKeepAlive(True)
         limit_silence(self.transport, UNTAKEN_MS)
         self.open = True
-        self._frames.early = self._everyday
         host = self.transport.getHost()
         self._local = (host.host, host.port) if hasattr(host, "port") else None
         self.login = self._server.log_in(self)
@@ -221,13 +216,13 @@ class ClientProtocol(FramedProtocol):
             return
         if frame[:2] == PRODUCE:
             self._server.sockets.published(self)
-            if len(frame) <= COPIED:
-                if self._everyday(frame, len(frame), True):
-                    return
-            elif not self.refused.rows:
-                single = self._singles.read(frame)
-                if single is not None and self._short_way(single):
-                    return
+            single = None if self.refused.rows else self._singles.read(frame)
+            if (
+                single is not None
+                and self._server.everyday is not None
+                and self._server.everyday.short_way(self, single)
+            ):
+                return
         try:
             request = wire.decode_request(frame)
         except wire.UnsupportedVersion as unsupported:
@@ -254,13 +249,8 @@ class ClientProtocol(FramedProtocol):
         return Caller(self, client_id, self._peer_host, self.listener, self._local, self.principal)
 
     @property
-    def takes_runs(self) -> bool:
-        """May everyday publishes of the client be taken, all that came together?"""
-        return not (self.paused or self.gate is not None or self.refused.rows)
-
-    @property
     def is_lendable(self) -> bool:
-        return super().is_lendable and self.takes_runs
+        return super().is_lendable and not (self.paused or self.gate is not None or self.refused.rows)
 
     @property
     def is_free(self) -> bool:
@@ -272,37 +262,13 @@ class ClientProtocol(FramedProtocol):
             self._let_go()
         return begun
 
-    def _everyday(self, data: Buffer, end: int, bare: bool = False) -> int:
-        """Publish what is everyday at the head of what has come. Returns where the rest begins. `bare`: it is one request without its
-        length."""
-        runs = self._server.runs
-        at = runs.take(self, data, 0, end, bare) if runs is not None and self.takes_runs else 0
-        if at and not bare:
-            self._server.sockets.published(self)
-        return at
-
-    def _short_way(self, single: SingleBatch) -> bool:
-        """A large publish of one batch, without a dict or a Deferred. False: it must go the generic way."""
-        answer = self.owe(AnswerSlot(self))
-        if not self._server.short_way(single, answer):
-            self.row.pop()
-            self.owed -= 1
-            return False
-        return True
-
-    @property
-    def free_places(self) -> int:
-        """How many more answers may be owed to the client."""
-        return self.most_owed - self.owed
-
     def owe(self, slot: AnswerSlot) -> AnswerSlot:
-        """Keep a place for answers behind those that are owed already."""
+        """Keep a place for an answer behind those that are owed already."""
         self.row.append(slot)
-        self.owed += slot.count
         if not self.asked and self.gate is None:
             self._server.connections.spoke(self)
         self.asked = slot.began
-        if self.owed >= self.most_owed:
+        if len(self.row) >= self.most_owed:
             self._hold()
         return slot
 
@@ -408,8 +374,8 @@ class ClientProtocol(FramedProtocol):
     # ── answers ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
     def slot_filled(self, slot: AnswerSlot, seconds: float) -> None:
-        """The requests of `slot` took so long, their waits included."""
-        self._server.timings[slot.api].observe(seconds, slot.count)
+        """The request of `slot` took so long, its waits included."""
+        self._server.timings[slot.api].observe(seconds)
         self._server.sockets.ready(self)
 
     def flush_soon(self) -> None:
@@ -420,9 +386,7 @@ class ClientProtocol(FramedProtocol):
         """Send every answer at the head of the row that is done, in one burst."""
         row, burst = self.row, list[Buffer]()
         while row and row[0].done:
-            slot = row.popleft()
-            self.owed -= slot.count
-            burst += slot.chunks
+            burst += row.popleft().chunks
         if self._unsent:
             self._unsent = max(0, self._unsent - sum(map(len, burst)))
         if burst and self.open:
@@ -459,7 +423,7 @@ class ClientProtocol(FramedProtocol):
         """End the pause if nothing speaks for it any more: first with what was read already."""
         if not self.paused or self._blocked or self._held or self._waits or self._leaving:
             return
-        if self._unsent > self.high_water or self.owed >= self.most_owed // 2:
+        if self._unsent > self.high_water or len(self.row) >= self.most_owed // 2:
             return
         self.paused = False
         while self._later and self.open and not self.paused:
@@ -481,27 +445,21 @@ class NodeServer(Factory):
     noisy = False
 
     def __init__(
-        self,
-        reactor: Clock,
-        dispatch: Callable[[wire.Request, Caller], Any],
-        short_way: Callable[[SingleBatch, AnswerSlot], bool],
-        *,
-        runs: ProduceRuns | None = None,
-        lanes: Lanes | None = None,
-        log_in: Callable[[ClientProtocol], ConnectionLogin | None] = lambda _connection: None,
-        limits: ConnectionLimits | None = None,
-    ) -> None:
-        """Requests are answered by `dispatch`, but for everyday publishes that `runs` or `short_way` accepts.
+        self, reactor: Clock, dispatch: Callable[[wire.Request, Caller], Any], *,
+        everyday: EverydayPublishes | None = None, lanes: Lanes | None = None,
+        log_in: Callable[[ClientProtocol], ConnectionLogin | None] = lambda _connection: None, limits: ConnectionLimits | None = None,
+    ) -> None:  # fmt: skip
+        """Requests are answered by `dispatch`, but for the publishes that `everyday` accepts.
 
         :param log_in: begins the login of each connection that needs one.
         """
         self.request_memory = RequestMemory(reactor)
         self.connections = ConnectionLimits(connections(allowed())) if limits is None else limits
         self.timings: dict[int, Histogram] = {api: Histogram() for api in wire.SERVED}
-        self.sockets = ClientSockets(reactor, runs, lanes)
-        if lanes is not None and runs is not None:
-            lanes.timings, lanes.is_guarded = self.timings[0], runs.is_guarded
-        self.dispatch, self.short_way, self.runs, self.log_in = dispatch, short_way, runs, log_in
+        self.sockets = ClientSockets(reactor, everyday, lanes)
+        if lanes is not None and everyday is not None:
+            lanes.timings, lanes.is_guarded = self.timings[0], everyday.is_guarded
+        self.dispatch, self.everyday, self.log_in = dispatch, everyday, log_in
 
     def buildProtocol(self, addr: Any) -> ClientProtocol:
         return ClientProtocol(self)

@@ -34,23 +34,6 @@ class Histogram:
         return [*rows, ("+Inf", count + self.counts[-1])]
 
 
-class Traffic:
-    """What went in or out of one partition since this process opened it."""
-
-    __slots__ = ("bytes", "records", "requests")
-
-    def __init__(self) -> None:
-        self.requests = 0
-        self.records = 0
-        self.bytes = 0
-
-    def add(self, records: int, nbytes: int, requests: int = 1) -> None:
-        """Count one request, or several together."""
-        self.requests += requests
-        self.records += records
-        self.bytes += nbytes
-
-
 class Stalls:
     """How long the reactor's thread was kept from its timers, at worst, in the last one to two minutes."""
 

@@ -3,8 +3,8 @@
 Begin with `replica`, then read the contract at the top of `drain`: once per turn of the reactor the drain carries out what Raft asks
 of all replicas, in an order that must not change.
 
-- `replica`: one replica of one Raft group, and its everyday events. `appends`, `members` and `replica_producers` are its parts.
-- `replicas`: all replicas of this node, and their files. `listener`: how other wings hear of replicas.
+- `replica`: one replica of one Raft group, and its everyday events. `appends` and `members` are its parts.
+- `replicas`: all replicas of this node, and their files.
 - `drain`: the turn's work. `lanes`: everyday events in the kernel, while Python waits.
 - `dormancy`: thousands of idle groups that cost nothing, and how they find a new leader. `presence`: which nodes are there.
   `rounds`: looks at all replicas, some at a time.

@@ -82,7 +82,6 @@ class Drain:
         self._votes: list[tuple[Replica, Any]] = []
         self._writes: dict[Replica, tuple[Position, int, int]] = {}
         """What the turn has written to a log: up to where, how many bytes, and after how many cuts."""
-        self.turns = 0
         self.lanes: Lender | None = None
         self.write_caching = WriteCaching(environment.log_syncs, self.guard, self.disk_failed)
 
@@ -175,7 +174,6 @@ class Drain:
         self._scheduled = False
         if self.stopped:
             return
-        self.turns += 1
         self._running = True
         try:
             self._carry_out()

@@ -11,7 +11,8 @@ from twisted.internet.defer import Deferred
 
 from nebula.broker.disk.space import Room, Unlimited
 from nebula.levels import FinalizedLevel
-from nebula.model import GroupID, NodeName, Voter
+from nebula.model import GroupID, NodeName, Position, Voter
+from nebula.records.entries import StartRecord
 from nebula.storage.background import Background, ImmediateBackground
 from nebula.storage.disk import Disk
 from nebula.storage.spares import HELD_BYTES
@@ -111,3 +112,13 @@ class ReplicaEnvironment:
     """What all nodes of the cluster can read."""
     verify: bool = False
     """Read every byte of a log at a start, instead of believing its checkpoint."""
+
+
+class StateMachine(Protocol):
+    """A state machine that follows a group's committed records. `Replica.drive` attaches it."""
+
+    def committed(self, commit: Position) -> None:
+        """All records before `commit` are committed. The machine reports what it has applied by `Replica.applied_to`."""
+
+    def installed(self, start: StartRecord) -> None:
+        """The log was replaced by one that begins here, with the machine's state in it."""

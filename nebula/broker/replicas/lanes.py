@@ -18,7 +18,6 @@ from nebula import kernel
 from nebula.broker.disk.commit import GroupCommit
 from nebula.broker.disk.files import RealFile
 from nebula.broker.process.counters import Histogram
-from nebula.broker.replicas.appends import times
 from nebula.broker.replicas.drain import Drain
 from nebula.broker.replicas.environment import CONTROLLER
 from nebula.broker.replicas.replica import Replica
@@ -225,7 +224,8 @@ class Lanes:
         if raft.me not in raft.voters or replica.min_durable > majority(len(raft.voters)):
             return None
         admission = replica.admission if replica.admission.configs is wanted[0] else replica.admit(wanted[0])
-        oldest, latest = times(admission, self._wall_ms())
+        now_ms = self._wall_ms()
+        oldest, latest = max(now_ms - admission.before_ms, -NEVER), min(now_ms + admission.after_ms, NEVER)
         longest_s = raft.settings.election_timeout + CROWD_BEAT * raft.settings.heartbeat  # a heartbeat ends a loan
         oldest += int(1000 * longest_s)
         return True, lead.round, replica.log_start, admission.max_bytes, oldest, latest, admission.compacted

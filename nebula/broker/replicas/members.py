@@ -5,22 +5,20 @@ Other wings decide where a group's members should be. They do it by these verbs,
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Callable
 
 from nebula.model import Position, Voter
-
-if TYPE_CHECKING:
-    from nebula.broker.replicas.replica import Replica
+from nebula.raft import RaftNode
 
 
 class Members:
     """The members of one replica's group, as this replica knows them."""
 
-    __slots__ = ("_raft", "_replica")
+    __slots__ = ("_raft", "_touch", "_wake")
 
-    def __init__(self, replica: Replica) -> None:
-        self._replica = replica
-        self._raft = replica.raft
+    def __init__(self, raft: RaftNode, wake: Callable[[], None], touch: Callable[[], None]) -> None:
+        """The replica's `wake` comes before a change, and its `touch` after."""
+        self._raft, self._wake, self._touch = raft, wake, touch
 
     # ── what is known ───────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -87,19 +85,17 @@ class Members:
 
         :raises NotLeading, ChangeRefused: not now.
         """
-        self._replica.wake()
-        self._replica.appends.close_run()
+        self._wake()
         try:
             return self._raft.change(tuple(sorted(voters)), tuple(sorted(learners)))
         finally:
-            self._replica.touch()
+            self._touch()
 
     def transfer(self, to: Voter) -> None:
         """Hand leadership to `to` once it has everything; given up after an election timeout."""
-        self._replica.wake()
-        self._replica.appends.close_run()
+        self._wake()
         self._raft.transfer(to)
-        self._replica.touch()
+        self._touch()
 
     @property
     def transferring(self) -> bool:
@@ -113,11 +109,11 @@ class Members:
 
     def continue_without(self, lost: Voter) -> None:
         """Go on without the only other voter, whose disk is gone for good (see `RaftNode.continue_without`)."""
-        self._replica.wake()
+        self._wake()
         self._raft.continue_without(lost)
-        self._replica.touch()
+        self._touch()
 
     def stand(self) -> None:
         """Ask for votes now; whoever hears a leader refuses."""
         self._raft.campaign()
-        self._replica.touch()
+        self._touch()

@@ -13,6 +13,7 @@ from twisted.logger import Logger
 
 from nebula.broker.process.jobs import JobRunner
 from nebula.model import GroupID, NebulaError, Position
+from nebula.storage import DamagedLog, NebulaLog
 from nebula.storage.disk import Disk
 from nebula.storage.survey import survey
 
@@ -74,3 +75,38 @@ class Repairs:
         """Cancel all repairs: the node stops, and its next start repairs what is left."""
         for group in list(self._withdraw):
             self.forget(group)
+
+
+class DamageReports:
+    """What is said, and done, when a replica's records turn out to be damaged or lost."""
+
+    log = Logger()
+
+    def __init__(self, name: str, records: NebulaLog, stop: Callable[[DamagedLog], None]) -> None:
+        self._name, self._records, self._stop = name, records, stop
+        self._told = ""
+        """The latest damage that was logged. Consumers ask for the same bytes again and again; one line is enough."""
+
+    def found(self, error: Exception) -> None:
+        """Reading failed with `error`. A damaged replica stops, and is repaired from the others.
+
+        The only replica of a group goes on and serves what is whole. An error of the disk alone does not prove damage.
+        """
+        if not isinstance(error, DamagedLog):
+            return
+        if not self._records.is_alone:
+            self._stop(error)
+        elif str(error) != self._told:
+            self._told = str(error)
+            self.log.critical(
+                "NEB-1303 {name}: {error}. There is no other replica to fetch it from; the rest is served.",
+                name=self._name, error=error,
+            )  # fmt: skip
+
+    def lost(self, before: Position, now: Position) -> None:
+        """Records that were committed are gone: the price of write.caching after a power cut."""
+        self.log.critical(
+            "NEB-1307 {name}: a power cut took what a majority had only in its page caches (write.caching): the high"
+            " watermark goes back from {before} to {now}. Records between them are lost on every replica.",
+            name=self._name, before=before, now=now,
+        )  # fmt: skip

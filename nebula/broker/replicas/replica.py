@@ -6,33 +6,82 @@ runs this class unchanged.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 from typing import Any
 
 from twisted.internet.defer import Deferred
-from twisted.logger import Logger
 
-from nebula.broker.process.counters import Traffic
 from nebula.broker.process.reactor import loosen
-from nebula.broker.replicas.appends import Appends
+from nebula.broker.replicas.appends import (
+    CommitCallback,
+    LogStartAgreement,
+    ReplicaProducers,
+    ReplicasLost,
+    ReplicasUnreachable,
+    Traffic,
+    CommitWaiters,
+)
 from nebula.broker.replicas.drain import Drain
-from nebula.broker.replicas.listener import ReplicaListener, StateMachine
+from nebula.broker.replicas.environment import StateMachine
 from nebula.broker.replicas.members import Members
-from nebula.broker.replicas.replica_producers import ReplicaProducers
+from nebula.broker.replicas.repair import DamageReports
 from nebula.cluster.admission import NOTHING_KNOWN, Admission
 from nebula.cluster.topics import INTERNAL
-from nebula.model import Buffer, GroupID, NebulaError, NotLeading, Offset, Position, Term, TopicPartition, Voter
+from nebula.model import (
+    Buffer,
+    DiskFull,
+    GroupID,
+    NebulaError,
+    NotLeading,
+    Offset,
+    Position,
+    Term,
+    TopicPartition,
+    Voter,
+)
 from nebula.raft import RaftNode
+from nebula.raft.leader import Leader, majority
 from nebula.raft.messages import Append, AppendReply, HeartbeatReply
-from nebula.records.control import without_voters
-from nebula.records.entries import Entry
-from nebula.storage import DamagedLog, NebulaLog
+from nebula.records.batch import Header, read_header
+from nebula.records.control import read_end, without_voters
+from nebula.records.entries import TRANSACTION_END, Entry
+from nebula.storage import NebulaLog
 from nebula.storage.disk import is_full
 
 
+class ReplicaListener:
+    """Each method does nothing unless it is overridden. `Replicas.listen` registers a listener for all replicas of a node."""
+
+    def opened(self, replica: Replica) -> None:
+        """The replica is one of this node's now."""
+
+    def closing(self, replica: Replica) -> None:
+        """The replica's log is about to be closed: whatever uses its files must end now."""
+
+    def leader_changed(self, replica: Replica, before: tuple[Term, Voter | None]) -> None:
+        """The replica sees another leader, or another term, than `before`: (term, leader)."""
+
+    def members_changed(self, replica: Replica) -> None:
+        """Others vote in the replica's group than before."""
+
+    def start_lags(self, replica: Replica) -> None:
+        """The replica's log begins before the place where its group wants it to. Repeated until it does not."""
+
+    def rested(self, replica: Replica) -> None:
+        """Nothing is expected to happen to the replica: it needs no ticks (see `dormancy.py`)."""
+
+    def woken(self, replica: Replica) -> None:
+        """The replica needs ticks again."""
+
+    def confirmed_asleep(self, replica: Replica) -> Deferred[None] | None:
+        """`Replica.confirmed` for one that sleeps; None: it has to wake for that."""
+        return None
+
+
 class Replica:
-    """Clients' calls use `append` (see `appends.py`) and `read`; the drain calls `carry_out`."""
+    """Clients' calls use `append` (see `Appends`) and `read`; the drain calls `carry_out`."""
 
     def __init__(
         self, group: GroupID, name: str, raft: RaftNode, log: NebulaLog, drain: Drain,
@@ -51,7 +100,7 @@ class Replica:
         self.unusual = True
         """Something else has happened than the events of `StraightLane`, or is waited for: the drain has to look at everything."""
         self.lane = StraightLane(self, drain)
-        self.members = Members(self)
+        self.members = Members(raft, self.wake, self.touch)
         self.appends = Appends(self, drain)
         self.append, self.append_then = self.appends.append, self.appends.append_then
         """The methods themselves, without a call in between: every publish comes this way."""
@@ -75,7 +124,7 @@ class Replica:
         """The group has had a leader since this node's start. From then on Raft alone decides about elections."""
         self.stopped = False
         """Broken, deleted, or closed with its node: it takes part in nothing any more."""
-        self._damage = DamageReports(self, drain)
+        self._damage = DamageReports(name, log, self._stop)
         self.damaged = self._damage.found
         self.caching = False
         """The topic has write.caching: a batch counts as persisted once it is in a majority's page caches."""
@@ -103,7 +152,7 @@ class Replica:
     @property
     def log_start(self) -> Offset:
         """First offset that consumers may read: where the furthest of all replicas' logs is known to begin."""
-        return max(self.log.log_start, min(self.raft.start_goal, self.high_watermark))
+        return max(self.log.outline.log_start, min(self.raft.start_goal, self.high_watermark))
 
     @property
     def commit(self) -> Position:
@@ -386,7 +435,6 @@ class Replica:
         if not self.unusual and self.lane.carry_out():
             return
         self.unusual = False
-        self.appends.close_run()
         # What a leader takes counts for its producers at once. Deposed in the same turn, it may lose it before it is written,
         # and then nothing of the log is cut.
         lost = self.raft.lead is None and not self.raft.tail.contains(self.producers.end)
@@ -470,7 +518,10 @@ class Replica:
         self.appends.advance(commit)
         if self._drain.lanes is not None:
             self._drain.lanes.heed(self)
-        self.start_agreement.advance(self, self._listener)
+        if self.raft.start_goal and self.log.log_start < self.raft.start_goal <= self.raft.commit.offset:
+            self._listener.start_lags(self)
+        if self.start_agreement.waited_for:
+            self.start_agreement.advance(self.raft)
         while self._rounds and self._rounds[0][0] <= self.raft.confirmed_round:
             self._rounds.pop(0)[1].callback(None)
         if self._watchers:
@@ -484,7 +535,6 @@ class Replica:
 
     def save(self) -> None:
         """Write a checkpoint and a snapshot before a stop, so that the next start is quick."""
-        self.appends.close_run()
         self.log.committed(self.raft.commit)
         self.log.checkpoint()
         state = self.producers.encode()
@@ -496,7 +546,6 @@ class Replica:
 
         As many bytes must have come as the producers' state has. Otherwise a small log would cost many writes of a large state.
         """
-        self.appends.close_run()
         self.log.committed(self.raft.commit)
         at_least = max(at_least, self.producers.saved_bytes) if at_least else 0
         return self.log.checkpoint_soon(at_least, self.producers.encode)
@@ -509,48 +558,14 @@ class Replica:
         self._wake()
         self.log.close(save)
 
+    def _stop(self, error: NebulaError) -> None:
+        self._drain.stop_replica(self, error)
+
     def let_go(self) -> None:
         """Let the memory of a closed replica be freed when nobody holds it any more."""
         loosen(self, self.lane, self.members, self.appends, self._damage)
         loosen(self.raft, self.raft.following, self.raft.lead, self.raft.elector)
         loosen(self.log, self.log.chain)
-
-
-class DamageReports:
-    """What is said, and done, when a replica's records turn out to be damaged or lost."""
-
-    log = Logger()
-
-    def __init__(self, replica: Replica, drain: Drain) -> None:
-        self._replica = replica
-        self._drain = drain
-        self._told = ""
-        """The latest damage that was logged. Consumers ask for the same bytes again and again; one line is enough."""
-
-    def found(self, error: Exception) -> None:
-        """Reading failed with `error`. A damaged replica stops, and is repaired from the others.
-
-        The only replica of a group goes on and serves what is whole. An error of the disk alone does not prove damage.
-        """
-        replica = self._replica
-        if not isinstance(error, DamagedLog):
-            return
-        if not replica.log.is_alone:
-            self._drain.stop_replica(replica, error)
-        elif str(error) != self._told:
-            self._told = str(error)
-            self.log.critical(
-                "NEB-1303 {name}: {error}. There is no other replica to fetch it from; the rest is served.",
-                name=replica.name, error=error,
-            )  # fmt: skip
-
-    def lost(self, before: Position, now: Position) -> None:
-        """Records that were committed are gone: the price of write.caching after a power cut."""
-        self.log.critical(
-            "NEB-1307 {name}: a power cut took what a majority had only in its page caches (write.caching): the high"
-            " watermark goes back from {before} to {now}. Records between them are lost on every replica.",
-            name=self._replica.name, before=before, now=now,
-        )  # fmt: skip
 
 
 class StraightLane:
@@ -561,13 +576,11 @@ class StraightLane:
     1. A follower gets batches that continue its log. They are written at once, and synced with all else that the turn has written.
     2. A sync round is over: a follower acknowledges, and a leader counts itself.
     3. A leader hears that a follower has batches on disk, and answers clients.
-    4. At the end of a turn a leader proposes what clients have sent it.
+    4. At the end of a turn a leader sends and writes what was appended.
 
     Each method first looks whether this is all. Whatever else there is, goes by `Drain.mark` and `Replica.carry_out`, which alone
     refuse, cut, wait for room, and report changes. The promises are the same: nothing is said of a batch before it is on disk
     (durability rule 1).
-
-    The everyday events of one replica.
     """
 
     __slots__ = ("_drain", "_replica")
@@ -624,82 +637,155 @@ class StraightLane:
             drain.look(replica)
 
     def carry_out(self) -> bool:
-        """Propose what clients have sent in this turn, and answer what is committed. False: there is more to do."""
+        """Send and write what was appended in this turn, and answer what is committed. False: there is more to do."""
         replica, drain = self._replica, self._drain
         raft = replica.raft
         lead, tail = raft.lead, raft.tail
-        if replica.appends.run is not None or tail.entries:
+        if tail.entries:
             if lead is None or drain.space.full:
                 return False
-            replica.appends.close_run()
+            lead.send()
+            for to, message in raft.answer():
+                drain.send(to, replica.group, message)
+            replica.write(tail.take()[1], drain)
             if tail.entries:
-                lead.send()
-                for to, message in raft.answer():
-                    drain.send(to, replica.group, message)
-                replica.write(tail.take()[1], drain)
-                if tail.entries:
-                    return False  # the disk is full
+                return False  # the disk is full
         if raft.commit is not raft.applied_end:
             replica.advance(raft.commit)
         return True
 
 
-MAX_WAITS = 1000
-"""DeleteRecords that wait for one partition's followers; each costs a connection its next answer already."""
+class Appends:
+    """The replica that leads accepts clients' batches here, and answers each when it is committed."""
 
+    def __init__(self, replica: Replica, drain: Drain) -> None:
+        self._replica = replica
+        self._raft = replica.raft
+        self._drain = drain
+        self._waiters = CommitWaiters()
+        self.strict = CommitWaiters()
+        """Publishes that wait for more voters than a majority."""
 
-class TooManyWaits(NebulaError):
-    """So many calls wait for this partition's log to begin later that one more is refused."""
+    def append(self, batch: bytearray | memoryview, header: Header) -> Deferred[Offset]:
+        """Append one checked batch; fires with its base offset once a majority has it on disk.
 
-    code = "NEB-2110"
-
-
-class LogStartAgreement:
-    """The replicas of a group agree where their logs begin, and calls wait until a majority has got there.
-
-    The furthest start that any replica has on disk is the goal of all (`RaftNode.start_goal`). A leader says its own start with its
-    heartbeats, a follower with its answers. So a start that a majority has survives the loss of any minority: a new leader hears of it
-    from the majority that confirms its leadership.
-
-    The calls that wait for one log's start to move.
-    """
-
-    def __init__(self) -> None:
-        self._waits: list[tuple[Offset, Deferred[Offset]]] = []
-
-    def wait(self, offset: Offset) -> Deferred[Offset]:
-        """Fires with the log's start once a majority's begins at `offset` or later; fails with NotLeading.
-
-        :raises TooManyWaits: (at once) try again later.
+        :raises NotLeading: this replica does not lead (also the Deferred's failure when leadership is lost later).
+        :raises ReplicasUnreachable: the topic asks for more durable voters than can be had; nothing was appended.
+        :raises nebula.cluster.producers.ProducerError: the sequence number or epoch does not fit.
         """
-        self._waits = [row for row in self._waits if not row[1].called]  # given up by their callers
-        if len(self._waits) >= MAX_WAITS:
-            raise TooManyWaits(f"{MAX_WAITS} calls wait for the start of this log")
-        done: Deferred[Offset] = Deferred()
-        self._waits.append((offset, done))
-        return done
+        waiter: Deferred[Offset] = Deferred()
+
+        def done(offset: Offset, error: Exception | None) -> None:
+            if error is None:
+                waiter.callback(offset)
+            else:
+                waiter.errback(error)
+
+        self.append_then(batch, header, done)
+        return waiter
+
+    def append_then(self, batch: bytearray | memoryview, header: Header, done: CommitCallback) -> None:
+        """Append one checked batch; `done` (see `CommitWaiters`) may be called before this returns. Raises what `append` does."""
+        replica, raft, waiters = self._replica, self._raft, self._waiters
+        lead = raft.lead
+        if lead is None or lead.target is not None or replica.stopped:  # before sequence numbers
+            raise NotLeading(f"{replica.name} is not led by this node")
+        if replica.dormant:
+            replica.wake()
+        if replica.min_durable > 1 and replica.min_durable > majority(len(raft.voters)):
+            self._require_voters(lead)
+            waiters = self.strict
+        if self._drain.shut(replica) or replica.short:  # what waits for room is not in `producers` yet
+            raise DiskFull(f"the disk of the leader of {replica.name} is full; try again later")
+        width = header.last_offset_delta + 1
+        if header.producer_id < 0:
+            end = raft.propose(batch, width)
+            base = end.offset - width
+        else:
+            known = replica.producers.state.check(header)
+            if known is not None:
+                if waiters is self._waiters and known.end <= raft.commit:
+                    done(known.base_offset, None)
+                else:
+                    waiters.wait(known.end, known.base_offset, done)
+                    self._drain.mark(replica)
+                return
+            end = raft.propose(batch, width)
+            base = end.offset - width
+            replica.producers.state.append(header, end)
+        replica.produced.add(width, len(batch))
+        replica.producers.end = end
+        (self._drain.look if waiters is self._waiters else self._drain.mark)(replica)
+        waiters.wait(end, base, done)
+
+    def end_transaction(self, batch: bytearray, done: CommitCallback) -> None:
+        """Append the end of a producer's transaction (`nebula.records.control`); `done` is called at its commit.
+
+        It waits for no more than a majority, and needs no room in the pipeline: others wait for it.
+        :raises NotLeading, DiskFull, InvalidProducerEpoch, CoordinatorFenced: nothing was appended.
+        """
+        replica, raft, producers = self._replica, self._raft, self._replica.producers
+        if raft.lead is None or raft.lead.target is not None or replica.stopped:
+            raise NotLeading(f"{replica.name} is not led by this node")
+        if replica.dormant:
+            replica.wake()
+        if self._drain.shut(replica) or replica.short:
+            raise DiskFull(f"the disk of the leader of {replica.name} is full; try again later")
+        header, ended = read_header(batch), read_end(batch)
+        producers.state.check_end(header, ended)
+        end = raft.propose(batch, 1, TRANSACTION_END)
+        producers.state.append(header, end, ended)
+        producers.end = end
+        self._drain.look(replica)
+        self._waiters.wait(end, end.offset - 1, done)
+
+    def _require_voters(self, lead: Leader) -> None:
+        have, wanted = min(lead.reachable(), len(self._raft.voters)), self._replica.min_durable
+        if have < wanted:
+            raise ReplicasUnreachable(f"{have} replicas of {self._replica.name} can be reached, {wanted} are asked for")
 
     @property
-    def waited_for(self) -> bool:
-        return bool(self._waits)
+    def full(self) -> bool:
+        """This leader accepts no more until a majority has written some of what waits."""
+        return self._raft.lead is not None and self._raft.lead.full
 
-    def advance(self, replica: Replica, listener: ReplicaListener) -> None:
-        """Once a drain: report a log that begins before the goal, and answer the calls that waited for a majority."""
-        raft = replica.raft
-        if raft.start_goal and raft.start_goal > replica.log.log_start and raft.start_goal <= raft.commit.offset:
-            listener.start_lags(replica)
-        if self._waits and raft.lead is not None:
-            agreed = raft.lead.agreed_start
-            over = [done for offset, done in self._waits if offset <= agreed]
-            self._waits = [row for row in self._waits if row[0] > agreed]
-            for done in over:
-                if not done.called:
-                    # Not `log_start`, which may be on its way to a later deletion that can still be lost.
-                    done.callback(agreed)
+    def reserve(self, reserved: bool) -> None:
+        """Keep the room that the next commit makes for the publishes in the backlog, or open it to all."""
+        if self._raft.lead is not None:
+            self._raft.lead.reserve(reserved)
+            self._drain.recall(self._replica)
+
+    def wait(self, end: Position, done: CommitCallback) -> None:
+        """Call `done` when a batch that a lane has appended is committed."""
+        self._waiters.wait(end, -1, done)
+
+    @property
+    def awaited(self) -> float:
+        """Where the first batch ends that somebody waits for."""
+        return self._waiters.row[0][0].offset if self._waiters.row else math.inf
+
+    @property
+    def waiting(self) -> bool:
+        """A publish waits for its commit."""
+        return bool(self._waiters or self.strict)
 
     def fail(self) -> None:
-        """Fail all calls: leadership is lost, and the next leader knows where the log begins."""
-        waits, self._waits = self._waits, []
-        for _, done in waits:
-            if not done.called:
-                done.errback(NotLeading("the partition is led elsewhere now"))
+        """Fail all publishes that wait: leadership is lost, and their clients ask the next leader."""
+        self._waiters.fail()
+        self.strict.fail()
+
+    def advance(self, commit: Position) -> None:
+        """Answer the publishes before `commit`."""
+        if self._waiters.row:
+            self._waiters.advance(commit)
+        if self.strict.row:
+            self._advance_strict(commit)
+
+    def _advance_strict(self, commit: Position) -> None:
+        """Answer those that more voters than a majority have, and fail them when so many cannot be reached (acknowledgement rule 3)."""
+        lead = self._raft.lead
+        if lead is None:
+            return
+        self.strict.advance(min(commit, lead.durable(self._replica.min_durable)))
+        if lead.reachable() < self._replica.min_durable:
+            self.strict.drop(commit, ReplicasLost)

@@ -18,10 +18,9 @@ from twisted.logger import Logger
 from nebula.broker.disk.space import with_room
 from nebula.broker.replicas.drain import Drain
 from nebula.broker.replicas.environment import CONTROLLER, ReplicaEnvironment
-from nebula.broker.replicas.listener import ReplicaListener
 from nebula.broker.replicas.presence import Presence
 from nebula.broker.replicas.repair import Repairs
-from nebula.broker.replicas.replica import Replica
+from nebula.broker.replicas.replica import Replica, ReplicaListener
 from nebula.broker.replicas.rounds import Rounds
 from nebula.model import START, DecodeError, GroupID, NebulaError, NodeName, Position, Term, TopicPartition, Voter
 from nebula.raft import Ballot, RaftNode, RaftSettings
@@ -336,11 +335,6 @@ class Replicas(ReplicaListener):
             self._files.write_marks()
         except OSError as error:
             self._drain.disk_failed(error)
-
-    @property
-    def turn(self) -> int:
-        """Grows with each turn's work: what is open for clients' batches is closed then."""
-        return self._drain.turns
 
     @property
     def is_changing(self) -> bool:

@@ -8,8 +8,7 @@ from itertools import groupby
 from operator import itemgetter
 
 from nebula.broker.process.counters import Sample
-from nebula.broker.replicas.listener import ReplicaListener
-from nebula.broker.replicas.replica import Replica
+from nebula.broker.replicas.replica import Replica, ReplicaListener
 from nebula.broker.replicas.replicas import Replicas
 from nebula.model import Term, Voter
 

@@ -11,8 +11,7 @@ from typing import TypeVar
 
 from nebula.broker.process.jobs import Job, JobRunner
 from nebula.broker.replicas.environment import CONTROLLER
-from nebula.broker.replicas.listener import ReplicaListener
-from nebula.broker.replicas.replica import Replica
+from nebula.broker.replicas.replica import Replica, ReplicaListener
 from nebula.cluster.producers import ProducerState
 from nebula.model import GroupID, InvalidBatch, Offset, Position
 from nebula.records.entries import StartRecord

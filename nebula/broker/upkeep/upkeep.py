@@ -10,9 +10,9 @@ from twisted.logger import Logger
 from nebula.broker.process.clock import NodeClock
 from nebula.broker.process.counters import Sample
 from nebula.broker.process.jobs import JobRunner
+from nebula.broker.replicas.appends import MARKS
 from nebula.broker.replicas.host import ReplicaHost
 from nebula.broker.replicas.replica import Replica
-from nebula.broker.replicas.replica_producers import MARKS
 from nebula.broker.upkeep.cleaner import Cleaner, Guard
 from nebula.broker.upkeep.compaction import CompactionRounds
 from nebula.broker.upkeep.retention import GroupNeeds, Question, RetentionRounds

@@ -16,8 +16,7 @@ from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 
 from nebula.broker.process.counters import Sample
-from nebula.broker.replicas.listener import ReplicaListener
-from nebula.broker.replicas.replica import Replica
+from nebula.broker.replicas.replica import Replica, ReplicaListener
 from nebula.broker.watch.health import Health
 from nebula.cluster.groups import Rebalance
 from nebula.errors.words import counted

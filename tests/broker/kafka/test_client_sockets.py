@@ -100,8 +100,8 @@ class ClientSocketsTests(SynchronousTestCase):
         self.lanes = self.reactor.lanes = Lanes(
             self.leader.replicas, self.leader.drain, links, syncs, self.leader.wall_ms
         )
-        self.lanes.timings, self.lanes.is_guarded = server.timings[0], self.leader.broker.runs.is_guarded
-        server.sockets = ClientSockets(self.leader.clock, server.runs, self.lanes)
+        self.lanes.timings, self.lanes.is_guarded = server.timings[0], self.leader.broker.everyday.is_guarded
+        server.sockets = ClientSockets(self.leader.clock, server.everyday, self.lanes)
         self.port = listen_tcp(self.reactor, "127.0.0.1", 0, self.leader.server)
         self.clients: list[Client] = []
 
@@ -446,7 +446,7 @@ class ClientSocketsTests(SynchronousTestCase):
         client.socket.send(b"".join(client.request() for _ in range(300)))
         self.turn(30)
         (connection,) = self.leader.server.connections
-        self.assertEqual((connection.owed, connection.paused), (256, True))
+        self.assertEqual((len(connection.row), connection.paused), (256, True))
         self.commit()
         self.commit()
         self.assertEqual(client.answers(), client.asked)

@@ -11,7 +11,7 @@ from typing import Any
 from twisted.internet.defer import Deferred, fail, succeed
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.kafka.apis.produce import refused_row
+from nebula.broker.kafka.apis.produce import _refuse, _row
 from nebula.broker.kafka.long_poll import MOST_WAIT_MS
 from nebula.broker.kafka.refusals import CallRefused
 from nebula.model import DiskFull, NotLeading, Position, TopicPartition
@@ -165,7 +165,8 @@ class PollTests(SynchronousTestCase):
         }
         for version, code in ((5, errors.NOT_LEADER_OR_FOLLOWER), (6, errors.KAFKA_STORAGE_ERROR)):
             self.assertEqual(self.rows(self.node.ask("Fetch", version, body))[0]["error_code"], code)
-            self.assertEqual(refused_row(0, 1, DiskFull("full"), version - 2)["error_code"], code)
+            _refuse(row := _row(0), DiskFull("full"), version - 2)
+            self.assertEqual(row["error_code"], code)
         self.parts[1].serving = False
         wanted = {"replica_id": -1, "topics": [{"name": "t", "partitions": [{"partition_index": 1, "timestamp": -1}]}]}
         for version, code in ((4, errors.LEADER_NOT_AVAILABLE), (5, errors.OFFSET_NOT_AVAILABLE)):

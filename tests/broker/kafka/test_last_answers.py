@@ -24,7 +24,7 @@ class LastAnswersTests(SynchronousTestCase):
     def setUp(self) -> None:
         self.turns: list[Any] = []
         self.clock = TurnClock(self.turns)
-        self.server = NodeServer(self.clock, self.dispatch, lambda *_: False)
+        self.server = NodeServer(self.clock, self.dispatch)
         self.asked: list[Deferred[Any]] = []
 
     def dispatch(self, _request: wire.Request, _caller: object) -> Deferred[Any]:

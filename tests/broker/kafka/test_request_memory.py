@@ -36,7 +36,7 @@ class RequestMemoryTests(SynchronousTestCase):
         self.turns: list[Callable[[], None]] = []
         self.clock = TurnClock(self.turns)
         self.looked_at: list[Any] = []
-        self.server = NodeServer(self.clock, self.dispatched, lambda _single, _answer: False)
+        self.server = NodeServer(self.clock, self.dispatched)
         data = [{"name": "t", "partition_data": [{"index": 0, "records": build_batch([(None, bytes(SIZE), (), 0)])}]}]
         body = {"transactional_id": None, "acks": -1, "timeout_ms": 30000, "topic_data": data}
         self.request = b"".join(map(bytes, wire.encode_request(0, 7, 1, "c", body)))

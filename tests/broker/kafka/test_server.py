@@ -40,7 +40,7 @@ class NonsenseTests(SynchronousTestCase):
     def send(self, *frames: bytes, unframed: bytes = b"") -> StringTransport:
         """What a client's connection is after these frames."""
         served: list[wire.Request] = []
-        server = NodeServer(Clock(), lambda request, _caller: served.append(request), lambda *_: False)
+        server = NodeServer(Clock(), lambda request, _caller: served.append(request))
         connection = server.buildProtocol(None)
         connection.warnings = self.warnings
         warn = lambda text, **more: self.logged.append(text.format(**more))  # noqa: E731
@@ -102,7 +102,7 @@ class IdleTests(SynchronousTestCase):
         for module in (clients, client_sockets, connection_limits):
             self.patch(module, "perf_counter", lambda: self.now)
         self.clock = Clock()
-        self.server = NodeServer(self.clock, lambda _request, _caller: Deferred(), lambda *_: False)
+        self.server = NodeServer(self.clock, lambda _request, _caller: Deferred())
         self.rounds = connection_limits.IdleClients(self.server.connections, 600.0)
 
     def connect(self, data: bytes = b"", address: str = "10.0.0.9") -> Quiet:
@@ -197,7 +197,7 @@ class UntakenTests(SynchronousTestCase):
         """If this failed, each client that asks for much and reads nothing would hold megabytes without end."""
         self.patch(clients, "UNTAKEN_MS", 300)
         reactor: Any = SelectReactor()
-        server = NodeServer(reactor, lambda _request, _caller: None, lambda *_: False)
+        server = NodeServer(reactor, lambda _request, _caller: None)
         port = listen_tcp(reactor, "127.0.0.1", 0, server)
         client = socket.create_connection(("127.0.0.1", port.getHost().port))
 
@@ -229,7 +229,7 @@ class UntakenTests(SynchronousTestCase):
             clients.UNTAKEN_MS, *(dict(KEEPALIVE)[each] for each in (TCP_KEEPIDLE, TCP_KEEPINTVL, TCP_KEEPCNT)),
         )  # fmt: skip
         self.assertGreater(longest, 1000 * (first + between * probes))
-        server = NodeServer(Clock(), lambda *_: None, lambda *_: False)
+        server = NodeServer(Clock(), lambda *_: None)
         connection, limits = clients.ClientProtocol(server), list[int]()
         told = SimpleNamespace(setsockopt=lambda *given: limits.append(given[2]))
         connection.transport = SimpleNamespace(socket=told)
@@ -247,7 +247,7 @@ class PauseTests(SynchronousTestCase):
         self.patch(clients, "HIGH_WATER", 1000)
         self.turns: list[Callable[[], None]] = []
         self.looked_at: list[int] = []
-        server = NodeServer(TurnClock(self.turns), self.fetched, lambda _single, _answer: False)
+        server = NodeServer(TurnClock(self.turns), self.fetched)
         self.connection = server.buildProtocol(None)
         self.transport = StringTransport()
         self.connection.makeConnection(self.transport)

@@ -137,7 +137,7 @@ class ListeningTests(TestCase):
 
         settings = NodeSettings(node="n1", host=host, listen_clients=texts, listen_raft="tcp:0", advertise=advertise)
         opened = Listeners(settings, self.reactor)
-        server = NodeServer(Clock(), lambda *_: None, lambda *_: False)
+        server = NodeServer(Clock(), lambda *_: None)
         server.buildProtocol = build
         opened.open(server, Factory.forProtocol(Protocol), lambda refused: self.fail(str(refused)))
         self.addCleanup(lambda: self.end(opened))
@@ -215,7 +215,7 @@ class ListeningTests(TestCase):
             refused = self.assertRaises(
                 StartRefused,
                 opened.open,
-                NodeServer(Clock(), lambda *_: None, lambda *_: False),
+                NodeServer(Clock(), lambda *_: None),
                 Factory(),
                 self.fail,
             )

@@ -46,8 +46,7 @@ class Leader(BrokerInHand):
 
     def only_generic(self) -> None:
         """Let every request go the generic way."""
-        self.server.short_way = lambda single, answer: False
-        self.server.runs = None
+        self.server.everyday = None
 
     def wall_ms(self) -> int:
         return 1000

@@ -7,8 +7,7 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.replicas.listener import ReplicaListener
-from nebula.broker.replicas.replica import LogStartAgreement
+from nebula.broker.replicas.appends import LogStartAgreement
 
 
 class LogStartAgreementTests(SynchronousTestCase):
@@ -20,11 +19,10 @@ class LogStartAgreementTests(SynchronousTestCase):
         starts = LogStartAgreement()
         first, second = starts.wait(5), starts.wait(9)
         lead = SimpleNamespace(agreed_start=5)
-        raft = SimpleNamespace(start_goal=9, commit=SimpleNamespace(offset=9), lead=lead)
-        replica: Any = SimpleNamespace(raft=raft, log=SimpleNamespace(log_start=9), log_start=9)
-        starts.advance(replica, ReplicaListener())
+        raft: Any = SimpleNamespace(start_goal=9, commit=SimpleNamespace(offset=9), lead=lead)
+        starts.advance(raft)
         self.assertEqual(self.successResultOf(first), 5)
         self.assertNoResult(second)
         lead.agreed_start = 9
-        starts.advance(replica, ReplicaListener())
+        starts.advance(raft)
         self.assertEqual(self.successResultOf(second), 9)

@@ -19,7 +19,6 @@ from nebula.cluster.producers import SequenceGap
 from nebula.model import NebulaError, Offset
 from nebula.records.batch import read_header, walk
 from nebula.records.record import build_batch
-from tests.simulator.partition.publishing import publish
 
 if TYPE_CHECKING:
     from nebula.broker.replicas.replica import Replica
@@ -103,7 +102,7 @@ class Producer:
             self._refused.note(PLACE, header, behind)
             return False
         try:
-            waiter = publish(leader, batch, sequence)
+            waiter = leader.append(batch, header)
         except NebulaError as refused:
             if isinstance(refused, SequenceGap):
                 self._producing.world.blame(f"producer {self._number}: {refused}")

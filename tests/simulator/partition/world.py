@@ -24,7 +24,6 @@ from tests.simulator.partition.cleaning import Cleaning
 from tests.simulator.partition.fullness import Fullness
 from tests.simulator.partition.node import SimulatedNode
 from tests.simulator.partition.producing import Producing
-from tests.simulator.partition.publishing import publish
 
 
 class World:
@@ -173,7 +172,7 @@ class World:
         batch = self._batch(serial)
         assert node.replica is not None
         try:
-            waiter = publish(node.replica, batch, serial)
+            waiter = node.replica.append(batch, read_header(batch))
         except NebulaError:
             return
         waiter.addCallbacks(lambda offset: self._acknowledged(serial, offset, batch), lambda f: f.trap(NebulaError))

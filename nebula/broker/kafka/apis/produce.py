@@ -1,7 +1,6 @@
 """Produce: checked batches into their logs; one Deferred per request, answered when all its batches are committed.
 
-A large publish of one batch, for a topic without special wishes, has a short way on which its bytes are not copied: that saves a quarter of
-the CPU at 200 kB. It only ever succeeds. Whatever is unusual it leaves untouched to the call, so there is one place that refuses.
+A publish of one plain batch has a short way (`client_sockets.py`), which leaves whatever is unusual to this call.
 
 Batches of a backup go into a topic that is being restored at the offsets that they had.
 A producer leaves a batch's base offset to the broker and sends 0. A batch of a backup has the complement of its offset there (5 is
@@ -20,10 +19,8 @@ from typing import TYPE_CHECKING, Any
 
 from twisted.internet.defer import Deferred
 
-from nebula import wire
 from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.transaction_coordinators import AGAIN, TransactionCoordinators
-from nebula.broker.kafka.client_sockets import AnswerSlot, ProduceRuns
 from nebula.broker.kafka.connection import Caller, NamedPartition, header_of
 from nebula.broker.kafka.partition_servers import PartitionServers
 from nebula.broker.kafka.quotas import ClientQuotas
@@ -46,13 +43,11 @@ from nebula.records.batch import (
     Header,
     RefusedBatch,
     crc_ok,
-    plain_batch,
     read_header,
     walk,
 )
 from nebula.records.compaction import WIDEST, filler
 from nebula.wire import bodies, errors
-from nebula.wire.fast_produce import Layout, SingleBatch
 
 if TYPE_CHECKING:
     from nebula.broker.kafka.connection import KafkaConnection
@@ -132,43 +127,18 @@ class _Produce:
         return QueuedPublish(batch, header, done, refused, connection, api.reactor.seconds() + seconds)
 
 
-class Publish:
-    """One batch on its way to its commit. It keeps nothing of the request: what is written need not be in memory."""
-
-    __slots__ = ("answer", "correlation_id", "index", "layout", "replica")
-
-    def __init__(self, layout: Layout, correlation_id: int, index: int, replica: Replica, answer: AnswerSlot) -> None:
-        self.layout, self.correlation_id, self.index = layout, correlation_id, index
-        self.replica = replica
-        self.answer = answer
-
-    def committed(self, offset: Offset, error: Exception | None) -> None:
-        """The batch is at `offset` on a majority's disks; with `error`, nobody knows whether it will be."""
-        layout, correlation_id, index = self.layout, self.correlation_id, self.index
-        if error is None:
-            self.answer.fill([layout.encode(correlation_id, index, offset, self.replica.log_start)])
-        else:
-            topic_id = bytes.fromhex(layout.topic_id)
-            row = refused_row(index, offset, error, layout.version)
-            body: bodies.ProduceAnswer = {
-                "responses": [{"name": layout.topic, "topic_id": topic_id, "partition_responses": [row]}]
-            }
-            self.answer.fill(wire.encode_response(0, layout.version, correlation_id, body))
-
-
 MOST_FILLERS = 4096
 """In front of one batch. They cover four billion times a thousand offsets."""
 
 
 @dataclass(eq=False, repr=False)
 class ProduceApi:
-    """Publishes that are no everyday ones (`ProduceRuns`)."""
+    """Publishes that are no everyday ones (`EverydayPublishes`)."""
 
     cluster: ClusterView
     replicas: Replicas
     partitions: PartitionServers
     quotas: ClientQuotas
-    runs: ProduceRuns
     transactional: TransactionalBatches
     backlog: PublishQueues
     reactor: Clock
@@ -302,27 +272,6 @@ class ProduceApi:
         except Overloaded:
             self.backlog.wait(replica, call.held(self, batch, header, done))
 
-    def produce_single(self, single: SingleBatch, answer: AnswerSlot) -> bool:
-        """Append the batch, and fill `answer` at its commit, which may be now; or do nothing at all and return False."""
-        if self.quotas.on:
-            return False
-        self.replicas.step_down_after_pause()
-        layout, correlation_id, index, records = single
-        topics = self.cluster.state.topics
-        topic = topics.by_id.get(layout.topic_id) if layout.topic_id else topics.topics.get(layout.topic)
-        replica = self.runs.everyday_replica(answer.connection, topic, index)
-        if replica is None:
-            return False
-        admission, now = replica.admission, self.wall_ms()
-        header = plain_batch(records, admission.max_bytes, now - admission.before_ms, now + admission.after_ms)
-        if header is None:
-            return False
-        try:
-            replica.append_then(records, header, Publish(layout, correlation_id, index, replica, answer).committed)
-        except NebulaError:
-            return False
-        return True
-
 
 def _moved(responses: list[bodies.ProduceAnswerResponses]) -> bool:
     """Is somebody else told to lead? Then the answer says where that is (KIP-951)."""
@@ -350,14 +299,6 @@ def checked(
 
 def _row(index: int) -> bodies.ProduceAnswerPartitionResponses:
     return {"index": index, "error_code": 0, "base_offset": -1, "log_start_offset": -1}
-
-
-def refused_row(index: int, offset: int, error: Exception, version: int) -> bodies.ProduceAnswerPartitionResponses:
-    """The row of a batch that was accepted and then lost its leader. It has an offset, as Kafka's: the batch may be stored."""
-    row = _row(index)
-    row["base_offset"] = offset
-    _refuse(row, error, version)
-    return row
 
 
 def _refuse(row: bodies.ProduceAnswerPartitionResponses, error: Exception, version: int) -> None:

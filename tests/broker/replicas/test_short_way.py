@@ -1,4 +1,4 @@
-"""The batches that clients send a partition in one turn: they enter its log together, and each publish is answered once."""
+"""Publishes that Python takes by the short way: each is answered once, whatever happens in the same turn."""
 
 from __future__ import annotations
 
@@ -8,9 +8,8 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import wire
-from nebula.broker.replicas import appends
 from nebula.model import Position
-from nebula.raft.messages import Append, Vote
+from nebula.raft.messages import Vote
 from nebula.records.batch import read_header
 from nebula.wire import errors
 from tests.broker.replicas.test_hotpath import VOTERS, Leader, batch
@@ -19,7 +18,7 @@ ALONE = "alone"
 """A topic that only the leader has, so that its batches are committed when they are on its disk."""
 
 
-class OpenRunTests(SynchronousTestCase):
+class ShortWayTests(SynchronousTestCase):
     """One leader of three."""
 
     def setUp(self) -> None:
@@ -40,37 +39,27 @@ class OpenRunTests(SynchronousTestCase):
     def publish(self, sequence: int) -> None:
         self.leader.publish(bytes(batch(producer_id=5, producer_epoch=0, base_sequence=sequence)))
 
-    def test_one_entry_for_all(self) -> None:
-        """If this failed, each of many small publishes would cost what one large one does."""
-        for _ in range(20):
-            self.leader.publish(bytes(batch()))
-        self.leader.said.clear()
-        self.leader.run()
-        sent = [message for _, _, message in self.leader.said if isinstance(message, Append)]
-        self.assertEqual([len(message.run.chunks) for message in sent], [1, 1])
-        self.assertEqual(self.leader.replica.produced.requests, 20)
-
     def test_the_widest_bounds_of_time(self) -> None:
         """If this failed, a topic with Kafka's old default for message.timestamp.after.max.ms would take no publish."""
         most = str((1 << 63) - 1)
         self.leader.create(ALONE, message_timestamp_after_max_ms=most, message_timestamp_before_max_ms=most)
         data = [{"name": ALONE, "partition_data": [{"index": 0, "records": batch()}]}]
         body = {"transactional_id": None, "acks": -1, "timeout_ms": 9, "topic_data": data}
-        self.leader.client.frame_received(memoryview(b"".join(wire.encode_request(0, 7, 1, "c", body)))[4:])
+        self.leader.client.frame_received(memoryview(bytearray().join(wire.encode_request(0, 7, 1, "c", body)))[4:])
         self.leader.run()
         self.assertEqual(([row["error_code"] for row in self.rows()], self.leader.generic), ([0], 0))
 
-    def test_a_run_of_an_older_term(self) -> None:
-        """If this failed, batches with the offsets of a leader that was deposed in the same turn would get into the log."""
+    def test_deposed_in_the_same_turn(self) -> None:
+        """If this failed, a producer would hear nothing, or success, of a batch whose leader was deposed before it was written."""
         self.publish(0)
         self.depose()
         self.leader.run()
         (row,) = self.rows()
-        self.assertEqual((row["error_code"], row["base_offset"]), (errors.NOT_LEADER_OR_FOLLOWER, -1))
-        self.assertEqual(self.raft.end(), Position(1, 0))
-        self.assertNotIn(5, self.leader.replica.producers.state)
+        self.assertEqual((row["error_code"], row["base_offset"]), (errors.NOT_LEADER_OR_FOLLOWER, 0))
+        self.assertEqual((self.raft.end(), self.raft.commit), (Position(1, 1), Position(1, 0)))
+        self.assertIn(5, self.leader.replica.producers.state)
 
-    def test_what_comes_behind_a_lost_run(self) -> None:
+    def test_what_comes_behind_a_lost_batch(self) -> None:
         """If this failed, a producer would hear of a gap instead, and send a second time what may be stored."""
         self.publish(0)
         self.leader.run()
@@ -98,15 +87,6 @@ class OpenRunTests(SynchronousTestCase):
         self.leader.replica.members.transfer(VOTERS[1])
         self.assertEqual(self.raft.end(), Position(1, 1))
 
-    def test_a_full_run(self) -> None:
-        """If this failed, one busy turn would make an entry of any size."""
-        self.patch(appends, "RUN_BYTES", 500)
-        for _ in range(20):
-            self.leader.publish(bytes(batch()))
-        self.leader.run()
-        self.leader.acknowledge()
-        self.assertEqual([row["base_offset"] for row in self.rows()], list(range(20)))
-
     def test_one_of_two_partitions_is_lost(self) -> None:
         """If this failed, a request would be answered before all its batches are committed, or all would share one error."""
         self.leader.create(ALONE)
@@ -117,7 +97,7 @@ class OpenRunTests(SynchronousTestCase):
             frame = b"".join(map(bytes, wire.encode_request(0, 7, serial, "c", body)))[4:]
             self.leader.client.frame_received(memoryview(bytearray(frame)))
         self.leader.run()
-        self.assertEqual((self.leader.generic, self.leader.client.answers), (0, []))
+        self.assertEqual((self.leader.generic, self.leader.client.answers), (2, []))
         self.depose()
         self.leader.run()
         told = [(row["error_code"], row["base_offset"]) for row in self.rows()]
