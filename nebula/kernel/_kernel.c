@@ -137,11 +137,11 @@ static uint32_t crc32c(const uint8_t *p, size_t n) { return ~crc(~0u, p, n); }
 
 /* ── batches in a log ── */
 
-/* Is it a whole batch with records and the right checksum, that continues a log there? So many bytes are `left`. */
+/* Is it a whole batch that covers offsets and has the right checksum, that continues a log there? So many bytes are `left`. */
 static int is_next(const uint8_t *h, int64_t left, int64_t offset, int64_t term) {
     int64_t size = left < HEADER_SIZE ? 0 : (int64_t)(int32_t)big_endian(h + 8, 4) + LENGTH_FROM;
     return size >= HEADER_SIZE && size <= left && (int64_t)big_endian(h, 8) == offset && (int32_t)big_endian(h + 12, 4) == term
-        && h[16] == 2 && !(h[22] & CONTROL) && (int32_t)big_endian(h + 23, 4) >= 0 && crc32c(h + CRC_FROM, size - CRC_FROM) == big_endian(h + 17, 4);
+        && h[16] == 2 && (int32_t)big_endian(h + 23, 4) >= 0 && crc32c(h + CRC_FROM, size - CRC_FROM) == big_endian(h + 17, 4);
 }
 
 static int64_t newest_of(const uint8_t *h) {
@@ -162,7 +162,7 @@ static PyObject *follow(PyObject *self, PyObject *const *args, Py_ssize_t given)
     while (marks && run.len - at >= HEADER_SIZE) {
         const uint8_t *h = bytes + at;
         int64_t size = (int64_t)(int32_t)big_endian(h + 8, 4) + LENGTH_FROM, delta = (int32_t)big_endian(h + 23, 4);
-        if (h[22] & TRANSACTIONAL || !is_next(h, run.len - at, offset, term)) break;
+        if (h[22] & (TRANSACTIONAL | CONTROL) || !is_next(h, run.len - at, offset, term)) break;
         if (at >= due) {
             if (append(marks, Py_BuildValue("(nLL)", at, (long long)offset, (long long)newest))) { Py_DecRef(marks); marks = NULL; break; }
             due = at + every;

@@ -24,6 +24,7 @@ enum {
     NOTED_AFTER = 1 << 20,    /* bytes of a lane that leads after which Python looks at the windows of its followers again */
     TURN_BYTES = 2 << 20,     /* with so much no more clients are read in a turn */
     CLIENT_FRAME = 4 << 20, PEER_FRAME = 16 << 20,
+    END_SIZE = 78,            /* of the batch that ends a transaction (nebula/records/control.py) */
     CLIENTS_HOLD = 128 << 20, /* in the buffers of all lent clients */
 };
 enum { NO_SPACE = 28, NO_QUOTA = 122 };                                        /* errno of Linux */
@@ -70,6 +71,7 @@ typedef struct Lane {
     int file, lent, leads, caching, peers, owed, in_turn, moved, synced, error;
     Peer peer[MOST_PEERS];
     int64_t bytes, batches, syncs; PyObject *marks, *unwritten;  /* since the last report */
+    Array unnoted;                                               /* END_SIZE bytes of each batch whose producer Python has to note */
     Array parts; size_t taken;                                   /* what clients have sent in this turn */
     uint8_t head[4 + HEAD + APPEND_HEAD];                        /* of its message in this turn */
 } Lane;
@@ -134,7 +136,7 @@ static void clear(PyObject **object) {
 static void free_lane(Lane **slot) {
     Lane *lane = *slot;
     *slot = lane->next;
-    clear(&lane->run.producers), clear(&lane->marks), clear(&lane->unwritten), free(lane->parts.bytes), free(lane);
+    clear(&lane->run.producers), clear(&lane->marks), clear(&lane->unwritten), free(lane->parts.bytes), free(lane->unnoted.bytes), free(lane);
 }
 
 /* A lane that was taken back stays while answers wait for its commit. */
@@ -190,7 +192,7 @@ static void wrote(Lanes *all, Lane *lane, const Part *part) {
             append(lane->marks, Py_BuildValue("(LLL)", (long long)lane->size, (long long)lane->end, (long long)lane->newest));
             lane->marked = lane->size;
         }
-        if (newest_of(h) > lane->newest) lane->newest = newest_of(h);
+        if (!(h[22] & CONTROL) && newest_of(h) > lane->newest) lane->newest = newest_of(h);
         lane->last = lane->size, lane->crc = (int64_t)big_endian(h + 17, 4), lane->batches++;
         lane->size += size_of(h), lane->end += (int64_t)big_endian(h + 23, 4) + 1;
     }
@@ -229,6 +231,22 @@ static void count(Lanes *all, Lane *lane) {
 
 static int64_t number_at(const uint8_t *bytes, int field) { return (int64_t)big_endian(bytes + 8 * field, 8); }
 
+/* Is this whole batch the end of a transaction, byte for byte as leaders write it? */
+static int is_end(const uint8_t *h) {
+    return size_of(h) == END_SIZE && big_endian(h + 21, 2) == (CONTROL | TRANSACTIONAL) && !big_endian(h + 23, 4) && big_endian(h + 57, 4) == 1
+        && !memcmp(h + HEADER_SIZE, "\x20\0\0\0\x08\0\0\0", 8) && h[69] <= 1 && h[70] == 12 && !h[77];
+}
+
+/* Python alone knows which transactions are open. So it notes a batch that begins or ends one, and all that come behind it until then. */
+static void note_followed(Lanes *all, Lane *lane, const uint8_t *h) {
+    int transactional = h[22] & TRANSACTIONAL;
+    if (!transactional && (int64_t)big_endian(h + 43, 8) < 0) return;
+    if (lane->unnoted.size || h[22] & CONTROL || (transactional && !is_in_transaction(lane->run.producers, h))) {
+        memcpy(memset(extend(&lane->unnoted, END_SIZE), 0, END_SIZE), h, h[22] & CONTROL ? END_SIZE : HEADER_SIZE);
+        all->wanted |= lane->unnoted.size >= MOST_OWED * END_SIZE;
+    } else lane->run.grown += note(lane->run.producers, h, transactional);
+}
+
 /* An append whose batches just continue the log is written from where it came. Returns 1 if so. */
 static int take_append(Lanes *all, Lane *lane, const uint8_t *body, int64_t size) {
     Part run = {body + APPEND_HEAD, (size_t)(size - APPEND_HEAD)};
@@ -237,14 +255,13 @@ static int take_append(Lanes *all, Lane *lane, const uint8_t *body, int64_t size
     if (number_at(body, 0) != term || number_at(body, 1) != offset || number_at(body, 4) != term) return 0;
     while (at < (int64_t)run.size) {
         const uint8_t *h = run.bytes + at;
-        if (!is_next(h, (int64_t)run.size - at, offset, term) || (h[22] & TRANSACTIONAL && !is_in_transaction(lane->run.producers, h))) return 0;
+        if (!is_next(h, (int64_t)run.size - at, offset, term) || (h[22] & CONTROL && !is_end(h))) return 0;
         offset += (int64_t)big_endian(h + 23, 4) + 1, at += size_of(h);
     }
     if (offset != number_at(body, 5)) return 0;
     touch(all, lane);
     if (!write_parts(all, lane, &run, 1)) return 0;
-    for (const uint8_t *h = run.bytes; h < run.bytes + run.size; h += size_of(h))
-        if ((int64_t)big_endian(h + 43, 8) >= 0) lane->run.grown += note(lane->run.producers, h, h[22] & TRANSACTIONAL);
+    for (const uint8_t *h = run.bytes; h < run.bytes + run.size; h += size_of(h)) note_followed(all, lane, h);
     wrote(all, lane, &run);
     lane->run.room -= (int64_t)run.size, lane->taken += run.size, all->turn_bytes += run.size;
     if (number_at(body, 6) > lane->round) lane->round = number_at(body, 6);
@@ -539,10 +556,11 @@ static PyObject *row_of(Lane *lane) {
     for (Peer *peer = lane->peer; peers && peer < lane->peer + lane->peers; peer->heard = peer->passed_on = 0, peer++)
         if (peer->heard) append(peers, Py_BuildValue("(iLL)", peer->sender, (long long)peer->match, (long long)peer->round));
     PyObject *row = Py_BuildValue(
-        "(LLLLLLLLNLLLNiN)", (long long)lane->group, (long long)lane->end, (long long)lane->bytes, (long long)lane->batches,
+        "(LLLLLLLLNLLLNiNN)", (long long)lane->group, (long long)lane->end, (long long)lane->bytes, (long long)lane->batches,
         (long long)lane->newest, (long long)lane->last, (long long)lane->crc, (long long)lane->syncs, lane->marks, (long long)lane->run.grown,
-        (long long)lane->persisted, (long long)lane->commit, peers, lane->error, or_none(lane->unwritten));
-    lane->marks = PyList_New(0), lane->unwritten = NULL;
+        (long long)lane->persisted, (long long)lane->commit, peers, lane->error, or_none(lane->unwritten),
+        PyBytes_FromStringAndSize(lane->unnoted.size ? (char *)lane->unnoted.bytes : "", (Py_ssize_t)lane->unnoted.size));
+    lane->marks = PyList_New(0), lane->unwritten = NULL, lane->unnoted.size = 0;
     lane->bytes = lane->batches = lane->syncs = lane->run.grown = lane->moved = lane->error = 0;
     return row;
 }

@@ -6,16 +6,22 @@ import random
 import struct
 from collections import defaultdict
 from typing import Any
+from unittest.mock import patch
 
+from crc32c import crc32c
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import wire
+from nebula.broker.replicas.appends import ReplicaProducers
 from nebula.broker.replicas.lanes import CLIENT, FRAME, INLET, NEVER, OUTLET, RETURNED, Moved, Released
+from nebula.cluster.producers import ProducerState
 from nebula.kernel import reference
-from nebula.model import Position
+from nebula.model import START, Position
 from nebula.raft import codec
 from nebula.raft.messages import Append, AppendReply
-from nebula.records.batch import stamp, walk
+from nebula.raft.runs import entries_of
+from nebula.records.batch import TRANSACTIONAL, read_header, stamp, walk
+from nebula.records.control import TransactionEnd, end_batch
 from nebula.records.entries import Run
 from nebula.records.record import build_batch
 from tests.kernel.model import take
@@ -105,7 +111,8 @@ def compare_publishes(kernel: Any, rng: random.Random) -> int:
 def compare_appends(kernel: Any, rng: random.Random) -> bool:
     """Give a follower's lane an append, which is damaged now and then. Returns whether it was everyday."""
     run, hands, lanes = bytes(some_run(rng)), Hands(), kernel.new_lanes()
-    size, end, newest, last, count, *_ = reference.follow(run, 5, 3, 0)
+    with patch.object(reference, "_TRANSACTIONAL", 0):  # a lane takes these too
+        size, end, newest, last, count, *_ = reference.follow(run, 5, 3, 0)
     message = b"".join(
         codec.encode(9, Append(3, Position(3, 5), Run((run,), Position(3, end), len(run)), Position(3, 2), 4))
     )
@@ -172,6 +179,46 @@ class LaneTests(SynchronousTestCase):
     def test_appends(self) -> None:
         """If this failed, a follower's lane would acknowledge what Python refuses, or lose what it leaves to Python."""
         self.assertIn(sum(compare_appends(kernel_in_c(), random.Random(seed)) for seed in range(400)), range(30, 370))
+
+    def test_transactions_that_are_followed(self) -> None:
+        """If this failed, a follower that becomes the leader would know other transactions, or other producers, than its log has."""
+        rng, kernel, hands = random.Random(5), kernel_in_c(), Hands()
+        lanes, offset, sequences = kernel.new_lanes(), 0, defaultdict[int, int](int)
+        found, expected = (ReplicaProducers.__new__(ReplicaProducers) for _ in range(2))
+        found.state, expected.state, expected.end = ProducerState(), ProducerState(), START
+        kernel.watch(lanes, 0, INLET, 7, 0, 0, 0, None, b"", b"")
+        kernel.lend(lanes, 9, 3, 0, 2, 0, 1 << 30, -1, 0, 0, *(0,) * 8, found.state.rows, [(7, 1, 0, 0, 0)])
+        for _ in range(100):
+            place, batches = Position(3, offset), list[bytearray]()
+            for number in rng.choices((-1, 1, 2, 3, 4), k=rng.randint(1, 6)):
+                if number > 1 and rng.random() < 0.3:
+                    batches.append(end_batch(number, 0, TransactionEnd(rng.random() < 0.5, offset), NOW + 1))
+                else:
+                    who = {"producer_id": number, "producer_epoch": 0, "base_sequence": sequences[number]}
+                    batches.append(build_batch([(None, b"v", (), NOW)], attributes=TRANSACTIONAL * (number > 1), **who))
+                    sequences[number] += 1
+                stamp(batches[-1], offset, 3)
+                offset += 1
+            run = Run((b"".join(batches),), Position(3, offset), sum(map(len, batches)))
+            message = b"".join(codec.encode(9, Append(3, place, run, place, 0)))
+            frame = struct.pack(">IcI", len(message) + 5, b"R", len(message)) + message
+            (row,), left, *_ = kernel.play(lanes, *IN_PLACE, hands, iter([{0: frame}]))
+            moved = Moved(*row)
+            found.followed(moved.unnoted)
+            expected.wrote(entries_of(run, place))
+            self.assertEqual((moved.persisted, left, found.state.encode()), (offset, [], expected.state.encode()))
+            self.assertLessEqual(moved.newest_ms, NOW)
+        for at in (21, 22, 26, 60, *range(61, 71), 77):
+            other = end_batch(2, 0, TransactionEnd(True, 1), NOW)
+            other[at] ^= 2
+            other[17:21] = crc32c(other[21:]).to_bytes(4, "big")
+            stamp(other, offset, 3)
+            run = Run((other,), Position(3, read_header(other).end_offset), len(other))
+            message = b"".join(codec.encode(9, Append(3, Position(3, offset), run, place, 0)))
+            frame = struct.pack(">IcI", len(message) + 5, b"R", len(message)) + message
+            self.assertEqual(
+                kernel.play(lanes, *IN_PLACE, hands, iter([{0: frame}]))[:2], ([], [(FRAME, 0, frame[4:])])
+            )
 
     def test_syncs_run_out_of_time(self) -> None:
         """If this failed, a slow disk would keep the reactor for all files of a turn, or lanes would acknowledge the unsynced ones."""

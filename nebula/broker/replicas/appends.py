@@ -142,6 +142,7 @@ class LogStartAgreement:
                 done.errback(NotLeading("the partition is led elsewhere now"))
 
 
+END_SIZE = 78
 MARKS = 8
 """Moments remembered within one expiration time. A producer is forgotten late by up to an eighth of that time."""
 
@@ -176,6 +177,13 @@ class ReplicaProducers:
             elif entry.followed.numbered if entry.followed is not None else entry.data[PRODUCER_AT] != NO_PRODUCER:
                 self.state.append_all(entry.data)
         self.end = entries[-1].end
+
+    def followed(self, batches: bytes) -> None:
+        """Include what a follower's lane has written and not noted: `END_SIZE` bytes of each batch, all of a transaction's end."""
+        for at in range(0, len(batches), END_SIZE):
+            header = read_header(batches, at)
+            ended = read_end(batches[at : at + END_SIZE]) if header.is_control else None
+            self.state.append(header, Position(header.leader_epoch, header.end_offset), ended)
 
     def last_stable(self, high: Offset) -> Offset:
         """The last stable offset: the first that belongs to a transaction without a committed end, or else `high`, the high watermark.

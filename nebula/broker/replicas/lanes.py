@@ -111,6 +111,8 @@ class Moved(NamedTuple):
     """Of a write that has failed."""
     unwritten: bytearray | None
     """The batches that a leader took and sent on, and could not write."""
+    unnoted: bytes
+    """See `ReplicaProducers.followed`."""
 
 
 class Loan:
@@ -200,7 +202,8 @@ class Lanes:
         room, fed, lead = chain.segment_bytes - segment.size, dict[int, Progress](), raft.lead
         peers: list[tuple[int, ...]] | None
         if lead is not None:
-            rules, peers = self._leads(replica, lead), self._followers(replica, lead, fed)
+            rules = self._leads(replica, lead)
+            peers = self._followers(replica, lead, fed) if rules is not None else None
             room = min(room, lead.most - lead.uncommitted)
         else:
             rules, peers = (0,) * 7, self._leader(replica)
@@ -439,6 +442,8 @@ class Lanes:
         replica, raft = loan.replica, loan.replica.raft
         term, lead, before = raft.term, raft.lead, raft.tail.base
         replica.producers.state.grow(row.grown)
+        if row.unnoted:
+            replica.producers.followed(row.unnoted)
         if row.nbytes:
             end = replica.producers.end = Position(term, row.end)
             durable = row.persisted == row.end and not replica.caching

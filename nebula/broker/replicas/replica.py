@@ -16,12 +16,12 @@ from twisted.internet.defer import Deferred
 from nebula.broker.process.reactor import loosen
 from nebula.broker.replicas.appends import (
     CommitCallback,
+    CommitWaiters,
     LogStartAgreement,
     ReplicaProducers,
     ReplicasLost,
     ReplicasUnreachable,
     Traffic,
-    CommitWaiters,
 )
 from nebula.broker.replicas.drain import Drain
 from nebula.broker.replicas.environment import StateMachine
