@@ -4,6 +4,7 @@
  * usage: limit PORT FILE SYNC                                                     a follower
  *        limit PORT FILE SYNC ANSWER_SIZE ERROR_AT FOLLOWER_PORT FOLLOWER_PORT    the leader
  *   SYNC          1: fdatasync before anything is acknowledged; 0: the page cache is enough
+ *                 2 more: the file grows, as that of a log which keeps its records; its blocks are reserved, and its pages new
  *   ANSWER_SIZE   bytes of an answer. Those before ERROR_AT + 10 are as in Kafka's: length, correlation id, .. error code, offset
  * One process is one thread. It prints "ready" when it listens, and ends when a connection between the three does.
  */
@@ -26,9 +27,10 @@ static const uint64_t RING = 64 << 20;  /* the file is written round and round: 
 typedef struct { int fd, is_follower; size_t size, eaten; char *buffer; } Connection;
 typedef struct { uint64_t end; uint32_t id; Connection *client; } Waiter;
 
-static int file, syncs, poller;
+static const uint64_t RESERVED = 8 << 20;
+static int file, syncs, grows, poller;
 static uint64_t end, offset;
-static uint64_t followed[2];            /* up to where each follower has the log */
+static uint64_t reserved, followed[2];          /* up to where each follower has the log */
 static Connection *followers[2];
 static Waiter waiters[MAX_WAITERS];     /* a ring */
 static unsigned first_waiter, last_waiter;
@@ -40,13 +42,15 @@ static void prepare(const char *path) {
     static char zeros[1 << 20];
     file = open(path, O_RDWR | O_CREAT, 0600);
     if (file < 0) die(path);
-    for (uint64_t at = 0; at < RING + BUFFER; at += sizeof zeros)
+    for (uint64_t at = 0; !grows && at < RING + BUFFER; at += sizeof zeros)
         if (pwrite(file, zeros, sizeof zeros, at) != sizeof zeros) die("pwrite");
     fsync(file);
 }
 
 static void append(struct iovec *pieces, int count, size_t size) {
-    if (pwritev(file, pieces, count, end % RING) != (ssize_t)size) die("pwritev");
+    for (; grows && reserved < end + size; reserved += RESERVED)
+        if (fallocate(file, 0, reserved, RESERVED)) die("fallocate");
+    if (pwritev(file, pieces, count, grows ? end : end % RING) != (ssize_t)size) die("pwritev");
     if (syncs) fdatasync(file);
     end += size;
 }
@@ -179,7 +183,7 @@ static void lead(int listener) {
 
 int main(int argc, char **argv) {
     if (argc != 4 && argc != 8) { fprintf(stderr, "limit PORT FILE SYNC [ANSWER_SIZE ERROR_AT FOLLOWER_PORT FOLLOWER_PORT]\n"); return 2; }
-    syncs = atoi(argv[3]);
+    syncs = atoi(argv[3]) & 1, grows = atoi(argv[3]) & 2;
     poller = epoll_create1(0);
     prepare(argv[2]);
     if (argc == 4) {

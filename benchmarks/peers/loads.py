@@ -30,10 +30,10 @@ UNITS = {"": 1, "k": 1000, "M": 1_000_000}
 WORDS = re.compile(
     r"(?P<kind>fetch:|busy:)?((?P<size>\d+)(?P<unit>[kM]?)B:)?(?P<connections>\d+)x(?P<depth>\d+)(@(?P<rate>\d+))?"
 )
-PRODUCER = "producer"
+PRODUCER, IDLE = "producer", "idle"
 TRANSACTIONS = "transactions:"
 """Before the number of producers."""
-IDLE_S = 1.0
+IDLE_S, SETTLE_S = 1.0, 3.0
 MAX_CONNECTIONS = 1000
 """As in `load.c`."""
 
@@ -71,11 +71,11 @@ class LoadShape(NamedTuple):
 
     @classmethod
     def parse(cls, text: str) -> Self:
-        """Of "50x5", "100kB:4x4", "50x5@2000", "fetch:1MB:4x1", "busy:2x5@6000", "transactions:50" or "producer".
+        """Of "50x5", "100kB:4x4", "50x5@2000", "fetch:1MB:4x1", "busy:2x5@6000", "transactions:50", "idle" or "producer".
 
         :raises ValueError: it is none of these.
         """
-        if text == PRODUCER:
+        if text in (PRODUCER, IDLE):
             return cls(text, RECORD)
         if text.startswith(TRANSACTIONS) and text[len(TRANSACTIONS) :].isdecimal():
             return cls(text, writers.RECORDS * writers.SIZE, int(text[len(TRANSACTIONS) :]), 1)
@@ -97,6 +97,8 @@ class LoadShape(NamedTuple):
 
     def suits(self, system: PeerSystem) -> bool:
         """Can it be put on this system?"""
+        if self.name == IDLE:
+            return True
         if getattr(system, "properties", ()):
             return self.name == PRODUCER
         plain = not (self.fetches or self.busy or self.name == PRODUCER or self.transacts)
@@ -108,6 +110,8 @@ class LoadShape(NamedTuple):
         return self.name.startswith(TRANSACTIONS)
 
     def __str__(self) -> str:
+        if self.name == IDLE:
+            return "nothing happens: CPU time of one node in a second"
         if self.name == PRODUCER:
             return (
                 f"ProducerPerformance with its defaults, records of {RECORD} B, {PARTITIONS[MANY]} partitions: its batches"
@@ -158,6 +162,20 @@ def cpu_s(pids: list[int]) -> float:
     return total / TICKS
 
 
+def _idle(system: PeerSystem, seconds: float) -> Figures:
+    """By the scheduler's count of the threads that run: /proc/PID/stat counts in steps of 10 ms, and a node needs less in a second."""
+
+    def ran_ns() -> dict[Path, int]:
+        threads = [path for pid in system.pids for path in Path(f"/proc/{pid}/task").glob("*/schedstat")]
+        return {path: int(path.read_text().split()[0]) for path in threads}
+
+    time.sleep(SETTLE_S)
+    before = ran_ns()
+    time.sleep(seconds)
+    used_ns = sum(ran - before.get(thread, 0) for thread, ran in ran_ns().items())
+    return Figures(1.0, 0.0, float("nan"), float("nan"), used_ns / 1000 / seconds / 3)
+
+
 def memory_mb(pids: list[int]) -> float:
     """Resident memory of the largest of these processes."""
     pages = [int(Path(f"/proc/{pid}/statm").read_text().split()[1]) for pid in pids]
@@ -166,6 +184,8 @@ def memory_mb(pids: list[int]) -> float:
 
 def measure(system: PeerSystem, load: LoadShape, seconds: float) -> Figures:
     """Put a load on a system. :raises NoFigure: there is no figure."""
+    if load.name == IDLE:
+        return _idle(system, seconds)
     if load.name == PRODUCER:
         assert isinstance(system, KafkaSpeaking)
         return _producer(system, seconds)

@@ -113,7 +113,7 @@ class PeerSystem:
 class LimitServers(PeerSystem):
     """A C program that does only what no replicated log can leave out."""
 
-    name = "limit"
+    name, grows = "limit", False
     promises = {True: "a majority has called fdatasync", False: "a majority has written it to the page cache"}
 
     @classmethod
@@ -127,12 +127,18 @@ class LimitServers(PeerSystem):
         for number, more in enumerate(((), (), (ANSWER_SIZE, ERROR_AT, *followers))):
             port = (*followers, base)[number]
             program = compiled("limit", self.folder.parent)
-            self.spawn(program, port, self.folder / f"{number}.data", int(self.fsync), *more)
+            self.spawn(program, port, self.folder / f"{number}.data", self.fsync + 2 * self.grows, *more)
             self.wait("it listens", self._log(number).read_text)
         self._port = base
 
     def leader(self) -> int:
         return self._port
+
+
+class GrowingLimitServers(LimitServers):
+    """The same, but it keeps what it has written: the first one writes 64 MB round and round, and never needs a new page."""
+
+    name, grows = "growing", True
 
 
 class NatsServers(PeerSystem):

@@ -286,10 +286,12 @@ class Peers:
         return protocol.remote is not None and self.is_member(protocol.remote["node"])
 
     def beat(self) -> None:
-        """Tell every peer that this node lives, once for all groups: the dormant ones send nothing of their own."""
+        """Tell every peer that this node lives, once for all groups: the dormant ones send nothing of their own. Where Raft has
+        spoken since the last call, that has said it."""
         for control, _bulk in self._links.values():
-            if control.protocol_now is not None:
+            if control.protocol_now is not None and not control.spoke:
                 control.protocol_now.send([BEAT])
+            control.spoke = False
 
     def flush(self) -> None:
         if self.sending:
@@ -616,7 +618,7 @@ class PeerLink(ClientFactory):
         self.protocol_now: PeerProtocol | None = None
         self.remote: Hello | None = None
         self.outbox: list[Buffer] = []
-        self.size = 0
+        self.size, self.spoke = 0, False
         self._calls: dict[int, tuple[Deferred[Any], int]] = {}
         """Those in flight, and their bytes."""
         self._asked = 0
@@ -727,6 +729,7 @@ class PeerLink(ClientFactory):
         outbox, size, self.outbox, self.size = self.outbox, self.size, [], 0
         if outbox and self.protocol_now is not None:
             self.protocol_now.send([LENGTH.pack(size + 1) + b"R", *outbox])
+            self.spoke = True
 
     def call(self, method: str, params: Any) -> Deferred[Any]:
         """Ask the peer; fails with PeerGone when it is not there, goes away, or does not answer what it was asked already."""

@@ -425,6 +425,7 @@ class ClientSocketsTests(SynchronousTestCase):
 
     def test_nobody_starves(self) -> None:
         """If this failed, clients that fill every turn with their bytes would keep the same others from ever being read."""
+        self.leader.replica.log.segment_bytes = 1 << 30  # at the end of one, Python reads all clients
         clients = self.connect(42)
         request = clients[0].request(56_000)  # a socket takes it at once, and 38 of them fill a turn
         for client in clients:  # from then on its lane reads so much at once
