@@ -2,6 +2,7 @@
 
     python benchmarks/sizes.py topic --size 30            a partition of so many GB, on two of three nodes: it needs twice that of disk
     python benchmarks/sizes.py names --size 10000         so many topics, groups and users
+    python benchmarks/sizes.py members --size 1000        one group with group.protocol=consumer, and as many partitions
     python benchmarks/sizes.py connections --size 5000
 
 Each line is one step: its time, the processor time of all nodes, and the longest that one of them let a small request wait meanwhile.
@@ -31,6 +32,7 @@ from nebula.model import TopicPartition
 from nebula.ports import Ports
 from nebula.records.record import build_batch
 from nebula.testing.processes import ProcessCluster, eventually
+from nebula.testing.wireclient import WireClient
 
 PASSWORD = "a password for benchmarks"
 RECORDS, RECORD_BYTES = 100, 10_000
@@ -77,7 +79,10 @@ def step(cluster: ProcessCluster, what: str) -> Iterator[None]:
 
 def long_turns(cluster: ProcessCluster) -> None:
     """Print the nodes' memory, and the longest turn of each kind that they have logged."""
-    print("memory:", *(f"{cluster.rss_bytes(name) >> 20} MB" for name in cluster.names))
+    print(
+        "memory:",
+        *(f"{cluster.rss_bytes(name) >> 20} MB" for name, each in cluster.processes.items() if each.poll() is None),
+    )
     found = re.findall(r"a long turn: (\d+) ms .*? in ([^\"]+)", "".join(map(cluster.log, cluster.names)))
     for doing, ms in {doing: ms for ms, doing in sorted(found, key=lambda row: int(row[0]))}.items():
         print(f"    a long turn of {ms} ms: {doing}")
@@ -246,6 +251,43 @@ def names(count: int) -> None:
         long_turns(other)
 
 
+def beat(cluster: ProcessCluster, group: list[dict]) -> bool:
+    """Each member sends a heartbeat, and takes what it is given. True if all agree, and each has its own partition."""
+    with cluster.any_client() as wire:
+        found = wire.call(10, 1, {"key": "g", "key_type": 0})
+    if found["error_code"]:
+        return False
+    with WireClient((found["host"], found["port"]), 60) as wire:
+        for member in group:
+            answer = wire.call(68, 1, member)
+            assert answer["error_code"] in (0, 14, 15, 16), (
+                answer
+            )  # the coordinator may be on its way; nobody is thrown out
+            if answer["error_code"]:
+                return False
+            member["member_epoch"] = answer["member_epoch"]
+            if answer["assignment"] is not None:
+                member["topic_partitions"] = answer["assignment"]["topic_partitions"]
+    held = [tuple(index for row in member["topic_partitions"] for index in row["partitions"]) for member in group]
+    return sorted(held) == [(index,) for index in range(len(group))] and len({m["member_epoch"] for m in group}) == 1
+
+
+def members(count: int) -> None:
+    joins = {"group_id": "g", "member_epoch": 0, "rebalance_timeout_ms": 300_000, "subscribed_topic_names": ["t"]}
+    group = [{**joins, "member_id": f"m{number}", "topic_partitions": []} for number in range(count)]
+    with ProcessCluster(3) as cluster, NebulaClient(cluster.bootstrap) as client:
+        client.create_topic("t", count, 1, timeout=PATIENCE_S)
+        with step(cluster, f"{count} members join, and have a partition each"):
+            eventually("the group is stable", lambda: beat(cluster, group), PATIENCE_S)
+        with step(cluster, "each sends a heartbeat"):
+            assert beat(cluster, group)
+        with cluster.any_client() as wire:
+            cluster.kill(cluster.node_of(wire.call(10, 1, {"key": "g", "key_type": 0})["node_id"]))
+        with step(cluster, "its coordinator dies; all are answered again"):
+            eventually("the group is stable", lambda: beat(cluster, group), PATIENCE_S)
+        long_turns(cluster)
+
+
 def connections(count: int) -> None:
     most = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
@@ -275,14 +317,19 @@ def connections(count: int) -> None:
                 wire.send(1, 4, fetch)
             wires[0].produce("t0", 0, [(None, b"x")])
             assert all(wire.answer(1, 4)["responses"][0]["partitions"][0]["records"] for wire in wires[1:])
-        long_turns(cluster)
         with step(cluster, "all leave"):
             stack.close()
             time.sleep(1)
+        long_turns(cluster)
 
 
 if __name__ == "__main__":
-    SIZES = {"topic": (topic, 30), "names": (names, 10_000), "connections": (connections, 5000)}
+    SIZES = {
+        "topic": (topic, 30),
+        "names": (names, 10_000),
+        "members": (members, 1000),
+        "connections": (connections, 5000),
+    }
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("what", choices=SIZES)
     parser.add_argument("--size", type=int)

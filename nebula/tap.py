@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import difflib
+import gc
 import os
 import re
 import sys
@@ -166,6 +167,7 @@ def makeService(options: Options) -> IService:
 
     if options.supervises:
         return _machine(options, reactor)
+    gc.disable()  # until `tune_process`: what is imported stays
     from nebula.broker.control.securing import secret_path
     from nebula.broker.node import NebulaNode
     from nebula.broker.process.reactor import tune_process

@@ -158,7 +158,7 @@ class AssignedReplicas:
     def _is_new(self, group: GroupID) -> bool:
         """Is there nothing of this replica yet? After a start most are open or at least on the disk, and nothing waits for those."""
         place = self._state.topics.by_group.get(group)
-        if place is None or group in self._replicas.groups:
+        if place is None or group in self._replicas.groups or not self._current:
             return False
         return not self._replicas.on_disk(group, str(TopicPartition(*place)))
 

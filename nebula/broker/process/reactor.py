@@ -40,6 +40,7 @@ def tune_process() -> bool:
     gc.collect()
     gc.freeze()
     gc.set_threshold(*GC_THRESHOLDS)
+    gc.enable()
     # At the end the system takes the memory back. A last look through all objects would take longer than the stop.
     atexit.register(gc.freeze)
     sys.setswitchinterval(SWITCH_S)
