@@ -99,7 +99,7 @@ ELECTIONS = (
            RaftNode.step, "message.term - self.term > LEAP", "False",
            (Test("raft.test_codec.CodecTests.test_a_term_far_ahead"),)),
     Mutant("a sleeping leader that lost its majority sleeps on",
-           Dormancy._presence_changed, "if not has_majority(replica.raft.voters)", "if False",
+           Dormancy._presence_changed, "not self._has_majority(p)", "False",
            (Test("broker.replicas.test_dormancy.DormancyTests.test_a_leader_without_majority_wakes"),)),
     Mutant("a leader that hears no majority goes on",
            Leader._check_quorum, "self.reachable() < majority(len(raft.members.voters))", "False",
