@@ -301,7 +301,9 @@ class FetchTests(Base):
         topic = self.create()
         self.assertEqual(self.produce(topic, batch(b"x", codec=4), version=5)["error_code"], 76)
         self.assertEqual(self.produce(topic, batch(b"x", codec=4), version=7)["error_code"], 0)
-        self.assertEqual([self.fetch(topic, 0, version=v)["error_code"] for v in (8, 10)], [76, 0])
+        self.assertEqual([self.fetch(topic, 0, version=v)["error_code"] for v in (8, 10)], [0, 0])  # it may know zstd
+        packed = self.create(compression_type="zstd")
+        self.assertEqual([self.fetch(packed, 0, version=v)["error_code"] for v in (8, 10)], [76, 0])
 
     def test_19_topic_ids(self) -> None:
         """Broken: a client reads a topic that was deleted and made again as if it were the same."""

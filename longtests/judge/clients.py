@@ -32,7 +32,7 @@ from nebula.addresses import text_of
 CLIENTS = ("java", "librdkafka", "franz-go", "kafka-python", "nebula")
 WORKERS = ("java", "nebula")
 """The clients whose drivers work on queues."""
-ORDER_S = 120.0
+ORDER_S = 60.0
 JOB_LOCK_MS = 6000
 
 
@@ -242,4 +242,9 @@ async def client_work(
         jobs, refused = await user.do("work", group=stage.name(group), **plan)
         user.seen += [sorted(jobs), refused]
     await stage.pause()
-    return {"worker": user.seen, "left": await queues.take(stage, group=group, topic=topic)}
+    left: list[Any] = []
+    for _ in range(last + 1):  # records that have failed may come one by one
+        if not (more := (await queues.take(stage, group=group, topic=topic, then="accept")).get("offset, deliveries")):
+            break
+        left += more
+    return {"worker": user.seen, "left": sorted(left)}

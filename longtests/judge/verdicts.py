@@ -63,8 +63,12 @@ class Excuse(NamedTuple):
 
     row: str
     covers: Callable[[Finding], Any]
-    parts: bool = False
+    parts: Callable[[Finding], Any] = lambda _: False
     """Do the brokers hold different things afterwards? Then the rest of the program is not compared."""
+
+
+def _always(_: Finding) -> bool:
+    return True
 
 
 def _number(value: Any) -> float:
@@ -84,12 +88,34 @@ OTHER_BOUNDS: dict[str, Callable[[Any], bool]] = {
 
 
 def _other_bounds(f: Finding) -> bool:
+    if "error" not in f.path and "error" not in str(f.whole):
+        return False
     if f.step.name == "set_quota":  # half a byte a second; or a quota that does not exist is removed
         return f.step.get("value") == 0.5 if f.nebula is None else f.step.get("value") is None and f.kafka is None
     configs = f.step.arguments.get("configs", {})
     if f.step.get("how") == "append" and "" in configs.values():
         return f.nebula is None
     return any(OTHER_BOUNDS[name](value) for name, value in configs.items() if name in OTHER_BOUNDS)
+
+
+def _configs_matter(f: Finding) -> bool:
+    """With a value of other bounds came a topic, or a config that decides what later steps do."""
+    inert = OTHER_BOUNDS.keys() - {"max.message.bytes"}
+    changes = (
+        f.step.name.endswith("create")
+        or f.step.get("how") == "replace"
+        or f.step.arguments.get("configs", {}).keys() - inert
+    )
+    return bool(changes) and not f.step.get("check")
+
+
+def _as_disputed(f: Finding) -> bool:
+    """A config or a quota is told that only one broker has taken."""
+    if f.step.name == "describe_quotas":
+        return any(each.get("value") == 0.5 for each in f.earlier("set_quota"))
+    name = f.path.removeprefix(".configs.")
+    given = [each.get("configs")[name] for each in f.earlier("configure") if name in each.get("configs")]
+    return name in OTHER_BOUNDS and any(map(OTHER_BOUNDS[name], given))
 
 
 def _two_mistakes(f: Finding) -> bool:
@@ -127,39 +153,33 @@ def _static_and_changed(f: Finding) -> bool:
 
 
 def _holds_nothing(f: Finding) -> bool:
-    """Kafka has a group that never had a member, and whose commits came to nothing."""
+    """After a restart Kafka has a group again that never had a member, and whose commits came to nothing."""
+    if not f.earlier("restart"):
+        return False
     undone = f.earlier("delete", "delete_offsets")
-    vain = any(undone or each.get("inside") or each.get("note") == 4097 for each in f.earlier("commit"))
+    vain = any(undone or each.get("inside") for each in f.earlier("commit"))
     listed = f.step.name == "list_groups" and f.path == ".groups"
     missed = listed or "GROUP_ID_NOT_FOUND" in (f.kafka, f.nebula) or f.nebula == "Dead"
     return vain and missed and not any(each.name == "join" and "rests" in seen for each, seen in f.before)
 
 
-def _first_sequence(f: Finding) -> bool:
-    """A producer's first batch in a partition does not begin at 0."""
-    if (
-        f.step.name != "publish"
-        or f.step.get("slip") != "gap"
-        or {f.kafka, f.nebula} != {None, "OUT_OF_ORDER_SEQUENCE_NUMBER"}
-    ):
-        return False
-    place = [f.step.get(name) for name in ("topic", "partition")]
-    return not any(
-        each.name == "publish" and each.get("who")[:1] == f.step.get("who")[0] and "offset" in seen
-        and [each.get(name) for name in ("topic", "partition")] == place
-        for each, seen in f.before
-    )  # fmt: skip
-
-
 def _fenced_asked_again(f: Finding) -> bool:
     """A fenced producer has asked for its next epoch, and with that Kafka has aborted its successor's transaction."""
-    return any(each.name == "init" and each.get("again") and "PRODUCER_FENCED" in str(seen) for each, seen in f.before)
+    begun: set[str] = set()
+    for each, seen in f.before:
+        name = (each.get("inside") or each.get("who") or " ")[0]
+        if each.name in ("publish", "add", "commit"):
+            begun.add(name)
+        elif each.name == "init" and each.get("again") and "PRODUCER_FENCED" in str(seen) and name in begun:
+            return f.step.name not in ("create", "configure", "describe_configs", "metadata", "join", "leave", "rest")
+    return False
 
 
 def _end_too_large(f: Finding) -> bool:
     """Kafka has refused the end of a transaction for `max.message.bytes`, and so the transaction hangs there."""
     small = any(_number(each.arguments.get("configs", {}).get("max.message.bytes")) < 100 for each, _ in f.before)
-    inside = any(each.name == "client_transact" or str(each.get("who"))[:1] in ("x", "y") for each, _ in f.before)
+    steps = [f.step, *(each for each, _ in f.before)]
+    inside = any(each.name == "client_transact" or str(each.get("who"))[:1] in ("x", "y") for each in steps)
     return (
         small
         and inside
@@ -211,8 +231,6 @@ def _feature_stays(f: Finding) -> bool:
 def _other_portion(f: Finding) -> bool:
     """Both give the same records first. Nebula stops sooner at records that have failed; or both have given as many as were wished, of
     which in Kafka some may be ends of transactions."""
-    if f.step.name == "client_work":
-        return False
     if not (f.path.endswith(".offset, deliveries") and isinstance(f.kafka, list) and isinstance(f.nebula, list)):
         return False
     fewer = min(f.kafka, f.nebula, key=len)
@@ -223,26 +241,25 @@ def _other_portion(f: Finding) -> bool:
 
 
 EXCUSES = (
-    Excuse("configs", _other_bounds, parts=True),
-    Excuse("features", _feature_stays),
-    Excuse("groups", _holds_offsets, parts=True),
-    Excuse("groups", _static_and_changed, parts=True),
-    Excuse("groups", _holds_nothing, parts=True),
-    Excuse("malformed requests", lambda f: f.kafka == "UNKNOWN_SERVER_ERROR" and (f.nebula or "error" in str(f.whole[1])), parts=True),
-    Excuse("malformed requests", _two_mistakes),
-    Excuse("malformed requests", lambda f: "UNKNOWN_SERVER_ERROR" in str(f.whole[0]) and f.step.name in ("take", "answer"), parts=True),
-    Excuse("producers", _first_sequence, parts=True),
-    Excuse("producers", _fenced_asked_again, parts=True),
-    Excuse("producers", _end_too_large, parts=True),
-    Excuse("a queue's state", _queue_as_it_was, parts=True),
-    Excuse("queues", _other_portion, parts=True),
-    Excuse("a queue's state", _start_as_written),
-    Excuse("times", lambda f: f.step.name == "find_offset" and f.path and f.whole[0].get("is an end")),
-    Excuse("times", lambda f: f.step.get("longer") not in (None, -1) and f.nebula == []),
-    Excuse("times", lambda f: f.path.endswith(".stamped") and f.step.get("slip") and f.kafka),
-    Excuse("times", _newest_is_deleted),
+    Excuse("configs", _other_bounds, _configs_matter),
+    Excuse("configs", _as_disputed),
+    Excuse("guards", _feature_stays),
+    Excuse("guards", _holds_offsets, _always),
+    Excuse("who comes back", _static_and_changed, _always),
+    Excuse("what counts", _holds_nothing, _always),
+    Excuse("mistakes", lambda f: f.kafka == "UNKNOWN_SERVER_ERROR" and (f.nebula or "error" in str(f.whole[1])), _always),
+    Excuse("mistakes", _two_mistakes),
+    Excuse("mistakes", lambda f: "UNKNOWN_SERVER_ERROR" in str(f.whole[0]) and f.step.name in ("take", "answer"), _always),
+    Excuse("who comes back", _fenced_asked_again, _always),
+    Excuse("mistakes", _end_too_large, _always),
+    Excuse("waiting", _queue_as_it_was, _always),
+    Excuse("queues", _other_portion, _always),
+    Excuse("waiting", _start_as_written),
+    Excuse("what counts", lambda f: f.step.name == "find_offset" and f.path and f.whole[0].get("is an end")),
+    Excuse("what counts", lambda f: f.step.get("longer") not in (None, -1) and f.nebula == []),
+    Excuse("what counts", lambda f: f.path.endswith(".stamped") and f.step.get("slip") and f.kafka),
+    Excuse("what counts", _newest_is_deleted),
     Excuse("waiting", lambda f: f.path.endswith(".group_state") and (f.kafka, f.nebula) == ("Assigning", "Reconciling")),
-    Excuse("zstd", lambda f: f.step.name == "read" and f.step.get("v") < 10 and "UNSUPPORTED_COMPRESSION_TYPE" in (f.kafka, f.nebula)),
 )  # fmt: skip
 
 
@@ -270,7 +287,7 @@ def first_difference(
             if excuse is None:
                 return finding
             tally.explained[excuse.row] += 1
-            if excuse.parts:
+            if excuse.parts(finding):
                 tally.cut(excuse.row, len(program) - at - 1)
                 return None
     tally.cut("chance", len(program) - min(len(kafka), len(nebula)))

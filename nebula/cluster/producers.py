@@ -136,6 +136,20 @@ class ProducerState:
             )
         return None
 
+    def check_first(self, header: Header) -> None:
+        """A producer that gets a new epoch for each transaction (KIP-890) begins at 0, also where it is unknown.
+
+        :raises SequenceGap: it does not, so the transaction would lack its first records.
+        """
+        if header.base_sequence and header.producer_id not in self.rows:
+            raise SequenceGap(
+                f"producer {header.producer_id} begins its transaction at sequence {header.base_sequence}"
+            )
+
+    def expects(self, header: Header) -> bool:
+        """Is this batch known to be its producer's next?"""
+        return 0 < header.base_sequence == self.next_sequence(header.producer_id, header.producer_epoch)
+
     def in_transaction(self, number: int, epoch: int) -> bool:
         """Has the producer a transaction open here, begun in this epoch?"""
         known = self.rows.get(number)

@@ -33,19 +33,21 @@ DIFFERENCES = (
         "nothing acknowledged is lost",
     ),
     Difference(
-        "replication", "Fetch ElectLeaders DescribeQuorum AlterPartitionReassignments",
+        "replication", "Fetch ListOffsets ElectLeaders DescribeQuorum AlterPartitionReassignments",
         "followers fetch; elections may be unclean",
-        "never unclean; each partition has a quorum; a few move at a time",
+        "never unclean; a few partitions move at a time, and a move takes offsets: librdkafka may seem one or two behind",
         "each partition is a Raft group",
     ),
     Difference(
-        "offsets without a record", "Fetch ListOffsets",
-        "transactions", "also changes of replicas: librdkafka may seem one or two behind", "Raft writes them into the log",
+        "nodes", "Metadata DescribeCluster UnregisterBroker AlterReplicaLogDirs",
+        "are listed while they are up", "are listed until removed, which needs them down and empty; one directory each",
+        "their replicas still vote",
     ),
     Difference(
         "defaults", "CreateTopics DescribeConfigs",
-        "1 replica, 1 partition, segments of 1 GiB, port 9092", "up to 3, 3, 8 MiB, 7001",
-        "a topic survives a node, and old records go sooner",
+        "1 replica, 1 partition, segments of 1 GiB, port 9092; a new group begins at `latest`",
+        "up to 3, 3, 8 MiB, 7001; with our client at `earliest`",
+        "a topic survives a node, old records go sooner, and none is skipped",
     ),
     Difference(
         "configs", f"{_CONFIGS} ListConfigResources AlterClientQuotas",
@@ -58,20 +60,24 @@ DIFFERENCES = (
     ),
     Difference(
         "security", f"SaslHandshake {_TOKENS}",
-        "off until configured",
-        "[on](security.md) if other machines reach the node; then use creates no topic, and tokens need TLS",
+        "off until configured; others' tokens are told with their HMAC",
+        "[on](security.md) if other machines reach the node; then use creates no topic, and tokens need TLS; no HMAC of others",
         "no cluster is open by mistake",
     ),
     Difference(
-        "others' tokens", "DescribeDelegationToken", "are told with their HMAC", "without it", "whoever has it can log in",
+        "guards", "Produce DeleteTopics CreatePartitions UpdateFeatures DeleteGroups",
+        "internal topics can be deleted or grown, features switched off, a group deleted while a transaction has its offsets",
+        "refused", "groups would lose their offsets",
     ),
     Difference(
-        "internal topics", "Produce DeleteTopics CreatePartitions",
-        "can be deleted or grown", "refused", "groups would lose their offsets",
+        "mistakes", "",
+        "often UNKNOWN_SERVER_ERROR, or no answer; a tiny `max.message.bytes` hangs a transaction",
+        "the error names the mistake, or one of two", "the client can mend it",
     ),
     Difference(
-        "waiting", "Metadata ShareGroupHeartbeat StreamsGroupHeartbeat",
-        "a new topic or assignment comes with a later answer", "with the first", "clients begin sooner",
+        "waiting", "Metadata ShareGroupHeartbeat StreamsGroupHeartbeat ShareAcknowledge DescribeShareGroupOffsets",
+        "new topics and assignments, and a queue's deletions and lag, come with a later answer", "with the first",
+        "clients begin sooner, and a lag of 0 means done",
     ),
     Difference(
         "queues", "ShareGroupHeartbeat ShareGroupDescribe ShareFetch",
@@ -80,47 +86,14 @@ DIFFERENCES = (
         "no worker is idle, and no record is given up for another",
     ),
     Difference(
-        "offsets out of range", "Fetch", "the bounds are -1", "both bounds are told", "the client can say what there is",
+        "what counts", "Produce ListOffsets ListTransactions ListGroups ShareFetch",
+        "ends of transactions, deleted records, repeated batches and idle ids have times; a group of aborted commits outlives a restart",
+        "only records, open transactions, and groups that had members or have offsets", "the others mislead",
     ),
     Difference(
-        "nodes", "Metadata DescribeCluster UnregisterBroker AlterReplicaLogDirs",
-        "are listed while they are up", "are listed until removed, which needs them down and empty; one directory each",
-        "their replicas still vote",
-    ),
-    Difference(
-        "features", "UpdateFeatures ApiVersions",
-        "can be switched off", "Kafka's keep their levels", "only `nebula.level` guards an upgrade",
-    ),
-    Difference(
-        "malformed requests", "",
-        "often UNKNOWN_SERVER_ERROR, or no answer", "the error names the mistake, or one of two", "the client can mend it",
-    ),
-    Difference(
-        "a queue's state", "ShareFetch ShareAcknowledge DescribeShareGroupOffsets",
-        "lags behind deletions and answers; counts ends of transactions", "is current, and counts records only", "a lag of 0 means done",
-    ),
-    Difference(
-        "times", "Produce ListOffsets ListTransactions",
-        "also a transaction's end, a deleted record, a repeated batch and an idle id have one", "only records and open transactions",
-        "the others mislead",
-    ),
-    Difference(
-        "groups", "DeleteGroups JoinGroup",
-        "can be deleted inside a transaction; stay without members and offsets; a static member keeps its old subscription",
-        "the deletion is refused; one that never had a member goes; the new subscription counts",
-        "nothing stale comes back",
-    ),
-    Difference(
-        "producers", "Produce InitProducerId EndTxn",
-        "a transaction's first sequence must be 0; a fenced producer or a tiny `max.message.bytes` can stop a transaction",
-        "any first sequence, unless a refused batch is before it; neither stops one",
-        "a producer that did nothing wrong goes on, in order",
-    ),
-    Difference(
-        "zstd", "Fetch", "kept from old clients by the topic's config", "by the batch", "they cannot read it",
-    ),
-    Difference(
-        "a new group of our own client", "", "begins at `latest`", "at `earliest`", "no record is skipped silently",
+        "who comes back", "JoinGroup InitProducerId",
+        "a static member keeps its old subscription; a fenced producer aborts its successor's transaction",
+        "the new subscription counts; the transaction goes on", "the newer one did nothing wrong",
     ),
 )  # fmt: skip
 

@@ -14,6 +14,7 @@ from nebula.client.core.dead_letters import Rules
 from nebula.client.core.share_group import ShareGroupConsumer
 from nebula.errors.client import CommitFailed, InvalidArgument, UnsupportedByBroker
 from nebula.records.record import build_batch
+from tests.client import sharing_leaders
 from tests.client.sharing_leaders import SharingLeaders
 from tests.client.world import World
 
@@ -85,6 +86,14 @@ class ShareGroupTests(SynchronousTestCase):
             others += self.work(second)
             self.world.run(3.0)  # five times as long as a leader waits without being asked
         self.assertNotIn(mine, others)
+
+    def test_long_work_where_renewals_are_forbidden(self) -> None:
+        """If this failed, finished jobs would be done again, because they were accepted together with a renewal that is refused."""
+        self.patch(sharing_leaders, "SETTINGS", sharing_leaders.SETTINGS._replace(renews=False))
+        member = self.member()
+        done = self.work(member, 0.0, most=20)
+        self.world.run(2.5)  # the last one takes so long that more time is asked for
+        self.assertEqual(self.left, 30 - len(done[:-1]))
 
     def test_failed_work(self) -> None:
         """Broken: a record whose worker failed would be lost, or what it had finished before would come again."""

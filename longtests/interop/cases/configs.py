@@ -8,7 +8,7 @@ from typing import Any
 from longtests.interop.cases.base import Case, topic
 
 ACCEPTED: dict[str, str] = {
-    "unknown operation": "malformed requests",
+    "unknown operation": "mistakes",
 }
 SET, DELETE, APPEND, SUBTRACT = range(4)
 TOPIC, BROKER = 2, 4

@@ -8,7 +8,7 @@ from typing import Any
 from longtests.interop.cases.base import Answers, Body, Case, batch, produce, topic
 
 ACCEPTED: dict[str, str] = {
-    "describe no name": "malformed requests",
+    "describe no name": "mistakes",
 }
 COMPARED = {"topic_authorized_operations"}
 

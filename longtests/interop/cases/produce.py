@@ -8,8 +8,8 @@ from collections.abc import Iterator
 from longtests.interop.cases.base import Case, bad, batch, produce
 
 ACCEPTED: dict[str, str] = {
-    "codec": "malformed requests",
-    "no records": "malformed requests",
+    "codec": "mistakes",
+    "no records": "mistakes",
 }
 
 

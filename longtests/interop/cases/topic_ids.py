@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 from longtests.interop.cases.base import Answers, Body, Case, batch, offsets, topic
 
 ACCEPTED: dict[str, str] = {
-    "metadata by no id": "malformed requests",
+    "metadata by no id": "mistakes",
 }
 COMPARED = {"topic_authorized_operations", "aborted_transactions"}
 NO_TOPIC = b"\1" * 16

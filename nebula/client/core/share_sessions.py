@@ -351,7 +351,9 @@ class ShareFetcher:
         leaders = {self._cluster.metadata.leader(each.place) for each in self.positions.values() if each.out} - {-1}
         connections = [self._cluster.node(leader, self._lane) for leader in leaders]
         renews = all(each.usable and each.version(SHARE_ACKNOWLEDGE) >= WITH_RENEWALS for each in connections)
-        await self.answer(renew=renews)
+        await self.answer()  # by itself, for a group that forbids renewals refuses all that comes with one
+        if renews:
+            await self.answer(renew=True)
 
 
 def _batches(ranges: Iterable[tuple[Offset, Offset]], kind: int) -> list[dict[str, Any]]:

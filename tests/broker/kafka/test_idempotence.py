@@ -167,6 +167,12 @@ class ConnectionTests(SynchronousTestCase):
         self.assertEqual(self.publish(2), [errors.OUT_OF_ORDER_SEQUENCE_NUMBER])
         self.assertEqual(self.publish(1, 2), [0, 0])
 
+    def test_a_repetition_that_is_refused(self) -> None:
+        """If this failed, a producer's next batch would be refused for a gap that the log does not have."""
+        self.assertEqual(self.publish(0), [0])
+        self.assertEqual(self.publish(0, value=b"x" * 2_000_000), [errors.MESSAGE_TOO_LARGE])
+        self.assertEqual(self.publish(1), [0])
+
     def test_nobody_is_refused_for_ever(self) -> None:
         """If this failed, a producer whose refused batch was stored by another leader would never get on here."""
         self.refused(0)

@@ -282,6 +282,14 @@ class NewerDialectTests(TransactionTestCase):
         self.epoch = 1
         self.assertEqual(self.publish(b"c"), errors.INVALID_PRODUCER_EPOCH)
 
+    def test_the_first_sequence(self) -> None:
+        """If this failed, a transaction could be committed without its first batch, in a partition that did not know its producer."""
+        self.sequence = 2
+        self.assertEqual(self.publish(b"c"), errors.OUT_OF_ORDER_SEQUENCE_NUMBER)
+        self.sequence = 0
+        self.assertEqual((self.publish(b"a"), self.publish(b"b"), self.end()), (0, 0, 0))
+        self.assertEqual(self.read(), [b"a", b"b"])
+
     def test_the_next_one_at_once(self) -> None:
         """If this failed, a producer would hear errors whenever it is quicker than the markers."""
         self.publish(b"a")
@@ -383,6 +391,10 @@ class OffsetTests(TransactionTestCase):
         (row,) = self.ask("DeleteGroups", 2, {"groups_names": [GROUP]})["results"]
         self.assertEqual(row["error_code"], errors.NON_EMPTY_GROUP)
         self.end(False)
+        (row,) = self.ask("DescribeGroups", 6, {"groups": [GROUP]})["groups"]
+        self.assertEqual((row["error_code"], row["group_state"]), (0, "Empty"))
+        (row,) = self.ask("DeleteGroups", 2, {"groups_names": [GROUP]})["results"]
+        self.assertEqual(row["error_code"], 0)
         self.assertNotIn(GROUP, self.node.groups.shard(GROUP).groups)
 
 

@@ -23,13 +23,13 @@ from nebula.broker.replicas.replicas import Replicas
 from nebula.cluster.access.acls import Operation, Resource
 from nebula.cluster.topics import Topic
 from nebula.model import Buffer, Offset, Term
-from nebula.records.batch import read_header
 from nebula.storage import DamagedLog
 from nebula.wire import bodies, errors
 
 MAX_ANSWER = 52_428_800
 """fetch.max.bytes of Kafka's own consumers: one answer never holds more than this (and one first batch)."""
-ZSTD = 4
+ZSTD_SINCE = 10
+"""Earlier versions get nothing of a topic whose config says zstd."""
 READ_COMMITTED = 1
 """The isolation level of clients that want no records of open and aborted transactions."""
 ENDPOINTS = 16
@@ -212,6 +212,9 @@ class FetchAttempts:
             if refused.kafka_code in MOVED:
                 row["current_leader"] = self._api.partitions.current_leader(topic, index)
             return row, 0, None
+        if self._version < ZSTD_SINCE and topic is not None and topic.configs.get("compression.type") == "zstd":
+            row["error_code"] = errors.UNSUPPORTED_COMPRESSION_TYPE
+            return row, 0, None
         follows = False
         if not replica.serving:
             follows = not replica.leads
@@ -230,7 +233,7 @@ class FetchAttempts:
             self._bad_news.append((replica, row))
             return row, 0, replica
         if not replica.log_start <= offset <= replica.end.offset:
-            row["error_code"] = errors.OFFSET_OUT_OF_RANGE
+            row = {**NONE, "partition_index": index, "error_code": errors.OFFSET_OUT_OF_RANGE}
             self._bad_news.append((replica, row))
             return row, 0, replica
         if self._rack:
@@ -294,9 +297,6 @@ class FetchAttempts:
         size = sum(map(len, chunks))
         self._more = self._more or size > limit or (size > 0 and replica.log.read_to < below)
         if size > limit and not first:  # only the answer's first batch may be larger than asked for (KIP-74)
-            return row, 0, replica
-        if chunks and self._version < 10 and read_header(chunks[0]).codec == ZSTD:
-            row["error_code"] = errors.UNSUPPORTED_COMPRESSION_TYPE
             return row, 0, replica
         row["records"] = chunks if chunks else b""
         if committed and chunks:

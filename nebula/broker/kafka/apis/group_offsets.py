@@ -96,6 +96,7 @@ class OffsetApi:
                         part["committed_metadata"] or "", self.wall_ms(),
                         bytes.fromhex(topic.topic_id),
                     )  # fmt: skip
+                group.offsets.wanted |= not self._unknown(topic, part["partition_index"])
         if not offsets:
             shard.tidy(group)
             return topics

@@ -219,15 +219,15 @@ class ProduceApi:
                 restore(replica, records, lambda header: call.waiter(replica, row, header))
                 return
             header = checked(admission, records, version, call.body["transactional_id"])
-            behind = call.caller.connection.refused.behind(call.place, header)
-            if behind:
-                raise CallRefused(behind, "a batch before this one was refused")
             now = self.wall_ms()
             if admission.schema_parts or looks_at_records(admission, header, now):
                 call.look_at(header.count)
             if admission.schema_parts:
                 self.schemas.check(topic.name, admission.schema_parts, records)
             batch, header = admission.take(replica.name, records, header, now)
+            behind = call.caller.connection.refused.behind(call.place, header)
+            if behind and not replica.producers.state.expects(header):  # the refused one may have been a repetition
+                raise CallRefused(behind, "a batch before this one was refused")
             if header.attributes & LOG_APPEND_TIME:
                 row["log_append_time_ms"] = header.max_timestamp
             done = call.waiter(replica, row, header)
@@ -267,6 +267,12 @@ class ProduceApi:
         self, call: _Produce, replica: Replica, batch: bytearray | memoryview, header: Header, done: CommitCallback
     ) -> None:
         """Put a batch into the log, now or when there is room. :raises NebulaError: it is refused."""
+        if (
+            header.is_transactional
+            and call.version >= ADDS_SINCE
+            and not self.backlog.holds(replica, header.producer_id)
+        ):
+            replica.producers.state.check_first(header)
         try:
             replica.append_then(batch, header, done)
         except Overloaded:
@@ -487,6 +493,9 @@ class PublishQueue:
     def length(self) -> int:
         return len(self._row)
 
+    def holds(self, producer_id: int) -> bool:
+        return any(held.header.producer_id == producer_id for held in self._row)
+
     def join(self, held: QueuedPublish) -> None:
         """Put a batch at the end; its connection waits with it."""
         held.line, self._row[held] = self, None
@@ -559,6 +568,11 @@ class PublishQueues:
     @property
     def waiting(self) -> int:
         return sum(line.length for line in self._lines.values())
+
+    def holds(self, replica: Replica, producer_id: int) -> bool:
+        """Does a batch of this producer wait for room there?"""
+        line = self._lines.get(replica)
+        return line is not None and line.holds(producer_id)
 
     def wait(self, replica: Replica, held: QueuedPublish) -> None:
         """Let a batch wait until `replica` has room."""

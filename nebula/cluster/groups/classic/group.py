@@ -82,7 +82,7 @@ class Group(OffsetsOwner):
     @property
     def blank(self) -> bool:
         """Has it no members, no offsets and no record, so that it can be forgotten without loss?"""
-        return self.idle and self.generation == 0
+        return self.idle and self.generation == 0 and not self.offsets.wanted
 
     @property
     def idle(self) -> bool:
