@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import atexit
+import glob
 import os
 import shutil
 import subprocess
@@ -90,6 +91,8 @@ class KafkaBroker:
         """Send it SIGKILL, and start it with the data that it has left."""
         self._process.kill()
         self._process.wait(180)
+        for deleted in glob.glob(os.path.join(self.directory, "data", "*-delete")):  # or it would first recover them
+            shutil.rmtree(deleted)
         self._start()
 
     def close(self) -> None:

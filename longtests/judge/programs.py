@@ -405,6 +405,10 @@ class Author:
         for _ in range(self.random.randint(6, most)):
             steps += list(self.one(*themes)()) * self.mostly(1, 2, 3, 5, odds=0.08)
         steps.append(_step("read", committed=True))
+        if self.client == "java" and self.using_clients in themes:  # it splits a batch that is too large for ever
+            for configs in (each.arguments.get("configs", {}) for each in steps):
+                if configs.get("max.message.bytes") in NUMBERS[2:9]:
+                    configs["max.message.bytes"] = "60000"
         if shared > 0.99:
             steps = [_step("set_feature", name=self.one(*FEATURES[:4]), level=self.one(0, 0, 1))]
         return steps

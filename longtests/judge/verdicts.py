@@ -229,14 +229,14 @@ def _feature_stays(f: Finding) -> bool:
 
 
 def _other_portion(f: Finding) -> bool:
-    """Both give the same records first. Nebula stops sooner at records that have failed; or both have given as many as were wished, of
+    """Both give the same records first. One stops sooner at records that have failed; or both have given as many as were wished, of
     which in Kafka some may be ends of transactions."""
     if not (f.path.endswith(".offset, deliveries") and isinstance(f.kafka, list) and isinstance(f.nebula, list)):
         return False
     fewer = min(f.kafka, f.nebula, key=len)
     enough = not f.step.get("strict") and len(fewer) >= f.step.get("most")
     ends = fewer is f.kafka and f.step.get("most") < 500 and bool(f.earlier("end", "init", "client_transact"))
-    careful = fewer is f.nebula and any(deliveries > 1 for _, deliveries in f.kafka)
+    careful = any(deliveries > (1 if fewer is f.nebula else 2) for _, deliveries in f.kafka)
     return bool(fewer) and f.kafka[: len(fewer)] == f.nebula[: len(fewer)] and (enough or ends or careful)
 
 

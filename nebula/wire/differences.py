@@ -81,8 +81,8 @@ DIFFERENCES = (
     ),
     Difference(
         "queues", "ShareGroupHeartbeat ShareGroupDescribe ShareFetch",
-        "a partition has as few readers as can be; a record's last delivery is alone in its partition, from a limit of 3 on",
-        "in a small group all read every partition; the last delivery is always alone in its answer",
+        "a partition has as few readers as can be; failing records are halved by batches",
+        "in a small group all read every partition; also across batches, and a last delivery is always alone",
         "no worker is idle, and no record is given up for another",
     ),
     Difference(
