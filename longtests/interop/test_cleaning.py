@@ -67,7 +67,7 @@ class Base(SynchronousTestCase):
 
     def earliest(self, topic: str) -> int:
         with WireClient(self.cluster.client_address(self.cluster.leader_of(topic, 0)), 10) as client:
-            return int(client.fetch(topic, 0, 0, 0)["log_start_offset"])
+            return client.offset_at(topic, 0, -2)
 
     def confluent(self, **config: Any) -> Consumer:
         base = {"bootstrap.servers": self.cluster.bootstrap, "group.id": "unused", "enable.auto.commit": False}

@@ -174,7 +174,8 @@ class Court:
 
         :raises Stuck: one of them did not come to its end.
         """
-        ours_on_kafka = any(each.get("client") == "nebula" for each in program)  # our client may have changed since
+        # Our client may have changed since. That is not worth a restart of Kafka.
+        ours_on_kafka = any(each.get("client") == "nebula" for each in program) and not restarts(program)
         remembered = None if careful or ours_on_kafka else self._memory.recall(program)
         sides = [self._nebula] if remembered else [self._kafka, self._nebula]
         if restarts(program):
@@ -198,8 +199,8 @@ class Court:
     async def repeated(self, program: Program) -> Finding | None:
         """A difference at one step, between each careful play with Kafka and each with Nebula."""
         plays, findings = [], []
-        for _ in range(ROUNDS):
-            plays.append(await self.plays(program, True))
+        for count in [ROUNDS] if restarts(program) else [1] * ROUNDS:  # they share a restart
+            plays += await asyncio.gather(*(self.plays(program, True) for _ in range(count)))
             findings = [first_difference(program, kafka, nebula) for kafka, _ in plays for _, nebula in plays]
             if not all(findings):
                 return None
@@ -222,27 +223,34 @@ class Court:
         """A program with the same kind of difference, from which no step and no argument can be taken; or the shortest by the deadline."""
         whole = program = program[: finding.at + 1]
 
-        async def shows(smaller: Program) -> bool:
-            nonlocal program
+        async def cut(smaller: Program) -> Program | None:
+            """It up to the difference, if it shows that."""
             if time.monotonic() > deadline:
-                return False
+                return None
             found = (
                 await self.repeated(smaller)
                 if careful
                 else first_difference(smaller, *await self.plays(smaller, False))
             )
-            if found is None or found.kind != finding.kind:
-                return False
-            program = smaller[: found.at + 1]
-            return True
+            return smaller[: found.at + 1] if found and found.kind == finding.kind else None
 
-        for size in (64, 8, 3, 1, 1):
+        def without(gone: list[int]) -> Program:
+            return [each for at, each in enumerate(program) if at not in gone]
+
+        while restarts(program):  # many tries share a restart: which steps can go alone, and how many of those together
+            singly = await asyncio.gather(*(cut(without([at])) for at in range(len(program) - 1)))
+            if not (spare := [at for at, each in enumerate(singly) if each]):
+                break
+            together = await asyncio.gather(*(cut(without(spare[:count])) for count in range(2, len(spare) + 1)))
+            program = min(filter(None, singly + together), key=len)
+        for size in () if restarts(program) else (64, 8, 3, 1, 1):
             for end in range(len(program) - 1, 0, -size):
                 if end < len(program):
-                    await shows(program[: max(size > 1, end - size)] + program[end:])
+                    program = await cut(program[: max(size > 1, end - size)] + program[end:]) or program
         passed = 0
-        while smaller := next(islice(simpler(program), passed, None), None):
-            passed += not await shows(smaller)
+        while not restarts(program) and (smaller := next(islice(simpler(program), passed, None), None)):
+            shorter = await cut(smaller)
+            program, passed = shorter or program, passed + (not shorter)
         if program != whole and (again := await self.repeated(program)):
             return program, again
         if careful or program == whole:

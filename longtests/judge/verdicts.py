@@ -205,15 +205,11 @@ def _queue_as_it_was(f: Finding) -> bool:
     return f.step.name in ("take", "answer") and bool(late or (gone and f.earlier("take")))
 
 
-def _holds_offsets(f: Finding) -> bool:
-    """A group is to be deleted that has offsets of a transaction."""
-    inside = any(each.get("inside") for each in f.earlier("commit"))
-    return (
-        f.step.name == "delete_group"
-        and f.nebula == "NON_EMPTY_GROUP"
-        and f.kafka in (None, "GROUP_ID_NOT_FOUND")
-        and inside
-    )
+def _forgotten_producer(f: Finding) -> bool:
+    """At its start Kafka has forgotten a producer whose last records say that they are a day old."""
+    old = any(each.get("who") and each.get("time") == -86_400_000 for each in f.earlier("publish"))
+    shows = f.path.endswith(".active_producers") or (f.step.name == "publish" and f.step.get("slip"))
+    return bool(old and shows and f.earlier("restart"))
 
 
 def _feature_stays(f: Finding) -> bool:
@@ -244,9 +240,9 @@ EXCUSES = (
     Excuse("configs", _other_bounds, _configs_matter),
     Excuse("configs", _as_disputed),
     Excuse("guards", _feature_stays),
-    Excuse("guards", _holds_offsets, _always),
+    Excuse("restarts", _forgotten_producer, _always),
     Excuse("who comes back", _static_and_changed, _always),
-    Excuse("what counts", _holds_nothing, _always),
+    Excuse("restarts", _holds_nothing, _always),
     Excuse("mistakes", lambda f: f.kafka == "UNKNOWN_SERVER_ERROR" and (f.nebula or "error" in str(f.whole[1])), _always),
     Excuse("mistakes", _two_mistakes),
     Excuse("mistakes", lambda f: "UNKNOWN_SERVER_ERROR" in str(f.whole[0]) and f.step.name in ("take", "answer"), _always),
@@ -255,11 +251,11 @@ EXCUSES = (
     Excuse("waiting", _queue_as_it_was, _always),
     Excuse("queues", _other_portion, _always),
     Excuse("waiting", _start_as_written),
-    Excuse("what counts", lambda f: f.step.name == "find_offset" and f.path and f.whole[0].get("is an end")),
-    Excuse("what counts", lambda f: f.step.get("longer") not in (None, -1) and f.nebula == []),
-    Excuse("what counts", lambda f: f.path.endswith(".stamped") and f.step.get("slip") and f.kafka),
-    Excuse("what counts", _newest_is_deleted),
-    Excuse("waiting", lambda f: f.path.endswith(".group_state") and (f.kafka, f.nebula) == ("Assigning", "Reconciling")),
+    Excuse("times", lambda f: f.step.name == "find_offset" and f.path and f.whole[0].get("is an end")),
+    Excuse("times", lambda f: f.step.get("longer") not in (None, -1) and f.nebula == []),
+    Excuse("times", lambda f: f.path.endswith(".stamped") and f.step.get("slip") and f.kafka),
+    Excuse("times", _newest_is_deleted),
+    Excuse("waiting", lambda f: f.path.endswith(".group_state") and f.kafka == "Assigning" and f.nebula in ("Reconciling", "Stable")),
 )  # fmt: skip
 
 

@@ -98,6 +98,11 @@ class WireClient:
         answer = self.call(0, 9, {"acks": -1, "timeout_ms": 5000, "topic_data": data})
         return dict(answer["responses"][0]["partition_responses"][0])
 
+    def offset_at(self, topic: str, partition: int, time: int) -> int:
+        """ListOffsets: -2 asks for a partition's first offset, and -1 for the one behind its last. The answer is -1 for any error."""
+        topics = [{"name": topic, "partitions": [{"partition_index": partition, "timestamp": time}]}]
+        return int(self.call(2, 5, {"replica_id": -1, "topics": topics})["topics"][0]["partitions"][0]["offset"])
+
     def fetch(self, topic: str, partition: int, offset: int, max_wait_ms: int = 100) -> dict[str, Any]:
         """Fetch from one partition, and return its row of the answer. `values` is added: (offset, value) of each record."""
         part = {"partition": partition, "fetch_offset": offset, "partition_max_bytes": 1 << 20}

@@ -65,9 +65,9 @@ DIFFERENCES = (
         "no cluster is open by mistake",
     ),
     Difference(
-        "guards", "Produce DeleteTopics CreatePartitions UpdateFeatures DeleteGroups",
-        "internal topics can be deleted or grown, features switched off, a group deleted while a transaction has its offsets",
-        "refused", "groups would lose their offsets",
+        "guards", "Produce DeleteTopics CreatePartitions UpdateFeatures",
+        "internal topics can be deleted or grown, and features switched off", "refused",
+        "groups would lose their offsets; only `nebula.level` guards an upgrade",
     ),
     Difference(
         "mistakes", "",
@@ -86,9 +86,14 @@ DIFFERENCES = (
         "no worker is idle, and no record is given up for another",
     ),
     Difference(
-        "what counts", "Produce ListOffsets ListTransactions ListGroups ShareFetch",
-        "ends of transactions, deleted records, repeated batches and idle ids have times; a group of aborted commits outlives a restart",
-        "only records, open transactions, and groups that had members or have offsets", "the others mislead",
+        "times", "Produce ListOffsets ListTransactions",
+        "also a transaction's end, a deleted record, a repeated batch and an idle id have one", "only records and open transactions",
+        "the others mislead",
+    ),
+    Difference(
+        "restarts", "Produce DescribeProducers ListGroups",
+        "forget a producer whose records have old times; keep a group that never had members or offsets", "the other way round",
+        "a retry is still recognised",
     ),
     Difference(
         "who comes back", "JoinGroup InitProducerId",

@@ -94,7 +94,7 @@ def stored(cluster: ProcessCluster, topic: str, partition: int = 0) -> list[Head
 def end_offset(cluster: ProcessCluster, topic: str, partition: int = 0) -> int:
     """The high watermark, asked of the leader."""
     with WireClient(cluster.client_address(cluster.leader_of(topic, partition))) as client:
-        return int(client.fetch(topic, partition, 0, 0)["high_watermark"])
+        return client.offset_at(topic, partition, -1)
 
 
 def wait_for_end(cluster: ProcessCluster, topic: str, offset: int) -> None:

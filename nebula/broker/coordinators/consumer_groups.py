@@ -353,13 +353,13 @@ class GroupShard(Shard):
     def end_transaction(self, producer_id: int, committed: bool) -> None:
         """The marker of a producer's transaction is committed: its offsets count, or are forgotten."""
         for name in self._in_transactions.pop(producer_id, ()):
-            group = self.groups[name]
-            group.offsets.end_transaction(producer_id, committed)
-            self.tidy(group)
+            if (group := self.groups.get(name)) is not None:  # it may have been deleted meanwhile
+                group.offsets.end_transaction(producer_id, committed)
+                self.tidy(group)
 
     def forget(self, group: AnyGroup, places: Iterable[PartitionKey]) -> Deferred[None]:
         """Delete some of a group's offsets, also if they are not committed yet. :raises GroupError: (as failure) they stay."""
-        known = [place for place in places if place in group.offsets or group.offsets.flying[place]]
+        known = [place for place in places if place in group.offsets or group.offsets.in_use(place)]
         if not known:
             return succeed(None)
         group.offsets.flying.update(known)
@@ -386,11 +386,10 @@ class GroupShard(Shard):
 
         :raises GroupError: (as failure) it stays.
         """
-        if group.offsets.waiting:
-            return fail(GroupError(errors.NON_EMPTY_GROUP))
         if not group.seal():  # somebody else's deletion is on its way: asked again, there is no group
             return fail(GroupError(errors.COORDINATOR_NOT_AVAILABLE if group.state == DEAD else errors.NON_EMPTY_GROUP))
-        keys = [formats.offset_key(group.name, *place) for place in {*group.offsets, *group.offsets.flying}]
+        places = {*group.offsets, *group.offsets.flying, *group.offsets.waiting}
+        keys = [formats.offset_key(group.name, *place) for place in places]
 
         def over(failure: Failure | None) -> Failure | None:
             if failure is None:

@@ -156,7 +156,7 @@ class Loading:
     """The newest value of every key of a log, a slice at a time, so that a big one never holds the reactor up.
 
     First the newest values are gathered, undecoded. Then they are taken up. Both in slices. Values that were written in a transaction
-    count once that is committed, but never in the place of a value that follows them in the log.
+    count once that is committed, but never in the place of a value or a deletion that follows them in the log.
 
     Only its own leader writes there, and not before it is loaded.
     """
@@ -259,6 +259,8 @@ class Loading:
                 self._open.setdefault(header.producer_id, {})[key] = OpenValue(record.offset, value)
             elif value is None:
                 self._newest.pop(key, None)
+                for rows in self._open.values():
+                    rows.pop(key, None)
             else:
                 self._newest[key] = value
                 if self._open:

@@ -47,6 +47,15 @@ class WaitingOffsets:
     def __contains__(self, place: object) -> bool:
         return place in self._rows
 
+    def __iter__(self) -> Iterator[PartitionKey]:
+        return iter(self._rows)
+
+    def forget(self, place: PartitionKey) -> None:
+        """The offset was deleted after these were committed: they will not count, and nobody waits for them."""
+        for producer_id, row in self._rows.pop(place, {}).items():
+            self.nbytes -= size_of(row)
+            self._places[producer_id].discard(place)
+
     def add(self, producer_id: int, rows: Mapping[PartitionKey, Committed | None]) -> None:
         """Offsets of an open transaction were committed to the log. None: a later offset has replaced it already."""
         self._places.setdefault(producer_id, set()).update(rows)
@@ -138,6 +147,7 @@ class GroupOffsets(dict[PartitionKey, Committed]):
         """Forget offsets that were deleted from the log."""
         for place in places:
             self._grown(-size_of(self.pop(place, None)))
+            self._change_waiting(partial(self.waiting.forget, place))
 
     def in_use(self, place: PartitionKey) -> bool:
         """Is it being committed or deleted right now, or may an open transaction replace it?"""

@@ -344,10 +344,10 @@ def read_all(world: World, topic: str, partition: int, low: int, high: int) -> t
         with WireClient(world.cluster.client_address(leader)) as client:
             while at < high:
                 row = client.fetch(topic, partition, at)
-                if row["error_code"] == errors.OFFSET_OUT_OF_RANGE:
-                    first = client.fetch(topic, partition, high, max_wait_ms=0)["log_start_offset"]
-                    if first <= at:
-                        return False
+                if (
+                    row["error_code"] == errors.OFFSET_OUT_OF_RANGE
+                    and (first := client.offset_at(topic, partition, -2)) > at
+                ):
                     low = at = first
                     found.clear()
                 elif row["error_code"]:

@@ -386,16 +386,28 @@ class OffsetTests(TransactionTestCase):
         self.assertEqual(self.commit_offset(5, producer_epoch=9), errors.INVALID_PRODUCER_EPOCH)
 
     def test_the_group_stays(self) -> None:
-        """If this failed, a group could be deleted, and come back with its transaction."""
+        """If this failed, a tool would not find a group whose only commit was aborted, as it does with Kafka."""
         self.commit_offset(5)
-        (row,) = self.ask("DeleteGroups", 2, {"groups_names": [GROUP]})["results"]
-        self.assertEqual(row["error_code"], errors.NON_EMPTY_GROUP)
         self.end(False)
         (row,) = self.ask("DescribeGroups", 6, {"groups": [GROUP]})["groups"]
         self.assertEqual((row["error_code"], row["group_state"]), (0, "Empty"))
-        (row,) = self.ask("DeleteGroups", 2, {"groups_names": [GROUP]})["results"]
-        self.assertEqual(row["error_code"], 0)
-        self.assertNotIn(GROUP, self.node.groups.shard(GROUP).groups)
+
+    def test_deleted_inside_it(self) -> None:
+        """If this failed, a group or an offset that was deleted would come back with its transaction, or with the next coordinator."""
+        topics = [{"name": "t", "partitions": [{"partition_index": 0}]}]
+        for call, body in (
+            ("OffsetDelete", {"group_id": GROUP, "topics": topics}),
+            ("DeleteGroups", {"groups_names": [GROUP]}),
+        ):
+            for reloaded in (False, True):
+                self.commit_offset(5)
+                self.ask(call, 0, body)
+                if reloaded:
+                    self.reload()
+                self.assertEqual(self.offset(stable=True), (-1, 0))
+                self.assertEqual((self.end(), self.offset(stable=True)), (0, (-1, 0)))
+                self.reload()
+                self.assertEqual((self.offset(stable=True), self.node.groups.shard(GROUP).nbytes), ((-1, 0), 0))
 
 
 class ListTests(TransactionTestCase):

@@ -28,8 +28,6 @@ from nebula.wire import bodies, errors
 
 MAX_ANSWER = 52_428_800
 """fetch.max.bytes of Kafka's own consumers: one answer never holds more than this (and one first batch)."""
-ZSTD_SINCE = 10
-"""Earlier versions get nothing of a topic whose config says zstd."""
 READ_COMMITTED = 1
 """The isolation level of clients that want no records of open and aborted transactions."""
 ENDPOINTS = 16
@@ -211,9 +209,6 @@ class FetchAttempts:
             row["error_code"] = refused.kafka_code
             if refused.kafka_code in MOVED:
                 row["current_leader"] = self._api.partitions.current_leader(topic, index)
-            return row, 0, None
-        if self._version < ZSTD_SINCE and topic is not None and topic.configs.get("compression.type") == "zstd":
-            row["error_code"] = errors.UNSUPPORTED_COMPRESSION_TYPE
             return row, 0, None
         follows = False
         if not replica.serving:
