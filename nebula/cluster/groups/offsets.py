@@ -103,7 +103,7 @@ class GroupOffsets(dict[PartitionKey, Committed]):
         self.waiting = WaitingOffsets()
         """Those that belong to open transactions. Nobody reads them, and they do not expire."""
         self.wanted = False
-        """Somebody has tried to commit some. So the group stays until the next sweep, as in Kafka, also if nothing came of it."""
+        """Somebody has tried to set some. So the group stays until the next sweep, as in Kafka, also if nothing came of it."""
 
     @property
     def nbytes(self) -> int:

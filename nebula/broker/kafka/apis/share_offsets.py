@@ -123,6 +123,7 @@ class ShareOffsetApi:
             _empty(group)
         except GroupError as refused:
             return {"error_code": code_of(refused), "error_message": str(refused), "responses": []}
+        group.offsets.wanted = True
         new: list[NewState] = []
         codes: dict[TopicPartition, int] = {}
         for asked in body["topics"]:
@@ -142,7 +143,6 @@ class ShareOffsetApi:
             await replied(group.save)
         except GroupError as refused:
             saved = code_of(refused)
-        shard.tidy(group)
         codes |= {
             TopicPartition(row.topic, row.place.partition): code or saved
             for row, code in zip(new, outcomes, strict=True)

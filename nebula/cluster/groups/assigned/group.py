@@ -126,7 +126,7 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyPlace]):
     @property
     def blank(self) -> bool:
         """Has it no members, no offsets and no record, so that it can be forgotten without loss?"""
-        return self.idle and self.epoch == FIRST_EPOCH
+        return self.idle and self.epoch == FIRST_EPOCH and not self.offsets.wanted
 
     @property
     def idle(self) -> bool:
