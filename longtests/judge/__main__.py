@@ -38,6 +38,7 @@ def _arguments() -> argparse.Namespace:
     )
     given.add_argument("--show", action="store_true", help="print each step of the named programs with what it saw")
     given.add_argument("--source", type=Path, help="a folder with the Nebula to judge, such as an earlier commit")
+    given.add_argument("--data", type=Path, help="a folder for the brokers' data; a disk shows races that memory hides")
     given.add_argument("--abreast", type=int, default=24, help="how many programs play at a time (24)")
     given.add_argument("--shrink", type=float, default=SHRINK_S, help="seconds to shrink each finding (%(default)s)")
     memory = Path(tempfile.gettempdir()) / "nebula-judge.sqlite"
@@ -47,6 +48,8 @@ def _arguments() -> argparse.Namespace:
         given.error("--keep takes a name of letters, digits and _, and one seed or file")
     if chosen.source and not (chosen.source / "nebula" / "__init__.py").exists():
         given.error(f"{chosen.source} has no package nebula")
+    if chosen.data and not chosen.data.is_dir():
+        given.error(f"{chosen.data} is no folder")
     if chosen.abreast < 1:
         given.error("--abreast is at least 1")
     try:
@@ -75,7 +78,7 @@ def _summary(judging: Court) -> Iterator[str]:
     for reason, steps in tally.steps_cut.most_common():
         yield f"cut short: {tally.programs_cut[reason]} programs, {steps} steps, by {reason}"
     yield f"cut short in all: {tally.programs_cut.total()} programs, {tally.steps_cut.total()} steps"
-    yield from (f"did not repeat: {number} × {kind}" for kind, number in judging.unsteady.most_common())
+    yield from (f"did not repeat: {each}" for each in judging.unsteady)
     yield from (f"DIFFERS: {number} × {kind}" for kind, number in judging.differing.most_common())
     yield from judging.stuck
 
@@ -125,7 +128,7 @@ async def _sit(both: Brokers, chosen: argparse.Namespace) -> bool:
 def main() -> int:
     chosen = _arguments()
     signal.signal(signal.SIGTERM, lambda *_: signal.raise_signal(signal.SIGINT))  # so that the brokers end too
-    with brokers(chosen.source) as both:
+    with brokers(chosen.source, chosen.data) as both:
         same = asyncio.run(_sit(both, chosen))
         surprises = both.nebula.surprises()
     for line in surprises[:3]:

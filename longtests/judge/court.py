@@ -117,8 +117,8 @@ class Court:
         self.counts = Counter[str]()
         self.tally = Tally()
         self.differing = Counter[str]()
-        self.unsteady = Counter[str]()
-        """Kinds of differences that did not repeat."""
+        self.unsteady: list[str] = []
+        """Each program whose difference did not repeat: its name, and the kind."""
         self.stuck: list[str] = []
         """Each program that did not come to its end: its name, the broker and the step."""
         self._kafka, self._nebula, self._memory, self._abreast = kafka, nebula, memory, abreast
@@ -206,15 +206,15 @@ class Court:
                 return None
         return findings[0] if len({each.at for each in findings if each}) == 1 else None
 
-    async def judge(self, program: Program, known: Callable[[Finding], bool] = lambda _: False) -> Finding | None:
-        """The first difference that repeats, and that no row explains. One that is `known` is not repeated."""
+    async def judge(self, name: str, program: Program) -> Finding | None:
+        """The first difference that repeats, and that no row explains. One of a known kind is not repeated."""
         kafka, nebula = await self.plays(program, False)
         self.counts.update(programs=1, steps=len(program))
         first = first_difference(program, kafka, nebula, self.tally)
-        if first is None or known(first):
+        if first is None or first.kind in self.differing:
             return first
         if (finding := await self.repeated(program)) is None:
-            self.unsteady[first.kind] += 1
+            self.unsteady.append(f"{name}, {first.kind}")
         return finding
 
     async def shrunk(
@@ -266,7 +266,7 @@ class Court:
 
         async def judge(name: str, program: Program) -> None:
             try:
-                if finding := await self.judge(program, lambda first: first.kind in kinds):
+                if finding := await self.judge(name, program):
                     kinds[finding.kind] += 1
                     if kinds[finding.kind] == 1:
                         found(name, None, finding)
@@ -306,9 +306,9 @@ def _in_company(programs: Iterable[tuple[str, Program]]) -> Iterator[list[tuple[
 class Brokers:
     """An Apache Kafka and a Nebula of one node each, with their data in memory where the machine has a place for that."""
 
-    def __init__(self, stack: ExitStack, source: Path | None) -> None:
-        """`source` is a folder with another Nebula than this one."""
-        place = tempfile.mkdtemp(prefix="judge-", dir="/dev/shm" if _roomy("/dev/shm") else None)
+    def __init__(self, stack: ExitStack, source: Path | None, data: Path | None = None) -> None:
+        """`source` is a folder with another Nebula than this one, and `data` another place for the data."""
+        place = tempfile.mkdtemp(prefix="judge-", dir=data or ("/dev/shm" if _roomy("/dev/shm") else None))
         stack.callback(shutil.rmtree, place, ignore_errors=True)
         self.nebula = ProcessCluster(1, directory=place, settings=NEBULA, forked=False)
         self.nebula.wrapper = ["env", f"PYTHONPATH={source.absolute()}"] if source else []
@@ -324,9 +324,9 @@ def _roomy(folder: str) -> bool:
 
 
 @contextmanager
-def brokers(source: Path | None = None) -> Iterator[Brokers]:
+def brokers(source: Path | None, data: Path | None) -> Iterator[Brokers]:
     with ExitStack() as stack:
-        yield Brokers(stack, source)
+        yield Brokers(stack, source, data)
 
 
 @asynccontextmanager
@@ -353,10 +353,9 @@ def processor_seconds(both: Brokers, judging: Court) -> Counter[str]:
         return 0.0
 
     clients = sum(used(each.pid) for each in judging.drivers.processes.values())
+    killed = sum(os.times()[2:4])
     return Counter(
-        Kafka=used(both.kafka.pid),
-        Nebula=used(both.nebula.processes["n1"].pid),
-        killed=sum(os.times()[2:4]),  # brokers before their restarts
+        brokers=used(both.kafka.pid) + used(both.nebula.processes["n1"].pid) + killed,
         player=time.process_time(),
         clients=clients,
     )

@@ -354,7 +354,10 @@ class Author:
     def working(self) -> Program:
         """A real client works on a queue, behind records of all kinds. Or it aborts one transaction after the other in a hurry."""
         if self.random.random() < 0.2:
-            return [_step("create"), _step("client_transact", client=self.client, ends=["commit", "drop", "drop"] * 12)]
+            client = self.one("java", "franz-go", "nebula")  # the others then fail by chance, also with Kafka
+            twice = _step("end_twice", commits=[self.one(True, False), self.one(False, False, True)])
+            hurried = _step("client_transact", client=client, ends=["commit", "drop", "drop"] * 4)
+            return [_step("create"), twice, _step("read"), hurried]
         steps = [_step("create")]
         for _ in range(self.random.randint(1, 4)):
             plain, inside = self.publish(topic="a", partition=0), self.publish(topic="a", partition=0, who="x1")

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from longtests.judge.stage import Body, Stage, codes, error_name, step
+from longtests.judge.stage import TRY_AGAIN, Body, Stage, codes, error_name, step
 from nebula.records.batch import TRANSACTIONAL, walk
 from nebula.records.record import build_batch, read_records
 
@@ -134,6 +134,26 @@ async def end(
             by.become(answer)
         seen.append(error_name(answer["error_code"]) if answer["error_code"] else stage.plain(answer))
     return seen
+
+
+@step
+async def end_twice(stage: Stage, who: str = "x1", commits: Sequence[bool] = (True, False), times: int = 20) -> Any:
+    """The quickest producer there can be: the end of its next transaction, in its next epoch, comes right behind the end of this one.
+
+    It publishes and does so many times, for what goes wrong by chance must go wrong in each play.
+    """
+    by, seen = await producer(stage, who), set[str]()
+    for _ in range(times):
+        await publish(stage, who=who)
+        stage.ending.add(who[0])
+        bodies = [{**by.named(turn), "committed": commit} for turn, commit in enumerate(commits)]
+        for body, answer in zip(bodies, await stage.line.calls("EndTxn", 5, bodies), strict=True):
+            last = await stage.call("EndTxn", 5, body) if answer["error_code"] in TRY_AGAIN else answer
+            by.become(last)
+            seen.update(map(error_name, codes(last)))
+        await stage.settle()
+    by.last.clear()
+    return sorted(seen)
 
 
 @step

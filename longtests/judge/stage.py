@@ -60,7 +60,7 @@ def error_name(code: int) -> str:
 
 
 class Line:
-    """One connection, made when it is first needed, with one request at a time."""
+    """One connection, made when it is first needed, for one caller at a time."""
 
     def __init__(self, address: HostPort) -> None:
         self._address = address
@@ -69,18 +69,28 @@ class Line:
 
     async def call(self, name: str, version: int, body: Body) -> Body:
         """:raises EOFError, OSError: the broker closed the connection, or did not answer."""
+        return (await self.calls(name, version, [body]))[0]
+
+    async def calls(self, name: str, version: int, bodies: list[Body]) -> list[Body]:
+        """Several requests are sent at once."""
         key = wire.NUMBERS[name]
         async with self._turn:
             try:
                 async with asyncio.timeout(ANSWER_S):
                     self._streams = self._streams or await asyncio.open_connection(*self._address)
                     reader, writer = self._streams
-                    writer.write(b"".join(wire.encode_request(key, version, 1, "judge", body)))
-                    frame = await reader.readexactly(int.from_bytes(await reader.readexactly(4), "big"))
+                    writer.write(
+                        b"".join(
+                            part for each in bodies for part in wire.encode_request(key, version, 1, "judge", each)
+                        )
+                    )
+                    frames = [
+                        await reader.readexactly(int.from_bytes(await reader.readexactly(4), "big")) for _ in bodies
+                    ]
             except BaseException:
                 self.close()
                 raise
-        return wire.decode_response(key, version, memoryview(frame))[1]
+        return [wire.decode_response(key, version, memoryview(frame))[1] for frame in frames]
 
     def close(self) -> None:
         if self._streams:

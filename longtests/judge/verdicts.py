@@ -212,6 +212,18 @@ def _forgotten_producer(f: Finding) -> bool:
     return bool(old and shows and f.earlier("restart"))
 
 
+def _configs_come_back(f: Finding) -> bool:
+    """At its start Kafka has given a topic the configs of a deleted one of that name."""
+    if f.step.name != "describe_configs" or not f.path.startswith(".configs.") or f.nebula is not None:
+        return False
+    steps = [each for each, _ in f.before]
+    name, topic = f.path.removeprefix(".configs."), f.step.get("name")
+    gone = [at for at, each in enumerate(steps) if each.name == "delete" and each.get("topic") == topic]
+    return bool(gone and f.earlier("restart")) and any(
+        name in each.arguments.get("configs", {}) for each in steps[: gone[-1]]
+    )
+
+
 def _feature_stays(f: Finding) -> bool:
     """Nebula refuses to lower it. Or it is the level of Kafka's own quorum, which is 0 where the voters are fixed, as the judge's are."""
     if f.step.name != "set_feature":
@@ -240,11 +252,13 @@ EXCUSES = (
     Excuse("configs", _other_bounds, _configs_matter),
     Excuse("configs", _as_disputed),
     Excuse("guards", _feature_stays),
+    Excuse("restarts", _configs_come_back, _always),
     Excuse("restarts", _forgotten_producer, _always),
     Excuse("who comes back", _static_and_changed, _always),
     Excuse("restarts", _holds_nothing, _always),
     Excuse("mistakes", lambda f: f.kafka == "UNKNOWN_SERVER_ERROR" and (f.nebula or "error" in str(f.whole[1])), _always),
     Excuse("mistakes", _two_mistakes),
+    Excuse("mistakes", lambda f: f.step.name == "delete_queue_offsets" and f.kafka == [] and "UNKNOWN_TOPIC" in str(f.nebula)),
     Excuse("mistakes", lambda f: "UNKNOWN_SERVER_ERROR" in str(f.whole[0]) and f.step.name in ("take", "answer"), _always),
     Excuse("who comes back", _fenced_asked_again, _always),
     Excuse("mistakes", _end_too_large, _always),

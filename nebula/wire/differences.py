@@ -92,8 +92,8 @@ DIFFERENCES = (
     ),
     Difference(
         "restarts", "Produce DescribeProducers ListGroups",
-        "forget a producer whose records have old times; keep a group that never had members or offsets", "the other way round",
-        "a retry is still recognised",
+        "forget a producer whose records have old times; may bring back a deleted topic's configs, or a group that holds nothing",
+        "none of these", "a retry is still recognised, and nothing stale comes back",
     ),
     Difference(
         "who comes back", "JoinGroup InitProducerId",

@@ -123,11 +123,11 @@ class ShareOffsetApi:
             _empty(group)
         except GroupError as refused:
             return {"error_code": code_of(refused), "error_message": str(refused), "responses": []}
-        group.offsets.wanted = True
         new: list[NewState] = []
         codes: dict[TopicPartition, int] = {}
         for asked in body["topics"]:
             topic = self.cluster.topic(asked["topic_name"])
+            group.offsets.wanted |= topic is not None
             for row in asked["partitions"]:
                 place = TopicPartition(asked["topic_name"], row["partition_index"])
                 if topic is None or not 0 <= place.partition < len(topic.partitions):
@@ -143,6 +143,7 @@ class ShareOffsetApi:
             await replied(group.save)
         except GroupError as refused:
             saved = code_of(refused)
+        shard.tidy(group)
         codes |= {
             TopicPartition(row.topic, row.place.partition): code or saved
             for row, code in zip(new, outcomes, strict=True)

@@ -63,6 +63,8 @@ class Group(OffsetsOwner):
         self.roster = Roster(self._grown)
         self.wake_at = NEVER
         """`tick` has nothing to do before this time. It may be too early, never too late."""
+        self._left_topics = frozenset[str]()
+        """The topics of members of this generation that have gone. They count as subscribed until the next one, as in Kafka."""
         self._initial_until = 0.0
         self._ids_until = 0.0
         self._deadline = 0.0
@@ -287,6 +289,7 @@ class Group(OffsetsOwner):
             self._wake(self._deadline)
             return
         self.generation += 1
+        self._left_topics = frozenset()
         if not joined:
             self._move(GroupTransition.NOBODY_JOINED)
             self.protocol = self.leader = None
@@ -405,6 +408,8 @@ class Group(OffsetsOwner):
         self._remove(member, Cause.LEFT, text, now)
 
     def _forget(self, member: GroupMember) -> None:
+        if member.assignment:
+            self._left_topics |= topics_of(member.metadata(self.protocol)) or frozenset()
         self.roster.remove(member)
         if self.leader == member.member_id:
             self.leader = None
@@ -507,7 +512,7 @@ class Group(OffsetsOwner):
         """The topics that members subscribe to; None if a subscription cannot be read."""
         known = [topics_of(member.metadata(self.protocol)) for member in self.roster]
         understood = [topics for topics in known if topics is not None]
-        return frozenset().union(*understood) if len(understood) == len(known) else None
+        return self._left_topics.union(*understood) if len(understood) == len(known) else None
 
     def read_since(self, since_ms: int) -> frozenset[str] | None:
         """The topics that it may have read since then. A simple consumer's group never had members, so each offset counts by itself. A
