@@ -41,7 +41,7 @@ class ClientFailed(Exception):
 
 
 class Drivers:
-    """The processes in which the clients live."""
+    """The processes, each started when it is first needed."""
 
     def __init__(self) -> None:
         self.processes: dict[str, asyncio.subprocess.Process] = {}
@@ -50,7 +50,8 @@ class Drivers:
         self._ids = numbers()
         self._starting = asyncio.Lock()
 
-    async def _process(self, client: str) -> asyncio.subprocess.Process:
+    async def process(self, client: str) -> asyncio.subprocess.Process:
+        """A client's driver. The first time it may be compiled, which takes longer than a step may."""
         language = client if client in ("java", "franz-go") else "python"
         async with self._starting:
             if language not in self.processes:
@@ -63,11 +64,6 @@ class Drivers:
             raise RuntimeError(f"the driver for {client} has ended with {self.processes[language].returncode}")
         return self.processes[language]
 
-    async def start(self) -> None:
-        """Start all of them now. The first time some are compiled, which takes longer than a step may."""
-        for client in CLIENTS:
-            await self._process(client)
-
     async def _listen(self, process: Any) -> None:
         async for line in process.stdout:
             answer = json.loads(line)
@@ -76,7 +72,7 @@ class Drivers:
 
     async def order(self, client: str, **order: Any) -> Any:
         """What the client saw. :raises ClientFailed: it raised something. :raises TimeoutError: it hangs."""
-        process, number = await self._process(client), next(self._ids)
+        process, number = await self.process(client), next(self._ids)
         waiting = self._waiting[number] = asyncio.get_running_loop().create_future()
         assert process.stdin
         process.stdin.write(json.dumps({"id": number, "client": client, **order}).encode() + b"\n")

@@ -53,7 +53,10 @@ KAFKA = {
     "group.coordinator.append.linger.ms": 0, "share.coordinator.append.linger.ms": 0,
 }  # fmt: skip
 NEBULA = {"GROUP_INITIAL_DELAY": "0", "OFFSETS_PARTITIONS": "1", "RETENTION_CHECK": "86400", "AUDIT_LOG": "off"}
-OPENING = parsed("find_coordinator(); find_coordinator(kind=1); create(); publish(who='x1'); take(); take()")
+OPENING = parsed(
+    "find_coordinator(); find_coordinator(kind=1); create(); publish(who='x1');"
+    "configure(kind='group', name='q', configs={'share.auto.offset.reset': 'earliest'}); take(then='release'); take()"
+)
 """A broker makes its internal topics when they are first used, which takes longer than steps wait."""
 
 
@@ -174,8 +177,11 @@ class Court:
 
         :raises Stuck: one of them did not come to its end.
         """
+        clients = {each.get("client") for each in program} - {None}
+        for client in clients:
+            await self.drivers.process(client)
         # Our client may have changed since. That is not worth a restart of Kafka.
-        ours_on_kafka = any(each.get("client") == "nebula" for each in program) and not restarts(program)
+        ours_on_kafka = "nebula" in clients and not restarts(program)
         remembered = None if careful or ours_on_kafka else self._memory.recall(program)
         sides = [self._nebula] if remembered else [self._kafka, self._nebula]
         if restarts(program):
@@ -336,7 +342,7 @@ async def court(
     with closing(Memory(memory)) as remembered:
         made = Court(kafka, nebula, remembered, abreast)
         try:
-            await asyncio.gather(made.plays(OPENING, True), made.drivers.start())
+            await made.plays(OPENING, True)
             yield made
         finally:
             await made.drivers.close()

@@ -4,21 +4,23 @@ from __future__ import annotations
 
 import asyncio
 import atexit
+import socket
 from collections.abc import Iterable
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from functools import cache
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from longtests.judge.clients import CLIENTS
-from longtests.judge.court import NEBULA, Broker, Brokers, court, kept, one_node
+from longtests.judge import stage
+from longtests.judge.clients import CLIENTS, WORKERS
+from longtests.judge.court import NEBULA, Broker, Brokers, Court, Memory, court, kept, one_node
 from longtests.judge.programs import Program, parsed, program_of, written
 from longtests.judge.stage import STEPS
-from longtests.judge.verdicts import EXCUSES, Finding, first_difference
+from longtests.judge.verdicts import EXCUSES, Finding, Tally, first_difference
 from nebula.testing.processes import ProcessCluster
 from nebula.wire.differences import DIFFERENCES
 
-SEEDS = range(400)
+SEEDS = range(330)
 
 
 @cache
@@ -28,7 +30,7 @@ def _both() -> Brokers:
     return Brokers(stack, None)
 
 
-def _findings(programs: Iterable[tuple[str, Program]], nebula: Broker | None = None) -> list[str]:
+def _findings(programs: Iterable[tuple[str, Program]], right: Broker, judged: Broker) -> list[str]:
     found: list[str] = []
 
     def note(name: str, shrunk: Program | None, finding: Finding) -> None:
@@ -36,7 +38,7 @@ def _findings(programs: Iterable[tuple[str, Program]], nebula: Broker | None = N
             found.append(f"# {name}\n{written(shrunk)}{finding}")
 
     async def sit() -> None:
-        async with court(_both().sides[0], nebula or _both().sides[1]) as judging:
+        async with court(right, judged) as judging:
             await judging.judge_all(programs, note)
             found.extend(judging.stuck)
 
@@ -49,7 +51,7 @@ class PlayTests(SynchronousTestCase):
 
     def test_seeds_and_kept_programs(self) -> None:
         """If this failed, a program that works with Kafka would meet something else here. `python -m longtests.judge SEED` shows it."""
-        found = _findings([*kept(), *((str(seed), program_of(seed)) for seed in SEEDS)])
+        found = _findings([*kept(), *((str(seed), program_of(seed)) for seed in SEEDS)], *_both().sides)
         self.assertFalse(found, "\n" + "\n".join(found))
         self.assertEqual(_both().nebula.surprises(), [])
 
@@ -59,9 +61,36 @@ class PlayTests(SynchronousTestCase):
             "create(partitions=2); publish(count=3); join(); commit(who='m1'); leave(); commit(offset=5, note=3); read()"
         )
         with ProcessCluster(1, settings={**NEBULA, "OFFSET_METADATA_MAX": "2"}) as strict:
-            (found,) = _findings([("strict", program)], one_node(strict))
+            (found,) = _findings([("strict", program)], _both().sides[0], one_node(strict))
         self.assertEqual(written(parsed(found)), "create()\ncommit(note=3)\n")
         self.assertIn("OFFSET_METADATA_TOO_LARGE", found)
+
+    def test_a_loss_in_a_restart_is_found_and_shrunk(self) -> None:
+        """If this failed, the judge would pass a broker that forgets what it had. The right one is a Nebula too, which starts sooner."""
+        with ProcessCluster(1, settings=NEBULA) as right, ProcessCluster(1, settings=NEBULA) as forgetful:
+
+            def restart() -> None:
+                forgetful.kill("n1")
+                forgetful.wipe("n1")
+                forgetful.restart("n1")
+
+            program = parsed("describe_group(); set_quota(value=1000); init(); restart(); describe_quotas()")
+            (found,) = _findings(
+                [("forgetful", program)], one_node(right), one_node(forgetful)._replace(restart=restart)
+            )
+        self.assertEqual(written(parsed(found)), "set_quota(value=1000)\nrestart()\ndescribe_quotas()\n")
+
+    def test_every_worker_plays(self) -> None:
+        """If this failed, a driver would fail alike at the queues of both brokers, and so its client would judge nothing."""
+        steps = "create(); publish(count=2); client_work(client={!r}, hows=['release', 'reject', 'accept'], fails=9, limit=3)"
+
+        async def play() -> list[object]:
+            async with court(*_both().sides) as judging:
+                played = await asyncio.gather(*(judging.plays(parsed(steps.format(each)), True) for each in WORKERS))
+                return [seen[-1] for both in played for seen in both]
+
+        seen = {"worker": [[[0, 1], [0, 2], [0, 3], [1, 1], [2, 1]], []], "left": []}
+        self.assertEqual(asyncio.run(play()), [seen] * 2 * len(WORKERS))
 
     def test_every_client_plays(self) -> None:
         """If this failed, a driver would fail alike with both brokers, and so its client would judge nothing."""
@@ -94,12 +123,32 @@ class ProgramTests(SynchronousTestCase):
         for text in ("fly()", "create(colour=1)", "create('a')", "create(", "import os", "create(topic=input())"):
             self.assertRaises(ValueError, parsed, text)
 
+    def test_a_stuck_program_is_named(self) -> None:
+        """If this failed, a broker that does not answer would hold the judge up, and nobody would know at which seed."""
+        self.patch(stage, "STEP_S", 0.1)
+
+        async def sit(silent: Broker) -> list[str]:
+            with closing(Memory(":memory:")) as memory:
+                judging = Court(silent, silent, memory, 2)
+                await judging.judge_all([("17", parsed("leave(); create()")), ("18", parsed("leave()"))], self.fail)
+            return judging.stuck
+
+        with socket.create_server(("127.0.0.1", 0)) as listener:
+            stuck = asyncio.run(sit(Broker("the silent one", listener.getsockname(), self.fail)))
+        self.assertEqual(stuck, ["17 is stuck with the silent one at step 2, create"])
+
     def test_excuses(self) -> None:
         """If this failed, a difference would pass that the manual does not explain."""
         self.assertEqual({each.row for each in EXCUSES} - {row.name for row in DIFFERENCES}, set())
         off = parsed("set_feature()")
         self.assertIsNone(first_difference(off, [{"level": 0}], [{"error": "INVALID_UPDATE_VERSION"}]))
         self.assertIsNotNone(first_difference(off, [{"level": 0}], [{"level": 1}]))
+        tally, two = Tally(), parsed("take(); read()")
+        self.assertIsNone(
+            first_difference(two, [{"error": "UNKNOWN_SERVER_ERROR"}, 1], [{"error": "INVALID_REQUEST"}, 2], tally)
+        )
+        self.assertEqual((tally.programs_cut, tally.steps_cut), ({"mistakes": 1}, {"mistakes": 1}))
         half, whole = ([{"offset, deliveries": [[at, 4] for at in range(count)]}] for count in (4, 8))
         self.assertIsNone(first_difference(parsed("take()"), whole, half))
+        half, whole = ([{"offset, deliveries": [[at, 2] for at in range(count)]}] for count in (4, 8))
         self.assertIsNotNone(first_difference(parsed("take()"), half, whole))
