@@ -97,8 +97,11 @@ class Leader:
             self.target = None
 
     def spoke(self) -> None:
-        """Every peer was just sent records. They say that this leader lives, so the next heartbeat may wait."""
-        settings = self.raft.settings
+        """Records were just sent. If every peer got them, they say that this leader lives, and the next heartbeat may wait."""
+        settings, end = self.raft.settings, self.raft.tail.end()
+        for progress in self.peers.values():
+            if progress.probing or progress.next != end:
+                return
         latest = self._beaten + LONGEST_BEAT * settings.election_timeout
         self.beat_at = max(self.beat_at, min(self.raft.now + settings.heartbeat, latest))
 

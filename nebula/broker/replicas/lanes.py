@@ -459,8 +459,7 @@ class Lanes:
                 replica.produced.add(row.end - before.offset, row.nbytes, row.batches)
                 for progress in loan.fed.values():
                     progress.sent(end, row.nbytes, raft.now)
-                if len(loan.fed) == len(lead.peers):
-                    lead.spoke()
+                lead.spoke()
             elif raft.following is not None:
                 raft.following.verified = end
                 raft.elector.heard()

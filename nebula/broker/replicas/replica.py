@@ -645,6 +645,7 @@ class StraightLane:
             if lead is None or drain.space.full:
                 return False
             lead.send()
+            lead.spoke()
             for to, message in raft.answer():
                 drain.send(to, replica.group, message)
             replica.write(tail.take()[1], drain)

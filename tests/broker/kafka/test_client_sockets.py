@@ -252,6 +252,7 @@ class ClientSocketsTests(SynchronousTestCase):
             for client in clients:
                 client.socket.send(client.request(topics=(TOPIC, "alone")))
             self.turn()
+            next(iter(self.leader.server.connections)).recall()  # Python owes this one its answer
             self.leader.run()
             self.assertEqual([client.come() for client in clients], [b""] * 3)
             if lost:

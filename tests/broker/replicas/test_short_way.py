@@ -65,6 +65,7 @@ class ShortWayTests(SynchronousTestCase):
         self.leader.run()
         self.depose()
         self.leader.run()
+        self.assertEqual(len(self.leader.client.refused.rows), 1)
         self.publish(1)
         self.leader.run()
         self.assertEqual([row["error_code"] for row in self.rows()], [errors.NOT_LEADER_OR_FOLLOWER] * 2)
