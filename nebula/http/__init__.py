@@ -1,5 +1,5 @@
 """HTTP beside a node, by default on loopback: /healthz, /readyz, /metrics and /events for tools, and the console with its /api for people.
-`rest.py` passes on what programs ask of the schema registry and of records.
+`server.py` passes on what programs ask of the schema registry and of records.
 
 Rules:
 

@@ -24,7 +24,7 @@ from nebula.broker.network.gossip import GossipProtocol
 from nebula.broker.network.peers import Peers
 from nebula.broker.process.clock import Clock
 from nebula.broker.process.counters import Stalls
-from nebula.broker.process.turns import Pace, Turns, Waiters
+from nebula.broker.process.turns import Pace, Turns, WaitList
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas
 from nebula.broker.settings import SETTABLE, NodeSettings
@@ -122,7 +122,7 @@ class NodeReporter:
         self._gathered = float("-inf")
         self._look = 0
         """The number of the latest look at all replicas."""
-        self._waiting = Waiters[None]()
+        self._waiting = WaitList[None]()
 
     async def account(self, life: str, replicas: int, groups: int, event: int, beat: int) -> NodeAccount:
         """The news since these serial numbers of `life`."""

@@ -12,7 +12,7 @@ from twisted.python.failure import Failure
 from nebula.broker.console.cluster_snapshot import ClusterSnapshot
 from nebula.broker.console.node_report import FRESH_S, NodeAccount
 from nebula.broker.process.clock import Clock, Timer
-from nebula.broker.process.turns import Pace, Turns, Waiters
+from nebula.broker.process.turns import Pace, Turns, WaitList
 from nebula.model import NebulaError, NodeName
 
 EVERY_S = 1.0
@@ -49,7 +49,7 @@ class ReportRounds:
         self._awaited: set[NodeName] = set()
         """Those of them that this round waits for."""
         self._enough: Deferred[None] = Deferred()
-        self._waiting = Waiters[None]()
+        self._waiting = WaitList[None]()
         self._wanted_until = self._ended = float("-inf")
         self._going = self._stopped = self._outdated = False
         self._timer: Timer | None = None

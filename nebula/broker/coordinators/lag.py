@@ -21,7 +21,7 @@ from nebula.broker.coordinators.consumer_groups import Coordinators
 from nebula.broker.coordinators.share_states import ShareStates
 from nebula.broker.process.clock import DatedClock, within
 from nebula.broker.process.counters import Sample
-from nebula.broker.process.turns import Pace, Turns, Waiters
+from nebula.broker.process.turns import Pace, Turns, WaitList
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas
 from nebula.cluster.groups.share import ShareGroup
@@ -92,7 +92,7 @@ class LagWatch:
         self._told = False
         self._going = False
         """A round is under way."""
-        self._waiting = Waiters[None]()
+        self._waiting = WaitList[None]()
         self.measured_at = float("-inf")
         """When the latest round was over, in the clock's seconds."""
 

@@ -14,7 +14,7 @@ from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.share_states import ShareStates
 from nebula.broker.process.clock import DatedClock, pause
 from nebula.broker.process.counters import Sample
-from nebula.broker.process.turns import Waiters
+from nebula.broker.process.turns import WaitList
 from nebula.broker.replicas.replica import Replica
 from nebula.cluster.group_configs import RESET, in_effect, share_settings
 from nebula.cluster.partition_transactions import AbortedTransaction
@@ -186,7 +186,7 @@ class LedSharePartition:
         self._stored_version = 0
         """The version of the machine that the stored state is of."""
         self._writing = False
-        self._waiting = Waiters[int]()
+        self._waiting = WaitList[int]()
         """Who waits for the next write."""
         self._watchers: dict[Callable[[], None], None] = {}
         self._load()
@@ -300,7 +300,7 @@ class LedSharePartition:
 
     async def _write(self, machine: SharePartition) -> None:
         while self._waiting and not self.ended:
-            waiting, self._waiting = self._waiting, Waiters()
+            waiting, self._waiting = self._waiting, WaitList()
             version = machine.version
             self._state = self._state._replace(
                 leader_epoch=self.term, serial=self._state.serial + 1, start=machine.start, settled=machine.settled,

@@ -49,7 +49,7 @@ class Once:
         self._call()
 
 
-class Waiters(list[Deferred[T]]):
+class WaitList(list[Deferred[T]]):
     """Those who wait for the same thing."""
 
     def add(self) -> Deferred[T]:

@@ -14,7 +14,7 @@ from nebula.broker.control.view import ClusterView
 from nebula.broker.disk.space import Room
 from nebula.broker.process.clock import Clock, pause
 from nebula.broker.process.counters import Sample
-from nebula.broker.process.turns import Pace, Turns, Waiters
+from nebula.broker.process.turns import Pace, Turns, WaitList
 from nebula.broker.replicas.environment import CONTROLLER
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas
@@ -48,7 +48,7 @@ class Health:
         self._awaited = awaited
         self._stopping = self._disk_failed = False
         self._asking: Deferred[list[str]] | None = None
-        self._others = Waiters[list[str]]()
+        self._others = WaitList[list[str]]()
 
     def stopping(self) -> None:
         """The node begins to stop."""

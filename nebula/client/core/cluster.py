@@ -288,7 +288,7 @@ class Cluster:
         wanted = None if names is None else [{"name": name} for name in names]
         body = {"topics": wanted, "allow_auto_topic_creation": create}
         answer = await self.any_node(METADATA, body, self.loop.now + self.settings.request_timeout, useful=has_nodes)
-        self.metadata.take(answer.body, self.loop.now)
+        self.metadata.take(answer.body)
         if names is None:
             listed = {row["name"] for row in answer.body["topics"]}
             for name in [name for name in self.metadata.topics if name not in listed]:
@@ -454,14 +454,13 @@ def has_nodes(body: dict[str, Any]) -> bool:
 
 
 class KnownTopic:
-    __slots__ = ("asked_at", "error", "id", "internal", "isr", "leaders", "name", "replicas", "terms")
+    __slots__ = ("error", "id", "internal", "isr", "leaders", "name", "replicas", "terms")
 
-    def __init__(self, row: dict[str, Any], now: float) -> None:
+    def __init__(self, row: dict[str, Any]) -> None:
         self.name: str = row["name"]
         self.id: bytes = row.get("topic_id", b"")
         self.internal: bool = row.get("is_internal", False)
         self.error: int = row["error_code"]
-        self.asked_at = now
         rows = sorted(row["partitions"], key=lambda part: part["partition_index"])
         self.leaders: list[int] = [part["leader_id"] for part in rows]
         """Node id of each partition's leader; -1 if it has none."""
@@ -491,7 +490,7 @@ class Metadata:
         self.controller = -1
         self.cluster_id: str | None = None
 
-    def take(self, body: dict[str, Any], now: float) -> None:
+    def take(self, body: dict[str, Any]) -> None:
         """Merge an answer to a Metadata request."""
         self.nodes = {row["node_id"]: Address(row["host"], row["port"]) for row in body["brokers"]}
         self.controller = body.get("controller_id", -1)
@@ -499,7 +498,7 @@ class Metadata:
         for row in body["topics"]:
             if row["name"] is None:
                 continue
-            topic = KnownTopic(row, now)
+            topic = KnownTopic(row)
             old = self.topics.get(topic.name)
             if old is not None and not old.error:
                 topic.keep_newer(old)

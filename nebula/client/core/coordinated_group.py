@@ -176,7 +176,7 @@ async def names_of(cluster: Cluster, ids: set[bytes]) -> dict[bytes, str]:
         answer = (await cluster.any_node(METADATA, body, cluster.loop.now + cluster.settings.request_timeout)).body
         if answer.get("error_code"):
             raise from_kafka(answer["error_code"], "asking for the names of topics")
-        cluster.metadata.take(answer, cluster.loop.now)
+        cluster.metadata.take(answer)
     return known()
 
 

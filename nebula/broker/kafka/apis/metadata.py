@@ -303,23 +303,14 @@ class MetadataApi:
         }
         if name is None:
             return {**row, "error_code": self.partitions.unknown(errors.UNKNOWN_TOPIC_ID)}
-        return {
-            **row,
-            "error_code": errors.LEADER_NOT_AVAILABLE
-            if name in self.topics.creating
-            else self.partitions.no_topic(name),
-        }
+        coming = name in self.topics.creating
+        return {**row, "error_code": errors.LEADER_NOT_AVAILABLE if coming else self.partitions.no_topic(name)}
 
-    def describe_topic_partitions(
+    async def describe_topic_partitions(
         self, body: bodies.DescribeTopicPartitionsRequest, version: int, caller: Caller
-    ) -> Deferred[bodies.DescribeTopicPartitionsAnswer]:
-        """DescribeTopicPartitions (KIP-966), made once this node knows of what others have answered before."""
-        return self.cluster.wait_for_seen_topics().addCallback(lambda _none: self._some(body, caller))
-
-    def _some(
-        self, body: bodies.DescribeTopicPartitionsRequest, caller: Caller
     ) -> bodies.DescribeTopicPartitionsAnswer:
-        """Topics in order of their names, as many partitions as asked for, and where to go on."""
+        """DescribeTopicPartitions (KIP-966): topics in order of their names, as many partitions as asked for, and where to go on."""
+        await self.cluster.wait_for_seen_topics()  # what other nodes have answered before is known here
         cursor = body["cursor"]
         asked = sorted({row["name"] for row in body["topics"]})
         first = cursor["topic_name"] if cursor is not None else ""

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from typing import Any
 from uuid import uuid4
 
-from twisted.internet.defer import Deferred, DeferredList
+from twisted.internet.defer import DeferredList
 
 from nebula import wire
 from nebula.broker.control.change_refusals import judged
@@ -120,21 +120,21 @@ class UserApi:
                 raise CallRefused(errors.RESOURCE_NOT_FOUND, f"{user!r} has no password for {mechanism}.")
         return commands
 
-    def handshake(
+    async def handshake(
         self, body: bodies.SaslHandshakeRequest, version: int, caller: Caller
-    ) -> Deferred[bodies.SaslHandshakeAnswer] | bodies.SaslHandshakeAnswer:
+    ) -> bodies.SaslHandshakeAnswer:
         login = caller.connection.login
         if login is None:
             return {"error_code": errors.ILLEGAL_SASL_STATE, "mechanisms": []}
-        return login.handshake(body["mechanism"], version)
+        return await login.handshake(body["mechanism"], version)
 
-    def authenticate(
+    async def authenticate(
         self, body: bodies.SaslAuthenticateRequest, version: int, caller: Caller
-    ) -> Deferred[bodies.SaslAuthenticateAnswer] | bodies.SaslAuthenticateAnswer:
+    ) -> bodies.SaslAuthenticateAnswer:
         login = caller.connection.login
         if login is None:
             return {"error_code": errors.ILLEGAL_SASL_STATE, "error_message": NO_LOGINS, "auth_bytes": b""}
-        return login.authenticate(bytes(body["auth_bytes"]))
+        return await login.authenticate(bytes(body["auth_bytes"]))
 
 
 def _credential(user: str, mechanism: str, row: bodies.AlterUserScramCredentialsRequestUpsertions) -> SetCredential:

@@ -14,7 +14,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, cast
 
 from cryptography import x509
-from twisted.internet.defer import Deferred, fail, maybeDeferred, succeed
+from twisted.internet.defer import Deferred, fail, maybeDeferred
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
@@ -157,10 +157,8 @@ class Logins(ClusterListener):
             raise StartRefused(
                 f"NEB-1206 {missing[0]} is missing: with {', '.join(given)} together tokens can be checked"
             )
-        from nebula.broker.kafka.login.bearer import (
-            Provider,
-            Verifier,  # PyJWT takes long to import, and few nodes need it
-        )
+        # PyJWT takes long to import, and few nodes need it.
+        from nebula.broker.kafka.login.bearer import Provider, Verifier
 
         return Verifier(Provider(s.oauth_keys, fetches, self.clock.seconds), s.oauth_issuer, s.oauth_audience)
 
@@ -245,14 +243,13 @@ class Logins(ClusterListener):
         )
         return SetCredential(user, mechanism, ITERATIONS, salt.hex(), stored.hex(), server.hex())
 
-    def informed(self) -> Deferred[bool]:
-        """Fires once this node knows all users that its clients may have heard of: a user who was made at another node just now is
+    async def informed(self) -> bool:
+        """Wait until this node knows all users that its clients may have heard of: a user who was made at another node just now is
         not to be told that the password is wrong. False: the node does not know enough to judge."""
         cluster = self._cluster
-        caught_up = cluster.wait_until(lambda: cluster.caught_up and not self._first_on_way, CAUGHT_UP_S)
-        return caught_up.addCallback(lambda _none: cluster.wait_for_seen_topics()).addCallback(
-            lambda _none: cluster.caught_up
-        )
+        await cluster.wait_until(lambda: cluster.caught_up and not self._first_on_way, CAUGHT_UP_S)
+        await cluster.wait_for_seen_topics()
+        return cluster.caught_up
 
 
 # Users by certificate: which name in a client's certificate is the user's.
@@ -461,9 +458,7 @@ class Login:
 
     # ── calls ───────────────────────────────────────────────────────────────────────────────────────────────────────
 
-    def handshake(
-        self, mechanism: str, version: int
-    ) -> Deferred[bodies.SaslHandshakeAnswer] | bodies.SaslHandshakeAnswer:
+    async def handshake(self, mechanism: str, version: int) -> bodies.SaslHandshakeAnswer:
         """SaslHandshake: the client names its mechanism. A wrong one may be followed by another."""
         known = self._logins.mechanisms(self._connection)
         names = sorted(known, reverse=True)
@@ -473,27 +468,19 @@ class Login:
         self._exchange, self._mechanism = known[mechanism](), mechanism
         self._stage = LoginStage.BARE if version == 0 else LoginStage.CHOSEN
         self._connection.gate = self
+        if not await self._alone(Deferred.fromCoroutine(self._logins.informed())):
+            self._refuse("wants to log in, but this node has just started and does not know the users yet")
+        return {"error_code": 0, "mechanisms": names}
 
-        def informed(enough: bool) -> bodies.SaslHandshakeAnswer:
-            if not enough:
-                self._refuse("wants to log in, but this node has just started and does not know the users yet")
-            return {"error_code": 0, "mechanisms": names}
-
-        return self._alone(self._logins.informed()).addCallback(informed)
-
-    def authenticate(self, token: bytes) -> Deferred[bodies.SaslAuthenticateAnswer]:
+    async def authenticate(self, token: bytes) -> bodies.SaslAuthenticateAnswer:
         """SaslAuthenticate: the next token of the mechanism."""
         if self._exchange is None:
-            return succeed(answer(errors.ILLEGAL_SASL_STATE, "SaslHandshake comes first."))
-
-        def said(reply: Reply) -> bodies.SaslAuthenticateAnswer:
-            return answer(0, None, reply.token, self._lasts_ms if reply.proved is not None else 0)
-
-        def failed(failure: Failure) -> bodies.SaslAuthenticateAnswer:
-            failure.trap(LoginFailed)
+            return answer(errors.ILLEGAL_SASL_STATE, "SaslHandshake comes first.")
+        try:
+            reply = await self._answer(token)
+        except LoginFailed:
             return answer(errors.SASL_AUTHENTICATION_FAILED, WRONG)
-
-        return self._answer(token).addCallbacks(said, failed)
+        return answer(0, None, reply.token, self._lasts_ms if reply.proved is not None else 0)
 
     def _say(self, reply: Reply) -> None:
         self._connection.say(reply.token)
