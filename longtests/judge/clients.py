@@ -237,6 +237,7 @@ async def client_work(
     async with User(stage, client, topic) as user:
         jobs, refused = await user.do("work", group=stage.name(group), **plan)
         user.seen += [sorted(jobs), refused]
+        stage.slow = bool(refused)
     await stage.pause()
     left: list[Any] = []
     for _ in range(last + 1):  # records that have failed may come one by one

@@ -54,8 +54,9 @@ async def take(
     worker.queue = worker.queue or Session(topic)
     wishes = {"max_records": most, "batch_size": most, "share_acquire_mode": int(strict), "min_bytes": 1}
     # Kafka may spend a request on loading the partition's state, or on finding that the log's start has moved.
+    wait_ms, stage.slow = 1500 if stage.careful or stage.slow else 300, False
     for _ in range(2):
-        failed, part = await _send(stage, worker, "ShareFetch", max_wait_ms=1500 if stage.careful else 300, **wishes)
+        failed, part = await _send(stage, worker, "ShareFetch", max_wait_ms=wait_ms, **wishes)
         if failed or part.get("acquired_records"):
             break
     rows = part.get("acquired_records", ())

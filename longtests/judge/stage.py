@@ -123,6 +123,8 @@ class Stage:
         """What leaves the broker as it was found. It is done from the last to the first."""
         self.over = False
         """Chance has decided something that later steps would see."""
+        self.slow = False
+        """The next records of a queue may take long: the broker loads its state, or takes them back from a worker."""
         self.halted = asyncio.Event()
         """The play waits for the broker's restart, or has ended."""
         self.restarted = asyncio.Event()

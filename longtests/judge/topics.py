@@ -254,6 +254,7 @@ async def restart(stage: Stage) -> None:
     stage.restarted.clear()
     stage.halted.set()
     await stage.restarted.wait()
+    stage.slow = True
     for line in stage.lines:
         line.close()
     for worker in stage.members.values():

@@ -12,6 +12,7 @@ from twisted.trial.unittest import SynchronousTestCase, TestCase
 
 from nebula.client import NebulaClient, aio, deferred
 from nebula.client.core.apis import (
+    ADD_PARTITIONS_TO_TXN,
     DESCRIBE_PRODUCERS,
     DESCRIBE_TRANSACTIONS,
     END_TXN,
@@ -69,6 +70,22 @@ def publish(world: World, *values: str, core: Core | None = None) -> None:
 
 class CoreTests(SynchronousTestCase):
     """One producer, and what can go wrong."""
+
+    def test_an_abort_while_a_partition_is_being_added(self) -> None:
+        """If this failed, the next transaction would be aborted for an answer that was meant for the one before."""
+        world, server = world_with()
+        transactions = world.core.producer.transactions
+        assert transactions is not None
+        begin(world)
+        server.refuse[ADD_PARTITIONS_TO_TXN] = [errors.CONCURRENT_TRANSACTIONS] * 4
+        publish(world, "dropped")
+        while server.refuse[ADD_PARTITIONS_TO_TXN]:
+            world.run(0.001)
+        world.call(transactions.abort(world.core.publisher, None, world.core.deadline(None)))
+        begin(world)
+        publish(world, "kept")
+        commit(world)
+        self.assertEqual(server.committed, [("stars", b"kept")])
 
     def test_all_together(self) -> None:
         """Broken: records of a transaction could be read before its end, or some of them never."""

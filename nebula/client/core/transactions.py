@@ -162,12 +162,14 @@ class ClientTransactions:
         return True
 
     async def _add(self) -> None:
-        """Add the partitions that are wanted."""
+        """Add the partitions that are wanted. Once their transaction is over, no answer concerns the next one."""
         wanted, self._wanted = self._wanted, set()
         places, rows = self._places, numbers_by_topic(sorted(wanted), "partitions")
         body = {f"v3_and_below_{key}": value for key, value in {**self._who(), "topics": rows}.items()}
 
         async def once() -> None:
+            if places is not self._places:
+                return
             answer = await self._call(ADD_PARTITIONS_TO_TXN, body, deadline)
             codes = {
                 row["partition_error_code"]
@@ -182,7 +184,7 @@ class ClientTransactions:
             await self._cluster.retried("adding partitions to a transaction", once, deadline)
             places |= wanted  # of that transaction, which may be over
         except ClientError as failed:
-            if failed.kafka_code not in OVER or not self.lost():
+            if places is self._places and (failed.kafka_code not in OVER or not self.lost()):
                 self.fail(failed)
         finally:
             self._adding = False

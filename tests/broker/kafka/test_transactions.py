@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from typing import Any
+from unittest.mock import Mock
 
 from twisted.internet.defer import Deferred, fail
 from twisted.trial.unittest import SynchronousTestCase
@@ -12,6 +13,7 @@ from nebula.cluster.groups.records import TOPIC as OFFSETS
 from nebula.cluster.transactions.records import TOPIC as STATES
 from nebula.cluster.transactions.records import read_value
 from nebula.model import NotLeading, TopicPartition
+from nebula.raft import Overloaded
 from nebula.records.batch import TRANSACTIONAL, walk
 from nebula.records.record import build_batch, read_records
 from nebula.wire import errors
@@ -289,6 +291,21 @@ class NewerDialectTests(TransactionTestCase):
         self.sequence = 0
         self.assertEqual((self.publish(b"a"), self.publish(b"b"), self.end()), (0, 0, 0))
         self.assertEqual(self.read(), [b"a", b"b"])
+
+    def test_a_first_batch_that_waits_for_room(self) -> None:
+        """If this failed, a transaction's second batch would be taken for its first whenever the partition is busy."""
+        replica, outcomes = self.node.replicas.by_name["t", 0], []
+        busy = self.patch(replica, "append_then", Mock(side_effect=Overloaded("no room")))
+        full = self.patch(type(replica.appends), "full", True)
+        for self.sequence, value in enumerate((b"a", b"b")):
+            outcomes.append(self.node.ask("Produce", 12, self.batch(value)))
+        self.settle()
+        busy.restore()
+        full.restore()
+        self.sequence = 0
+        self.ask("Produce", 12, self.batch(b"wakes the queue"))
+        self.settle()
+        self.assertEqual([self.code(self.successResultOf(each)) for each in outcomes], [0, 0])
 
     def test_the_next_one_at_once(self) -> None:
         """If this failed, a producer would hear errors whenever it is quicker than the markers."""
