@@ -7,6 +7,7 @@ from collections import Counter
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.control.membership import REOPENED_A_TURN
+from nebula.broker.replicas.host import TICK_CALM, TICK_IDLE
 from tests.simulator.cluster.files import SYNC_S
 from tests.simulator.cluster.member import Member
 from tests.simulator.cluster.scene import Scene
@@ -22,6 +23,28 @@ def known(member: Member) -> list[tuple[str, int]]:
     """The leader and the term of each partition, as a node knows them."""
     replicas = member.node.replicas.by_name if member.node is not None else {}
     return [(r.leader.node if r.leader is not None else "", r.term) for _place, r in sorted(replicas.items())]
+
+
+class CalmTests(SynchronousTestCase):
+    """Nodes tick seldom while all is well."""
+
+    def test_few_ticks_and_a_quick_fail_over(self) -> None:
+        """If this failed, idle nodes would be busy with their timers, or followers that tick seldom would all stand at once."""
+        for seed in range(3):
+            with Scene(seed) as scene:
+                topic = scene.create("t")
+                scene.run_for(2 * ASLEEP_S)
+                nodes = [member.node for member in scene.members.values() if member.node is not None]
+                self.assertEqual([(len(node.replicas.active), node.host.pause) for node in nodes], [(1, TICK_IDLE)] * 3)
+                self.assertTrue(any(node.gossip.cluster.rest() > TICK_IDLE for node in nodes))
+                for _ in range(5):
+                    scene.publish(topic)
+                    scene.run_for(0.03)
+                self.assertEqual([node.host.pause for node in nodes], [TICK_CALM] * 3)
+                leader = scene.leads(topic)
+                scene.members[leader].kill()
+                scene.run_for(0.1)
+                self.assertNotIn(scene.leads(topic), ("", leader))
 
 
 class DurabilityTests(SynchronousTestCase):

@@ -129,7 +129,7 @@ class Dormancy:
         if replica is None:
             return
         if replica.raft.leader == peer:
-            replica.suspect_leader()
+            self._replicas.suspect_leader(replica)
         elif replica.leads:
             replica.wake()
 

@@ -437,7 +437,14 @@ class Replicas(ReplicaListener):
         for replica in list(self.active.values()):
             leader = replica.raft.leader
             if leader is not None and leader.node == node:
-                replica.suspect_leader()
+                self.suspect_leader(replica)
+
+    def suspect_leader(self, replica: Replica) -> None:
+        """Followers stand in turns that begin now. By the time of a calm node's last tick all of them would be due at once."""
+        self._stirred()
+        if not replica.dormant:
+            self._drain.guard(replica, replica.tick, self._clock())
+        replica.suspect_leader()
 
     def begin_elections(self, connected: Callable[[Voter], bool], partitions: Iterable[Replica] | None = None) -> None:
         """A peer was met: begin elections without waiting for a timer, in groups that nobody has led since this node's start.
