@@ -12,9 +12,8 @@ from longtests.process.world import folder_of
 from nebula.broker.disk.files import RealDisk
 from nebula.records.batch import HEADER_SIZE, read_header
 from nebula.records.record import Record, read_records
-from nebula.storage.cleaning import Cleaning, read_cleaning
-from nebula.storage.files import SegmentFiles
-from nebula.storage.layout import LogLayout
+from nebula.storage.layout import LogLayout, SegmentFiles
+from nebula.storage.small_files import Cleaning, read_cleaning
 from nebula.testing.processes import ProcessCluster, eventually
 from nebula.testing.wireclient import WireClient
 

@@ -14,7 +14,7 @@ from nebula.storage.checkpoint import Checkpoint
 from nebula.storage.durability import read_mark
 from nebula.storage.layout import LogLayout, NodeLayout, UnsafePath, is_cut, name_file, start_file
 from nebula.storage.segment import FoundBatch, walk
-from nebula.storage.start import decode_start
+from nebula.storage.small_files import decode_start
 
 
 class NotALog(NebulaError):

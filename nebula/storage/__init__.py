@@ -3,7 +3,7 @@
 A partition's directory (`layout.py` draws it) holds segments of Kafka record batches, byte for byte as they are
 replicated and served. Nothing is added around a batch. Its header says how long it is; its CRC-32C covers everything but
 the fields that the leader writes; its base offset and term say what it follows. A segment is named after the Position of its
-first byte. There are small files beside the segments, each described in the module of its name: `start` (what lies before the
+first byte. There are small files beside the segments (`small_files.py`, `checkpoint.py`): `start` (what lies before the
 log's start), `checkpoint` (what recovery need not read), `cleaning` (how far the log is compacted) and, rarely, `quarantine` (how
 far the log had reached before it lost something). `.index` and `snapshot` files are caches.
 

@@ -22,7 +22,7 @@ from nebula.records.control import TransactionEnd
 from nebula.records.entries import DATA, Entry, Run
 from nebula.records.record import Record, read_records
 from nebula.storage.disk import Directory, File, Syncable, is_full
-from nebula.storage.files import SegmentFiles
+from nebula.storage.layout import SegmentFiles
 from nebula.storage.outline import Outline
 from nebula.storage.sealed import Sealed
 from nebula.storage.segment import (
@@ -61,7 +61,7 @@ class Chain:
         :param outline: notes markers and membership changes.
         :param rows: the segments that are there. Without any, the first one begins at the log's start.
         :param active: the file and the index of the last one.
-        :param condemn: called when durable bytes are damaged.
+        :param report_damage: called when durable bytes are damaged.
         """
         self._files = files
         self._sealed = sealed

@@ -13,7 +13,7 @@ from nebula.storage.chain import Chain
 from nebula.storage.checkpoint import Checkpoint, SegmentList
 from nebula.storage.disk import is_full, write_cache
 from nebula.storage.durability import Durability
-from nebula.storage.files import SegmentFiles
+from nebula.storage.layout import SegmentFiles
 from nebula.storage.outline import Outline
 from nebula.storage.segment import prefix
 from nebula.storage.snapshots import Snapshots

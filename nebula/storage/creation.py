@@ -6,8 +6,7 @@ from nebula.model import START, DecodeError, Position
 from nebula.records.entries import StartRecord
 from nebula.storage.disk import Disk
 from nebula.storage.layout import LogLayout, start_file
-from nebula.storage.quarantine import RETURNED, encode_quarantine
-from nebula.storage.start import decode_start, encode_start
+from nebula.storage.small_files import RETURNED, decode_start, encode_quarantine, encode_start
 
 
 def create_log(disk: Disk, path: str, start: StartRecord, had: Position | None = None) -> None:

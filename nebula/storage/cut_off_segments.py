@@ -14,8 +14,7 @@ from collections.abc import Iterable
 from nebula.model import Position
 from nebula.storage.background import LogJobs
 from nebula.storage.disk import Disk, File
-from nebula.storage.files import SegmentFiles
-from nebula.storage.layout import LogLayout
+from nebula.storage.layout import LogLayout, SegmentFiles
 
 BLOCK = 1 << 20
 """Bytes that are copied at once."""

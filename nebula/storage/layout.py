@@ -12,11 +12,11 @@
         partitions/
             GROUP-NAME/                             a log: one replica of a partition (TOPIC-INDEX), or of the controller
                 name                                TOPIC-INDEX, only where that does not fit into the directory's own name
-                start                               start record, and the log's generation; see `start.py`
+                start                               start record, and the log's generation; see `small_files.py`
                 checkpoint                          what recovery need not read again; see `checkpoint.py`
                 CHECKSUM.segments                           the checkpoint's rows of older segments, if there are many
-                cleaning                            how far it is compacted; see `cleaning.py`
-                quarantine                          how far it had reached before it lost something; see `quarantine.py`
+                cleaning                            how far it is compacted; see `small_files.py`
+                quarantine                          how far it had reached before it lost something; see `small_files.py`
                 damaged/                            what a repair has cut off meanwhile; see `cut_off_segments.py`
                 snapshot-0, snapshot-1              producers' state at some place: a cache; see `snapshots.py`
                 GENERATION-TERM-OFFSET.log          a segment; TERM-OFFSET is the Position of its first byte
@@ -30,11 +30,12 @@ lead out of the data directory. The longest topics do not fit there with their g
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterable
+from collections.abc import Callable, Collection, Iterable
+from dataclasses import dataclass
 from typing import NamedTuple
 
 from nebula.model import GroupID, NebulaError, Position, TopicPartition
-from nebula.storage.disk import Disk
+from nebula.storage.disk import Disk, File
 
 _SEGMENT = re.compile(r"(\d{8})-(\d{10})-(\d{20})\.log")
 _REPLICA = re.compile(r"(\d{8,})-(.+)([-+])(\d+)")
@@ -171,3 +172,39 @@ class LogLayout:
         """(generation, base) of every segment file among `names`, in order. Other names are ignored."""
         found = (_SEGMENT.fullmatch(name) for name in names)
         return sorted((int(m[1]), Position(int(m[2]), int(m[3]))) for m in found if m)
+
+
+@dataclass(frozen=True, slots=True)
+class SegmentFiles:
+    """The paths of one generation of a log's segments.
+
+    The files of one generation. A reset begins the next one, and these do not count any more.
+    """
+
+    disk: Disk
+    layout: LogLayout
+    generation: int
+
+    def segment(self, base: Position) -> str:
+        """Path of the segment that begins at `base`."""
+        return self.layout.segment(self.generation, base)
+
+    def index(self, base: Position) -> str:
+        """Path of that segment's index."""
+        return self.layout.index(self.generation, base)
+
+    def cleaned(self, base: Position) -> str:
+        """Path of the file into which compaction rewrites that segment."""
+        return self.layout.cleaned(self.generation, base)
+
+    def open(self, base: Position, *, create: bool = False) -> File:
+        """Open a segment and keep it open (`Disk.open`)."""
+        return self.disk.open(self.segment(base), create=create, kept=True)
+
+    def remove(self, base: Position, retire: Callable[[str], None] | None = None) -> None:
+        """Delete a segment, or `retire` it, and then its index. An index without a segment does no harm."""
+        path, index = self.segment(base), self.index(base)
+        if self.disk.exists(path):
+            (retire or self.disk.unlink)(path)
+        if self.disk.exists(index):
+            self.disk.unlink(index)

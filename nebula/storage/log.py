@@ -35,24 +35,21 @@ from nebula.records.entries import Entry, Run, StartRecord
 from nebula.storage.background import Background, ImmediateBackground, LogJobs
 from nebula.storage.chain import Chain, LogReader
 from nebula.storage.checkpoint_writer import CheckpointWriter
-from nebula.storage.cleaning import Cleaning, read_cleaning
 from nebula.storage.creation import create_log
 from nebula.storage.cut_off_segments import CutOffSegments
 from nebula.storage.disk import Disk, Syncable
 from nebula.storage.durability import Durability, SyncMark
 from nebula.storage.ended_transactions import EndedTransactions
-from nebula.storage.files import SegmentFiles
-from nebula.storage.layout import LogLayout
+from nebula.storage.layout import LogLayout, SegmentFiles
 from nebula.storage.outline import Outline, Outlined
-from nebula.storage.quarantine import encode_quarantine
 from nebula.storage.recovery import Recovery
 from nebula.storage.rewriting import CompactionPlan, RewrittenSegment
 from nebula.storage.scrub import ScrubResult, scrub
 from nebula.storage.sealed import Sealed
 from nebula.storage.segment import DamagedLog, OpenSegment, Segment, transaction_end, walk
+from nebula.storage.small_files import Cleaning, decode_start, encode_quarantine, encode_start, read_cleaning
 from nebula.storage.snapshots import Snapshots
 from nebula.storage.spares import Spares
-from nebula.storage.start import decode_start, encode_start
 
 SEGMENT_BYTES = 8 << 20
 """When a batch does not fit, the next segment begins. A batch larger than this has a segment of its own."""

@@ -26,12 +26,10 @@ from nebula.records.control import is_voters, read_voters
 from nebula.records.entries import StartRecord
 from nebula.storage.background import ImmediateBackground, LogJobs
 from nebula.storage.checkpoint import Checkpoint
-from nebula.storage.cleaning import read_cleaning
 from nebula.storage.cut_off_segments import CutOffSegments
 from nebula.storage.disk import Disk, File
-from nebula.storage.files import SegmentFiles
+from nebula.storage.layout import SegmentFiles
 from nebula.storage.outline import Outline, Terms
-from nebula.storage.quarantine import RETURNED, SURVEYED, decode_quarantine, encode_quarantine
 from nebula.storage.sealed import Sealed
 from nebula.storage.segment import (
     BLOCK,
@@ -46,6 +44,7 @@ from nebula.storage.segment import (
     rebuild,
     walk,
 )
+from nebula.storage.small_files import RETURNED, SURVEYED, decode_quarantine, encode_quarantine, read_cleaning
 
 RecoverySteps = Generator[None, None, None]
 STEP_BYTES = 1 << 20

@@ -11,11 +11,11 @@ from nebula.model import Buffer, InvalidBatch, Offset, Position
 from nebula.records.batch import HORIZON, Header, crc_ok, newest_ms, read_header
 from nebula.records.compaction import DIGEST, WIDEST, compacted, filler, rows, short
 from nebula.records.control import ends_transaction
-from nebula.storage.cleaning import Cleaning
 from nebula.storage.disk import File
 from nebula.storage.ended_transactions import EndedTransactions
-from nebula.storage.files import SegmentFiles
+from nebula.storage.layout import SegmentFiles
 from nebula.storage.segment import NO_BATCH, DamagedLog, FoundBatch, Segment, SparseIndex, note, walk
+from nebula.storage.small_files import Cleaning
 
 RewritingSteps = Generator[None, None, Any]
 MAP_BYTES = 64 << 20

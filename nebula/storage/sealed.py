@@ -9,7 +9,7 @@ from contextlib import suppress
 from nebula.model import Position
 from nebula.storage.background import LogJobs
 from nebula.storage.disk import write_cache
-from nebula.storage.files import SegmentFiles
+from nebula.storage.layout import SegmentFiles
 from nebula.storage.segment import DamagedLog, OpenSegment, Segment, SparseIndex, rebuild
 
 

@@ -12,13 +12,10 @@ from collections.abc import Generator
 
 from nebula.model import START, Position
 from nebula.storage.checkpoint import Checkpoint
-from nebula.storage.cleaning import Cleaning, read_cleaning
 from nebula.storage.disk import Disk, write_cache
-from nebula.storage.files import SegmentFiles
-from nebula.storage.layout import LogLayout
-from nebula.storage.quarantine import SURVEYED, encode_quarantine
+from nebula.storage.layout import LogLayout, SegmentFiles
 from nebula.storage.recovery import Recovery
-from nebula.storage.start import decode_start
+from nebula.storage.small_files import SURVEYED, Cleaning, decode_start, encode_quarantine, read_cleaning
 
 
 def survey(disk: Disk, path: str, mark: tuple[int, Position] | None) -> Generator[None, None, None]:

@@ -19,7 +19,7 @@ from nebula.cluster.groups import Committed
 from nebula.cluster.groups.consumer import ConsumerGroup, ConsumerGroupSettings, ConsumerHeartbeat
 from nebula.cluster.groups.offsets import GroupOffsets
 from nebula.cluster.groups.share import ShareGroup, ShareGroupSettings, ShareHeartbeat
-from nebula.cluster.partition_transactions import AbortedTransaction
+from nebula.cluster.producers import AbortedTransaction
 from nebula.cluster.shares import SharePartition, ShareSettings
 from nebula.cluster.shares.partition import Portion
 from nebula.cluster.shares.records import ShareKey, ShareState

@@ -6,10 +6,10 @@ import random
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.cluster.partition_transactions import PartitionTransactions
 from nebula.cluster.producers import (
     CoordinatorFenced,
     InvalidProducerEpoch,
+    PartitionTransactions,
     ProducerState,
     SequenceGap,
     TransactionMismatch,

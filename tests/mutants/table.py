@@ -32,8 +32,7 @@ from nebula.cluster import cleaning
 from nebula.cluster.access import acls
 from nebula.cluster.groups.classic.group import Group
 from nebula.cluster.groups.offsets import GroupOffsets
-from nebula.cluster.partition_transactions import PartitionTransactions
-from nebula.cluster.producers import ProducerState
+from nebula.cluster.producers import PartitionTransactions, ProducerState
 from nebula.cluster.state import ClusterState
 from nebula.cluster.transactions import transitions
 from nebula.gossip.cluster import Table

@@ -14,7 +14,7 @@ from twisted.internet.defer import Deferred
 from nebula.broker.process.jobs import JobRunner
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas
-from nebula.cluster.partition_transactions import PartitionTransactions
+from nebula.cluster.producers import PartitionTransactions
 from nebula.decoders import CUT, Decoder, RecordSchemas, hidden, installed, shown
 from nebula.http.answers.records import RecordPart, RecordRow, Uncommitted
 from nebula.model import Buffer, NebulaError, Offset, TopicPartition

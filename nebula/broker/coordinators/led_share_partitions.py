@@ -17,7 +17,7 @@ from nebula.broker.process.counters import Sample
 from nebula.broker.process.turns import WaitList
 from nebula.broker.replicas.replica import Replica
 from nebula.cluster.group_configs import RESET, in_effect, share_settings
-from nebula.cluster.partition_transactions import AbortedTransaction
+from nebula.cluster.producers import AbortedTransaction
 from nebula.cluster.shares import Acquired, RecordSpan, SharePartition, ShareRefused, ShareSettings
 from nebula.cluster.shares.partition import BY_DURATION, EARLIEST, MemberAnswers, Portion, ShareOutcome, duration_ms
 from nebula.cluster.shares.records import UNKNOWN, ShareKey, ShareState

@@ -8,7 +8,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.coordinators.lag import PartitionLag
 from nebula.broker.watch.troubles import HANGS_S, LOOK_S, Troubles, unread
-from nebula.cluster.partition_transactions import PartitionTransactions
+from nebula.cluster.producers import PartitionTransactions
 from nebula.model import TopicPartition
 
 HOUR = 3600

@@ -1,0 +1,103 @@
+"""The small files beside a log's segments: `start`, `quarantine` and `cleaning`."""
+
+from __future__ import annotations
+
+import json
+import struct
+from dataclasses import dataclass
+
+from crc32c import crc32c
+
+from nebula.model import START, DecodeError, Position
+from nebula.records.entries import StartRecord
+from nebula.storage.layout import SegmentFiles
+
+# The start file: the start record, and the generation that tells this log's segments from those before a reset.
+#
+# A reset replaces this file once. From that moment segments of an older generation do not count, even if they are removed later. A
+# damaged start file stops the partition. Nothing is ever deleted because of it (durability rule 10, scenario 18).
+
+_HEAD = struct.Struct(">4sII")
+"""Magic, CRC-32C of what follows it, generation."""
+MAGIC = b"NEBs"
+
+
+def encode_start(generation: int, start: StartRecord) -> bytes:
+    body = generation.to_bytes(4, "big") + start.encode()
+    return MAGIC + crc32c(body).to_bytes(4, "big") + body
+
+
+def decode_start(data: bytes) -> tuple[int, StartRecord]:
+    """The generation and the start record. :raises DecodeError: the file is damaged."""
+    if len(data) < _HEAD.size:
+        raise DecodeError("a start file cut short")
+    magic, crc, generation = _HEAD.unpack_from(data)
+    if magic != MAGIC or crc32c(data[8:]) != crc:
+        raise DecodeError("a start file whose checksum does not fit")
+    return generation, StartRecord.decode(data[_HEAD.size :])
+
+
+# The quarantine file: how far a log had reached before it lost something. Until it is there again, its replica gives no vote.
+
+SURVEYED = "surveyed"
+"""The log was read whole after bit rot was found, and the checkpoint describes what is left (`survey.py`)."""
+RETURNED = "returned"
+"""Nothing rotted. The replica was moved away, and is made anew (`creation.py`)."""
+
+
+def encode_quarantine(place: Position, note: str = "") -> bytes:
+    """The file's content, as JSON. `note` is SURVEYED, RETURNED or empty."""
+    return json.dumps([*place, note] if note else place).encode()
+
+
+def decode_quarantine(data: bytes) -> tuple[Position, str]:
+    """The place and the note. :raises DecodeError: the file is damaged."""
+    try:
+        term, offset, *note = json.loads(data)
+        return Position(term, offset), note[0] if note else ""
+    except (ValueError, TypeError) as torn:
+        raise DecodeError(f"a quarantine file that does not decode: {torn}") from torn
+
+
+# The cleaning file: how far a log is compacted, and whether a compaction pass is under way.
+#
+# After a crash during a pass, a start believes neither the checkpoint's rows nor the indexes: their segments may have been replaced.
+
+
+@dataclass(frozen=True, slots=True)
+class Cleaning:
+    """What the `cleaning` file says of a log."""
+
+    generation: int
+    clean: Position = START
+    """Everything before this place is compacted."""
+    running: bool = False
+    """A pass has begun, and is not finished."""
+
+    def encode(self) -> bytes:
+        """CRC-32C, then JSON."""
+        body = json.dumps([self.generation, self.clean, self.running]).encode()
+        return crc32c(body).to_bytes(4, "big") + body
+
+    @classmethod
+    def decode(cls, data: bytes) -> Cleaning:
+        """Decode the file's content. :raises DecodeError: it is damaged."""
+        body = data[4:]
+        if len(data) < 4 or int.from_bytes(data[:4], "big") != crc32c(body):
+            raise DecodeError("a cleaning file whose checksum does not fit")
+        generation, clean, running = json.loads(body)
+        return cls(generation, Position(*clean), running)
+
+
+def read_cleaning(files: SegmentFiles) -> Cleaning:
+    """What the file says about this generation of the log.
+
+    If it is damaged, nothing counts as compacted, and a pass may have been under way.
+    """
+    if not files.disk.exists(files.layout.cleaning):
+        return Cleaning(files.generation)
+    try:
+        found = Cleaning.decode(files.disk.read_file(files.layout.cleaning))
+    except DecodeError:
+        return Cleaning(files.generation, running=True)
+    return found if found.generation == files.generation else Cleaning(files.generation)
