@@ -14,8 +14,6 @@ ErrorCallback = Callable[[BaseException | None], None]
 
 
 class BackgroundJob(Protocol):
-    """Work that was submitted."""
-
     def withdraw(self) -> None:
         """Cancel the job. When this returns, the work is not running and will not begin, and its `done` will not be called.
 
@@ -34,8 +32,6 @@ class Background(Protocol):
 
 
 class FinishedJob:
-    """A job that is over."""
-
     def withdraw(self) -> None:
         """Nothing is left to withdraw."""
 

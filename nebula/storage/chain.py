@@ -54,9 +54,16 @@ class Chain:
     """The segments of one generation."""
 
     def __init__(
-        self, files: SegmentFiles, sealed: Sealed, reserve: Reserve | None, outline: Outline, segment_bytes: int,
-        rows: list[Segment], active: OpenSegment | None, report_damage: Callable[[str], NoReturn],
-    ) -> None:  # fmt: skip
+        self,
+        files: SegmentFiles,
+        sealed: Sealed,
+        reserve: Reserve | None,
+        outline: Outline,
+        segment_bytes: int,
+        rows: list[Segment],
+        active: OpenSegment | None,
+        report_damage: Callable[[str], NoReturn],
+    ) -> None:
         """
         :param outline: notes markers and membership changes.
         :param rows: the segments that are there. Without any, the first one begins at the log's start.
@@ -191,9 +198,15 @@ class Chain:
         self._appended(segment, segment.size - before)
 
     def grew(
-        self, end: Position, nbytes: int, newest_ms: int, last: LastBatch, marks: Sequence[tuple[int, Offset, int]],
-        syncs: int, durable: bool,
-    ) -> None:  # fmt: skip
+        self,
+        end: Position,
+        nbytes: int,
+        newest_ms: int,
+        last: LastBatch,
+        marks: Sequence[tuple[int, Offset, int]],
+        syncs: int,
+        durable: bool,
+    ) -> None:
         """A lane has written batches with records behind the last segment's end, and synced it so often. `durable`: after the last one."""
         segment, (file, index) = self.rows[-1], self.active
         for at, offset, newest in marks:
@@ -384,27 +397,21 @@ class Unsynced:
         return [*files, self._names]
 
     def sync(self) -> None:
-        """Sync the files here and now."""
         for file in self._written:
             file.sync()
 
     def sync_names(self) -> None:
-        """Sync the names here and now."""
         self._names.sync()
         self._unnamed = False
 
     def close(self) -> None:
-        """Close all of these files."""
         for file in [*self._written, *self._left]:
             file.close()
         self._written, self._left = [], []
 
 
 class LogReader:
-    """Reads a log by place for Raft, and by offset and by time for clients.
-
-    Reads a chain, from its log's start on.
-    """
+    """Reads a log by place for Raft, and by offset and by time for clients."""
 
     def __init__(self, chain: Chain, outline: Outline) -> None:
         self._chain = chain
@@ -481,9 +488,8 @@ class LogReader:
                         break
                 size, place = size + width, batch.end
         except DamagedLog:
-            if (
-                not size or not self._outline.is_alone
-            ):  # else there is no other replica to read what comes before it from
+            # A lone replica goes on: there is no other to read what comes before the damage from.
+            if not size or not self._outline.is_alone:
                 raise
         if not size:
             return []

@@ -37,9 +37,17 @@ class CheckpointWriter:
     """
 
     def __init__(
-        self, files: SegmentFiles, jobs: LogJobs, chain: Chain, outline: Outline, durability: Durability, snapshots: Snapshots,
-        place: Position, behind: int, level: FinalizedLevel,
-    ) -> None:  # fmt: skip
+        self,
+        files: SegmentFiles,
+        jobs: LogJobs,
+        chain: Chain,
+        outline: Outline,
+        durability: Durability,
+        snapshots: Snapshots,
+        place: Position,
+        behind: int,
+        level: FinalizedLevel,
+    ) -> None:
         """`place` is the position of the checkpoint on disk, and so many bytes of the log lie `behind` it."""
         self._files = files
         self._jobs = jobs

@@ -82,8 +82,6 @@ class SyncMarks:
     The file has slots of 32 bytes, one for each group at its number, so that none crosses the border of a sector. A torn slot counts as
     no mark. The node syncs the file about once a second in the background. A start believes that what lies before a mark is durable, and
     nothing else. If a log has no mark, not even its start file counts as durable.
-
-    A node's marks.
     """
 
     def __init__(self, disk: Disk, path: str) -> None:
@@ -117,7 +115,6 @@ class SyncMarks:
             self._held = None
 
     def of(self, group: GroupID) -> SyncMark:
-        """The mark of one log."""
         return SyncMark(self, group)
 
     def read(self, group: GroupID) -> tuple[int, Position] | None:
@@ -177,8 +174,6 @@ class SyncMarks:
 
 
 class SyncMark:
-    """The mark of one log."""
-
     def __init__(self, marks: SyncMarks, group: GroupID) -> None:
         self._marks = marks
         self._group = group

@@ -87,7 +87,6 @@ class NodeLayout:
         return self.root if number == 1 else f"{self.root}/w{number}"
 
     def log(self, group: GroupID, name: str) -> str:
-        """The directory of a group's log."""
         whole, end = f"{group:08d}-{name}", CUT + name.rpartition("-")[2]
         return f"{self.partitions}/{whole if len(whole) <= LONGEST else whole[: LONGEST - len(end)] + end}"
 

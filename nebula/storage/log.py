@@ -61,9 +61,15 @@ class NebulaLog(Outlined):
     create = staticmethod(create_log)
 
     def __init__(
-        self, files: SegmentFiles, found: Recovery, segment_bytes: int, background: Background, spares: Spares | None,
-        mark: SyncMark | None, level: FinalizedLevel,
-    ) -> None:  # fmt: skip
+        self,
+        files: SegmentFiles,
+        found: Recovery,
+        segment_bytes: int,
+        background: Background,
+        spares: Spares | None,
+        mark: SyncMark | None,
+        level: FinalizedLevel,
+    ) -> None:
         """Open what recovery has found."""
         self.quarantine = found.quarantine
         """How far the log had reached before it was cut at bit rot; None if nothing is missing."""
@@ -84,9 +90,15 @@ class NebulaLog(Outlined):
             self.compaction.conclude()
 
     def _join(
-        self, files: SegmentFiles, outline: Outline, segment_bytes: int,
-        rows: list[Segment], active: OpenSegment | None, checkpointed: Position, behind: int,
-    ) -> None:  # fmt: skip
+        self,
+        files: SegmentFiles,
+        outline: Outline,
+        segment_bytes: int,
+        rows: list[Segment],
+        active: OpenSegment | None,
+        checkpointed: Position,
+        behind: int,
+    ) -> None:
         """Put the parts together, when the log is opened and when it starts over in new files."""
         retire = self._spares.retire if self._spares is not None else files.disk.unlink
         sealed = Sealed(files, self._jobs, retire)
@@ -103,10 +115,17 @@ class NebulaLog(Outlined):
 
     @classmethod
     def open(
-        cls, disk: Disk, path: str, *, segment_bytes: int = SEGMENT_BYTES, verify: bool = False,
-        background: Background | None = None, spares: Spares | None = None, mark: SyncMark | None = None,
+        cls,
+        disk: Disk,
+        path: str,
+        *,
+        segment_bytes: int = SEGMENT_BYTES,
+        verify: bool = False,
+        background: Background | None = None,
+        spares: Spares | None = None,
+        mark: SyncMark | None = None,
         level: FinalizedLevel | None = None,
-    ) -> NebulaLog:  # fmt: skip
+    ) -> NebulaLog:
         """Open a log and recover it.
 
         :param verify: read every byte, and do not believe the checkpoint.
@@ -394,8 +413,6 @@ class Compaction:
 
     `nebula.records.compaction` has the rules for a batch. Segments are rewritten oldest first. So when a tombstone is removed, the older
     records of its key are gone already, and no crash can bring a deleted key back.
-
-    Compacts one log.
     """
 
     def __init__(
@@ -426,9 +443,15 @@ class Compaction:
         return len(rows) > 1 and rows[-2].end > self._checkpoints.written
 
     def plan(
-        self, segments: Sequence[Segment], *, settled: Offset, needed: frozenset[Offset], now_ms: int, delete_after_ms: int,
+        self,
+        segments: Sequence[Segment],
+        *,
+        settled: Offset,
+        needed: frozenset[Offset],
+        now_ms: int,
+        delete_after_ms: int,
         ended: EndedTransactions | None = None,
-    ) -> CompactionPlan:  # fmt: skip
+    ) -> CompactionPlan:
         """Plan a pass over `segments`, which are the first of the candidates."""
         self._cleaning = replace(self._cleaning, running=True)
         return CompactionPlan(
@@ -492,13 +515,17 @@ class LogStart:
 
     The start record is durable before anything in front of it is deleted. It is written in the background (`write`, then
     `begin`), or in place (`move`). If the log is cut meanwhile, the old record is written again: nobody was told of the new one.
-
-    Moves the start of one log.
     """
 
     def __init__(
-        self, files: SegmentFiles, jobs: LogJobs, chain: Chain, outline: Outline, durability: Durability, checkpoints: CheckpointWriter
-    ) -> None:  # fmt: skip
+        self,
+        files: SegmentFiles,
+        jobs: LogJobs,
+        chain: Chain,
+        outline: Outline,
+        durability: Durability,
+        checkpoints: CheckpointWriter,
+    ) -> None:
         self._files = files
         self._jobs = jobs
         self._chain = chain

@@ -95,7 +95,6 @@ class Outlined(ABC):
     # ── Raft's view ─────────────────────────────────────────────────────────────────────────────────────────────────
 
     def start(self) -> Position:
-        """Where the log begins."""
         return self.outline.start.position
 
     def start_record(self) -> StartRecord:
@@ -138,7 +137,6 @@ class Outlined(ABC):
         return (found[0], found[2]) if found is not None else (-1, -1)
 
     def term_at(self, offset: Offset) -> Term:
-        """The term of the record at `offset`."""
         term = self.outline.terms.at(offset)
         return term if term is not None else self.start().term
 

@@ -389,8 +389,7 @@ class LatestOffsets:
         at = bucket.find(word)
         if at > 0 and at % ROW:
             at = _find(bucket, word, at)
-        offset: Offset | None = OFFSET.unpack_from(bucket, at + DIGEST)[0] if at >= 0 else None
-        return offset
+        return OFFSET.unpack_from(bucket, at + DIGEST)[0] if at >= 0 else None
 
 
 def _find(bucket: bytearray, word: bytes, at: int) -> int:

@@ -15,8 +15,6 @@ STEP_BYTES = 256 << 10
 
 
 class ScrubResult(NamedTuple):
-    """What came of it."""
-
     wrong: str
     """Empty if nothing is."""
     batches: int

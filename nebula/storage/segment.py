@@ -47,8 +47,6 @@ class Segment:
 
 
 class FoundBatch(NamedTuple):
-    """One batch that a walk has found."""
-
     before: Position
     end: Position
     at: int

@@ -43,8 +43,6 @@ SILENT_S = 3.0
 
 
 class ClientSockets:
-    """The sockets of one node's clients."""
-
     def __init__(self, reactor: Clock, everyday: EverydayPublishes | None, lanes: Lanes | None) -> None:
         self._reactor = reactor
         self._everyday = everyday
@@ -258,8 +256,13 @@ class EverydayPublishes:
     """What the lanes may take of a node's clients, and Python's short way. Nothing is refused here: the generic call does that."""
 
     def __init__(
-        self, cluster: ClusterView, replicas: Replicas, rights: Authorizer, quotas: ClientQuotas, wall_ms: Callable[[], int]
-    ) -> None:  # fmt: skip
+        self,
+        cluster: ClusterView,
+        replicas: Replicas,
+        rights: Authorizer,
+        quotas: ClientQuotas,
+        wall_ms: Callable[[], int],
+    ) -> None:
         self._cluster, self._replicas, self._rights = cluster, replicas, rights
         self._quotas, self._wall_ms = quotas, wall_ms
 

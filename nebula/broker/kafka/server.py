@@ -445,10 +445,15 @@ class NodeServer(Factory):
     noisy = False
 
     def __init__(
-        self, reactor: Clock, dispatch: Callable[[wire.Request, Caller], Any], *,
-        everyday: EverydayPublishes | None = None, lanes: Lanes | None = None,
-        log_in: Callable[[ClientProtocol], ConnectionLogin | None] = lambda _connection: None, limits: ConnectionLimits | None = None,
-    ) -> None:  # fmt: skip
+        self,
+        reactor: Clock,
+        dispatch: Callable[[wire.Request, Caller], Any],
+        *,
+        everyday: EverydayPublishes | None = None,
+        lanes: Lanes | None = None,
+        log_in: Callable[[ClientProtocol], ConnectionLogin | None] = lambda _connection: None,
+        limits: ConnectionLimits | None = None,
+    ) -> None:
         """Requests are answered by `dispatch`, but for the publishes that `everyday` accepts.
 
         :param log_in: begins the login of each connection that needs one.
