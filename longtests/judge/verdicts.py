@@ -163,6 +163,17 @@ def _holds_nothing(f: Finding) -> bool:
     return vain and missed and not any(each.name == "join" and "rests" in seen for each, seen in f.before)
 
 
+def _behind_a_refused_one(f: Finding) -> bool:
+    """A batch follows one that was refused, and the partition has none of this producer yet."""
+    if f.step.get("slip") != "gap" or (f.kafka, f.nebula) != (None, "OUT_OF_ORDER_SEQUENCE_NUMBER"):
+        return False
+    own = [
+        seen for each, seen in f.before
+        if each.name == "publish" and all(each.get(name) == f.step.get(name) for name in ("who", "topic", "partition"))
+    ]  # fmt: skip
+    return bool(own) and "error" in own[-1]
+
+
 def _fenced_asked_again(f: Finding) -> bool:
     """A fenced producer has asked for its next epoch, and with that Kafka has aborted its successor's transaction."""
     begun: set[str] = set()
@@ -254,14 +265,15 @@ EXCUSES = (
     Excuse("guards", _feature_stays),
     Excuse("restarts", _configs_come_back, _always),
     Excuse("restarts", _forgotten_producer, _always),
-    Excuse("who comes back", _static_and_changed, _always),
+    Excuse("restarts", _static_and_changed, _always),
     Excuse("restarts", _holds_nothing, _always),
     Excuse("mistakes", lambda f: f.kafka == "UNKNOWN_SERVER_ERROR" and (f.nebula or "error" in str(f.whole[1])), _always),
     Excuse("mistakes", _two_mistakes),
     Excuse("mistakes", lambda f: f.step.name == "delete_queue_offsets" and f.kafka == [] and "UNKNOWN_TOPIC" in str(f.nebula)),
     Excuse("mistakes", lambda f: "UNKNOWN_SERVER_ERROR" in str(f.whole[0]) and f.step.name in ("take", "answer"), _always),
-    Excuse("who comes back", _fenced_asked_again, _always),
-    Excuse("mistakes", _end_too_large, _always),
+    Excuse("producers", _behind_a_refused_one, _always),
+    Excuse("producers", _fenced_asked_again, _always),
+    Excuse("producers", _end_too_large, _always),
     Excuse("waiting", _queue_as_it_was, _always),
     Excuse("queues", _other_portion, _always),
     Excuse("waiting", _start_as_written),

@@ -71,8 +71,7 @@ DIFFERENCES = (
     ),
     Difference(
         "mistakes", "",
-        "often UNKNOWN_SERVER_ERROR, or no answer; a tiny `max.message.bytes` hangs a transaction",
-        "the error names the mistake, or one of two", "the client can mend it",
+        "often UNKNOWN_SERVER_ERROR, or no answer", "the error names the mistake, or one of two", "the client can mend it",
     ),
     Difference(
         "waiting", "Metadata ShareGroupHeartbeat StreamsGroupHeartbeat ShareAcknowledge DescribeShareGroupOffsets",
@@ -91,14 +90,14 @@ DIFFERENCES = (
         "the others mislead",
     ),
     Difference(
-        "restarts", "Produce DescribeProducers ListGroups",
-        "forget a producer whose records have old times; may bring back a deleted topic's configs, or a group that holds nothing",
-        "none of these", "a retry is still recognised, and nothing stale comes back",
+        "producers", "Produce InitProducerId EndTxn",
+        "a new one's batch can pass a refused one; a fenced one, or a tiny `max.message.bytes`, can stop a transaction",
+        "it is refused too; the transaction goes on", "the order holds, and who did nothing wrong goes on",
     ),
     Difference(
-        "who comes back", "JoinGroup InitProducerId",
-        "a static member keeps its old subscription; a fenced producer aborts its successor's transaction",
-        "the new subscription counts; the transaction goes on", "the newer one did nothing wrong",
+        "restarts", "JoinGroup DescribeProducers ListGroups",
+        "a static member keeps its old subscription; a broker forgets producers of old records, and may revive configs and groups",
+        "none of these", "a retry is still recognised, and nothing stale comes back",
     ),
 )  # fmt: skip
 
