@@ -161,7 +161,7 @@ class NodeSettings:
     election_timeout: float = 1.0
     """Seconds without a leader after which a node begins an election. Each wait is random, between one and two times this."""
     heartbeat: float = 0.1
-    """Seconds between two heartbeats of a leader; at most half of `election_timeout`."""
+    """Seconds between two heartbeats of a leader; at most half of `election_timeout`. Some are left out while all is well."""
     admin_password_file: str = ""
     """A file with the password of the first user, `admin`. It counts only while the cluster has no users."""
     client_ca: str = ""

@@ -21,7 +21,7 @@ extern void free(void *);
 enum {
     MOST_PEERS = 8, MOST_OWED = 256, MOST_PARTS = 256, SLOTS = 1024, BUCKETS = 27, MARKED_EVERY = 16 << 10,
     GATHERED = 8 << 10,       /* batches that are smaller on average are copied together; larger ones are sent and written where they came */
-    NOTED_AFTER = 1 << 20,    /* bytes of a lane that leads after which Python looks at the windows of its followers again */
+    NOTED_AFTER = 1 << 20,    /* bytes of a lane after which Python looks again at the windows of followers, and at what is cached */
     TURN_BYTES = 2 << 20,     /* with so much no more clients are read in a turn */
     CLIENT_FRAME = 4 << 20, PEER_FRAME = 16 << 20,
     END_SIZE = 78,            /* of the batch that ends a transaction (nebula/records/control.py) */
@@ -197,7 +197,7 @@ static void wrote(Lanes *all, Lane *lane, const Part *part) {
         lane->size += size_of(h), lane->end += (int64_t)big_endian(h + 23, 4) + 1;
     }
     lane->bytes += (int64_t)part->size;
-    all->wanted |= lane->leads && lane->bytes >= NOTED_AFTER;
+    all->wanted |= (lane->leads || lane->caching) && lane->bytes >= NOTED_AFTER;
 }
 
 /* Returns 1 if it is written. On a full disk the lane takes nothing more; after any other error none does (durability rule 3). */

@@ -87,7 +87,7 @@ class LeaderElector:
         """Is a leader known, with no evidence against it, and no election due before some heartbeats are missed?"""
         raft = self._raft
         soon = self._evident or self._deadline < raft.now + raft.settings.election_timeout / 4
-        return raft.lead is not None or (raft.leader is not None and not soon)
+        return raft.serving if raft.lead is not None else raft.leader is not None and not soon
 
     def heard(self) -> None:
         """The leader was heard, so no election is needed."""
