@@ -274,7 +274,7 @@ class NebulaNode(MultiService):
         gauges = Gauges(self.view, self.data, self.server, self.stalls, self.peers, self.gossip, self.troubles)
         known = about(self.settings, list(map(text_of, self.listeners.client_addresses or ())))
         group_reports = GroupReports(self.coordinators, self.lag, self.wall_ms)
-        traffic = TrafficHistory(self.replicas.groups.values, self.server.timings[PRODUCE])
+        traffic = TrafficHistory(self.replicas, self.server.timings[PRODUCE])
         reporter = NodeReporter(
             self.replicas,
             self.reactor,

@@ -129,9 +129,8 @@ class EventArchive:
 def led_by(replicas: Replicas) -> LedPartitions:
     """The partitions that a node leads."""
     found: LedPartitions = {}
-    for replica in replicas.led():
-        if replica.place is not None:
-            found.setdefault(replica.place.topic, []).append(replica.place.partition)
+    for _group, (topic, index) in sorted(replicas.leading.items()):
+        found.setdefault(topic, []).append(index)
     return found
 
 

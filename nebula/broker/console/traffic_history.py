@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 from nebula.broker.process.counters import Histogram
 from nebula.broker.replicas.replica import Replica
+from nebula.broker.replicas.replicas import Replicas
 from nebula.cluster.topics import INTERNAL
 from nebula.http.answers.cluster import TrafficSeries
 
@@ -28,28 +29,29 @@ class TrafficSample(NamedTuple):
 
 
 class TrafficHistory:
-    def __init__(
-        self, replicas: Callable[[], Iterable[Replica]], acks: Histogram, wall_s: Callable[[], float] = time.time
-    ) -> None:
+    def __init__(self, replicas: Replicas, acks: Histogram, wall_s: Callable[[], float] = time.time) -> None:
         """:param acks: how long publishes took."""
         self._replicas = replicas
         self._acks = acks
         self._wall_s = wall_s
         self.beats: deque[TrafficSample] = deque(maxlen=KEPT)
-        self._before = self._sums()
-
-    def _sums(self) -> tuple[float, int, int, list[int]]:
-        published = read = 0
-        for replica in self._replicas():
-            if replica.place is not None and replica.place.topic not in INTERNAL:
-                published += replica.produced.records
-                read += replica.fetched.records
-        return self._wall_s(), published, read, list(self._acks.counts)
+        self._before = wall_s(), 0, 0, list(acks.counts)
 
     def beat(self) -> None:
         """Note what was done since the last call."""
+        sums, now = [0, 0], self._wall_s()
+
+        def count(lot: list[Replica]) -> None:
+            for replica in lot:
+                if replica.place is not None and replica.place.topic not in INTERNAL:
+                    sums[0] += replica.produced.records
+                    sums[1] += replica.fetched.records
+
+        self._replicas.visit(count, lambda: self._note(now, sums[0], sums[1], list(self._acks.counts)))
+
+    def _note(self, now: float, published_now: int, read_now: int, acks_now: list[int]) -> None:
         was, published, read, acks = self._before
-        self._before = now, published_now, read_now, acks_now = self._sums()
+        self._before = now, published_now, read_now, acks_now
         seconds = now - was
         if seconds > 0:  # else somebody has set the clock back
             per_s = (max(0, published_now - published) / seconds, max(0, read_now - read) / seconds)

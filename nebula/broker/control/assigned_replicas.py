@@ -179,7 +179,7 @@ class AssignedReplicas:
         replica = self._replicas.open_or_tell(group, str(tp), founders, tp, segment_bytes, info.term)
         if replica is None:
             return None
-        self._set(replica, topic, info)
+        _set(replica, info, *_configured(topic))
         return replica, info.replicas[0] == self._me
 
     def _is_awaited(self, group: GroupID, tp: TopicPartition) -> bool:
@@ -197,18 +197,11 @@ class AssignedReplicas:
 
     def _configure(self, topic: Topic, first: int = 0, end: int | None = None) -> None:
         """What open replicas keep of the topic's configs is set anew."""
+        configured = _configured(topic)
         for info in topic.partitions[first:end]:
             replica = self._replicas.groups.get(info.group)
             if replica is not None:
-                self._set(replica, topic, info)
-
-    def _set(self, replica: Replica, topic: Topic, info: PartitionPlacement) -> None:
-        """A publish never waits for more replicas than its partition has, before or after a move."""
-        replica.configure(
-            segment_bytes=int(effective(topic.configs, "segment.bytes")),
-            min_durable=min(int(effective(topic.configs, "min.insync.replicas")), len(info.replicas), len(info.goal)),
-            caching=caches(topic),
-        )
+                _set(replica, info, *configured)
 
     def goals(self, state: ClusterState) -> dict[GroupID, tuple[Voter, ...]]:
         """The wanted voters of every group, by the controller's assignment and the registered incarnations."""
@@ -222,6 +215,19 @@ class AssignedReplicas:
         elif current - set(names) - set(state.former):
             goals[CONTROLLER] = ()  # births are registered one by one: nobody leaves before everybody is known
         return goals
+
+
+def _configured(topic: Topic) -> tuple[int, int, bool]:
+    segment_bytes, min_durable = (
+        int(effective(topic.configs, name)) for name in ("segment.bytes", "min.insync.replicas")
+    )
+    return segment_bytes, min_durable, caches(topic)
+
+
+def _set(replica: Replica, info: PartitionPlacement, segment_bytes: int, min_durable: int, caching: bool) -> None:
+    """A publish never waits for more replicas than its partition has, before or after a move."""
+    least = min(min_durable, len(info.replicas), len(info.goal))
+    replica.configure(segment_bytes=segment_bytes, min_durable=least, caching=caching)
 
 
 def caches(topic: Topic) -> bool:

@@ -252,7 +252,7 @@ class Replica:
         changed = (self.log.segment_bytes, self.min_durable, self.caching) != (segment_bytes, min_durable, caching)
         self.log.segment_bytes, self.min_durable, self.caching = segment_bytes, min_durable, caching
         self.raft.may_lose = self.raft.may_lose or caching
-        if changed:
+        if changed and not self.dormant:
             self._drain.mark(self)
 
     def prefer(self, first: bool) -> None:

@@ -99,6 +99,8 @@ class Replicas(ReplicaListener):
         self._calm = settings
         self._crowded = replace(settings, heartbeat=settings.heartbeat * CROWD_BEAT)
         self.by_name: dict[TopicPartition, Replica] = {}
+        self.leading: dict[GroupID, TopicPartition] = {}
+        """The partitions that are led here."""
         self._to_save = Rounds(self.groups)
         """Whose turn it is for a checkpoint: the first few, if they are always busy, must not starve the rest."""
         self._unopened: dict[GroupID, str] = {}
@@ -359,11 +361,13 @@ class Replicas(ReplicaListener):
                 if group != CONTROLLER:
                     replica.raft.settings = wanted
 
-    def visit(self, call: Callable[[list[Replica]], None]) -> None:
-        """Call `call` with all replicas, lot by lot: with the first one now, and with the others in the next ticks."""
+    def visit(self, call: Callable[[list[Replica]], None], then: Callable[[], None] = lambda: None) -> None:
+        """Call `call` with all replicas, lot by lot: with the first one now, and with the others in the next ticks. `then` follows."""
 
         def lot(first: int) -> None:
             call([replica for replica in rows[first : first + VISITED] if not replica.stopped])
+            if first + VISITED >= len(rows):
+                then()
 
         rows = list(self.groups.values())
         self._visits.extend(partial(lot, first) for first in range(VISITED, len(rows), VISITED))
@@ -391,6 +395,9 @@ class Replicas(ReplicaListener):
 
     def leader_changed(self, replica: Replica, before: tuple[Term, Voter | None]) -> None:
         self._stirred()
+        self.leading.pop(replica.group, None)
+        if replica.leads and replica.place is not None:
+            self.leading[replica.group] = replica.place
         for listener in self._listeners:
             listener.leader_changed(replica, before)
 
@@ -424,9 +431,6 @@ class Replicas(ReplicaListener):
         """How many replicas wait for the repair of bit rot, or could not be opened."""
         rotten = sum(p.log.quarantine is not None and not p.log.returned for p in self.groups.values())
         return len(self._unopened) + len(self._repairs or ()) + rotten
-
-    def led(self) -> Iterator[Replica]:
-        return (p for p in self.groups.values() if p.serving)
 
     def suspect(self, node: NodeName) -> None:
         """There is evidence that `node`'s process is gone: the groups that it led may begin a pre-vote early.
@@ -510,6 +514,7 @@ class Replicas(ReplicaListener):
 
     def _unname(self, replica: Replica) -> None:
         place = replica.place
+        self.leading.pop(replica.group, None)
         if place is not None and self.by_name.get(place) is replica:  # else another topic has the name by now
             del self.by_name[place]
 

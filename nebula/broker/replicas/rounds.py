@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 from nebula.broker.replicas.replica import Replica
 from nebula.model import GroupID
 
-AT_ONCE = 1000
+AT_ONCE = 500
 """Most replicas in one look. Asking each a few questions takes some milliseconds for all of them."""
 
 

@@ -81,7 +81,7 @@ class RetentionRounds:
 
     def _question(self, policies: dict[str, RetentionConfig]) -> Question:
         """The topics led here that may have to be kept for groups."""
-        led = {place.topic for place, replica in self._replicas.by_name.items() if replica.serving}
+        led = {place.topic for place in self._replicas.leading.values()}
         by_idle: dict[int, list[str]] = {}
         for name, policy in policies.items():
             if name in led and policy.asks_groups:

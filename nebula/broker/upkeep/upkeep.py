@@ -56,8 +56,8 @@ class Upkeep:
         yield "nebula_scrubbed_bytes", (), self._scrubber.checked_bytes
 
 
-EVERY_S = 10.0
-"""Seconds between rounds over all replicas. With thousands of them a round takes a millisecond or two."""
+EVERY_S, A_LOOK = 10.0, 2000
+"""Seconds between rounds over all replicas, and how many of them one look takes."""
 MAX_BYTES = 64 << 20
 """Memory for the producers of all replicas of a node: 240,000 that all write, 340,000 that wrote once. A limit for each
 partition does not do where there are ten thousand partitions."""
@@ -71,21 +71,29 @@ class ProducerExpiry:
 
     def __init__(self) -> None:
         self._next = 0.0
+        self._left: list[Replica] = []
+        self._remembering: list[Replica] = []
+        """Those of this round that have producers."""
 
     def look(self, partitions: Collection[Replica], now: float, cluster: Mapping[str, str]) -> None:
         """Called about once a second, with the cluster's configs."""
-        if now < self._next:
+        if now < self._next and not self._left:
             return
         after = float(in_force(PRODUCER_EXPIRATION, cluster)) / 1000
-        self._next = now + min(EVERY_S, after / MARKS)
-        sizes = []
-        for replica in partitions:
-            if replica.producers.state:
+        if not self._left:
+            self._next, self._left = now + min(EVERY_S, after / MARKS), list(partitions)
+        lot, self._left = self._left[:A_LOOK], self._left[A_LOOK:]
+        for replica in lot:
+            if replica.producers.state and not replica.stopped:
                 replica.producers.expire(now, after, replica.high_watermark)
-                sizes.append(replica.producers.state.size)
+                self._remembering.append(replica)
+        if self._left:
+            return
+        remembering, self._remembering = self._remembering, []
+        sizes = [replica.producers.state.size for replica in remembering]
         if sum(sizes) > MAX_BYTES:
             most = _level(sizes, MAX_BYTES)
-            for replica in partitions:
+            for replica in remembering:
                 replica.producers.state.forget(most=most)
 
 

@@ -19,7 +19,7 @@ from nebula.broker.replicas.environment import CONTROLLER
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas
 from nebula.errors.words import counted
-from nebula.model import GroupID, NebulaError, NodeName, Offset
+from nebula.model import GroupID, NebulaError, NodeName, Offset, Voter
 
 GRACE_S = 1.0
 """Seconds for a replica to get to where its leader was. Under load some records are always on their way, and that is no lag."""
@@ -61,11 +61,14 @@ class Health:
     def samples(self) -> Iterator[Sample]:
         """Whether the node is ready, and what has no leader."""
         yield "nebula_ready", (), float(self._cluster.caught_up and not self._stopping)
-        unled = Counter(
-            replica.name.rpartition("-")[0] or replica.name
-            for replica in self._replicas.groups.values()
-            if self._cluster.live_leader(replica.group)[0] is None
-        )
+        unled, reached = Counter[str](), set[Voter | None]()
+        for group, replica in self._replicas.groups.items():
+            if replica.leader in reached:
+                continue
+            if self._cluster.live_leader(group)[0] is None:
+                unled[replica.name.rpartition("-")[0] or replica.name] += 1
+            elif replica.leader is not None:
+                reached.add(replica.leader)
         for name, count in sorted(unled.items()):
             yield "nebula_partitions_without_leader", (name,), count
 

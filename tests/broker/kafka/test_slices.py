@@ -12,8 +12,9 @@ from nebula.broker.kafka import rows as slices
 from nebula.broker.kafka.calls import CALLS
 from nebula.broker.kafka.refusals import CloseConnection
 from nebula.broker.kafka.rows import RowsAnswer
-from nebula.broker.process.turns import Turns
-from tests.simulator.broker import TurnClock
+from nebula.broker.process.turns import Pace, Turns
+from tests.simulator.broker import BrokerInHand, TurnClock
+from tests.work import lines_run
 
 
 class SliceTests(SynchronousTestCase):
@@ -76,3 +77,32 @@ class SliceTests(SynchronousTestCase):
         for _ in range(9):
             self.clock.turn()
         return done
+
+
+class ManyPartitionsTests(SynchronousTestCase):
+    def longest(self, node: BrokerInHand, call: str, version: int, body: dict[str, Any]) -> int:
+        """The most lines that a turn runs for an answer."""
+        answers = []
+        turns = [lines_run(lambda: answers.append(node.ask(call, version, body)))]
+        while not answers[0].called:
+            node.run()
+            turns.append(lines_run(node.clock.turn))
+        self.successResultOf(answers[0])
+        return max(turns)
+
+    def test_a_turn_takes_some(self) -> None:
+        """If this failed, each question about a topic with thousands of partitions would stop its nodes for a tenth of a second."""
+        self.patch(Pace, "SLICE", 40)
+        found = []
+        for size in (20, 200):
+            node = BrokerInHand(data_dir=".")
+            node.create("t", size)
+            for _ in range(10):
+                node.step_on()
+            ends = [{"name": "t", "partitions": [{"partition_index": n, "timestamp": -1} for n in range(size)]}]
+            asked = (
+                ("Metadata", 9, {"topics": [{"name": "t"}]}), ("DescribeLogDirs", 4, {"topics": None}),
+                ("ListOffsets", 5, {"topics": ends}),
+            )  # fmt: skip
+            found.append([self.longest(node, *each) for each in asked])
+        self.assertEqual([many < 3 * few for few, many in zip(*found, strict=True)], [True] * 3, found)

@@ -26,7 +26,7 @@ class Replica:
         self.high_watermark = self.records_end = end
         self.log_start = 0
         self.members = SimpleNamespace(voters=VOTERS)
-        self.stopped = False
+        self.stopped, self.leader = False, None
         self.quarantine: Position | None = None
         self.log: Any = self
 

@@ -11,6 +11,7 @@ from collections import Counter
 from dataclasses import dataclass
 from typing import Any
 
+from twisted.internet.defer import Deferred
 from twisted.internet.defer import TimeoutError as Overdue
 
 from nebula.broker.control.view import ClusterView
@@ -20,6 +21,7 @@ from nebula.broker.kafka.partition_servers import PartitionServers, confirm_lead
 from nebula.broker.kafka.refusals import CallRefused, code_of, known_code
 from nebula.broker.kafka.rows import Rows, all_done, parts
 from nebula.broker.process.clock import Clock, within
+from nebula.broker.process.turns import Pace, Turns
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas
 from nebula.broker.settings import NodeSettings
@@ -50,6 +52,7 @@ class LogApi:
     partitions: PartitionServers
     settings: NodeSettings
     reactor: Clock
+    turns: Turns
 
     TRIMMED = Rows("topics", "topics", "name", refuse=parts(low_watermark=-1))
 
@@ -61,13 +64,15 @@ class LogApi:
         For whoever reads only what transactions have committed, the partition ends at the last stable offset.
         A partition asked for twice is refused, as by Kafka.
         """
-        waits = []
+        waits, pace, committed = [], Pace(self.turns), body.get("isolation_level", 0) == READ_COMMITTED
         topics: list[bodies.ListOffsetsAnswerTopics] = []
         for wanted in body["topics"]:
             topic = self.cluster.topic(wanted["name"])
             rows: list[bodies.ListOffsetsAnswerPartitions] = []
             places = Counter(part["partition_index"] for part in wanted["partitions"])
-            for part in {part["partition_index"]: part for part in wanted["partitions"]}.values():
+            async for part in pace.through(
+                {part["partition_index"]: part for part in wanted["partitions"]}.values(), 10
+            ):
                 row: bodies.ListOffsetsAnswerPartitions = {
                     "partition_index": part["partition_index"], "error_code": 0, "timestamp": -1, "offset": -1,
                     "leader_epoch": -1,
@@ -78,11 +83,10 @@ class LogApi:
                 elif part["timestamp"] < 0 and version < FROM_VERSION.get(part["timestamp"], NO_VERSION):
                     row["error_code"] = errors.UNSUPPORTED_VERSION
                 else:
-                    waits.append(
-                        self._list_one(topic, part, row, body.get("isolation_level", 0) == READ_COMMITTED, version)
-                    )
+                    waits.append(Deferred.fromCoroutine(self._list_one(topic, part, row, committed, version)))
             topics.append({"name": wanted["name"], "partitions": rows})
-        await all_done(waits)
+        async for each in pace.through(waits, 2):
+            await each
         return {"topics": topics}
 
     async def _list_one(
@@ -196,7 +200,7 @@ class LogApi:
         ]  # fmt: skip
         return row
 
-    def describe_log_dirs(
+    async def describe_log_dirs(
         self, body: bodies.DescribeLogDirsRequest, version: int, caller: Caller
     ) -> bodies.DescribeLogDirsAnswer:
         """DescribeLogDirs: sizes of the replicas on this broker, and the room on its disk. Null topics are all."""
@@ -204,8 +208,8 @@ class LogApi:
         if body["topics"] is not None:
             wanted = {TopicPartition(row["topic"], index) for row in body["topics"] for index in row["partitions"]}
         topics: dict[str, list[bodies.DescribeLogDirsAnswerPartitions]] = {}
-        for place, replica in self.replicas.by_name.items():
-            if wanted is None or place in wanted:
+        async for place, replica in Pace(self.turns).through(self.replicas.by_name.items(), 5):
+            if (wanted is None or place in wanted) and not replica.stopped:
                 topics.setdefault(place.topic, []).append(_replica(place.partition, replica))
         room = shutil.disk_usage(self.settings.data_dir)
         found: bodies.DescribeLogDirsAnswerResults = {

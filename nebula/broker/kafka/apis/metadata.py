@@ -26,7 +26,7 @@ from nebula.broker.replicas.replicas import Replicas
 from nebula.broker.settings import NodeSettings
 from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
 from nebula.cluster.topics import INTERNAL, BadTopicName, Topic, validate_name
-from nebula.model import Buffer, TopicPartition
+from nebula.model import Buffer, GroupID, TopicPartition
 from nebula.wire import bodies, errors
 
 IDS = 12
@@ -208,34 +208,38 @@ class _Answer:
 
     async def _settled(self, wants: list[WantedTopic], creating: bool) -> None:
         """Wait until no topic's answer will be better in a moment, for a short time."""
-        unsettled = []
+        cluster, coming, unled = self._api.cluster, list[WantedTopic](), list[GroupID]()
         for want in wants:
-            waits, units = self._unsettled(*want)
-            if waits:
-                unsettled.append(want)
-            await self._spend(units)
+            topic = cluster.topic(*want)
+            if topic is not None:
+                unled += await self._unled(topic)
+            elif want[0] in self._api.topics.creating:
+                coming.append(want)
+            await self._spend(FOUND)
 
         def settled() -> bool:
             """Looked at whenever a leader changes: only as far as the first that is not."""
-            self._topic_metadata.fresh()
-            while unsettled and not self._unsettled(*unsettled[-1])[0]:
-                unsettled.pop()
-            return not unsettled
+            while coming and ((topic := cluster.topic(*coming[-1])) or coming[-1][0] not in self._api.topics.creating):
+                unled.extend(info.group for info in (topic.partitions if topic is not None else ()))
+                coming.pop()
+            while unled and not (cluster.partition(unled[-1]) and cluster.unled_lately(unled[-1])):
+                unled.pop()
+            return not (coming or unled)
 
-        if unsettled:
-            await self._api.cluster.wait_until(settled, CREATE_S if creating else ELECT_S)
+        if coming or unled:
+            await cluster.wait_until(settled, CREATE_S if creating else ELECT_S)
             self._topic_metadata.fresh()
 
-    def _unsettled(self, name: str | None, topic_id: bytes | None) -> tuple[bool, int]:
-        """Will an answer about this topic be better in a moment? And the work it took to find out."""
-        topic = self._api.cluster.topic(name, topic_id)
-        if topic is None:
-            return name in self._api.topics.creating, FOUND
-        looked, units = self._topic_metadata.look(topic)
-        if looked.led:
-            return False, units
-        unled = any(self._api.cluster.unled_lately(info.group) for info in topic.partitions)
-        return unled, units + FOUND * len(topic.partitions)
+    async def _unled(self, topic: Topic) -> list[GroupID]:
+        """The topic's partitions that have no leader, and may have one in a moment."""
+        cluster, looked, found = self._api.cluster, self._topic_metadata.look(topic), list[GroupID]()
+        if not looked.led:
+            for info in topic.partitions:
+                if cluster.live_leader(info.group)[0] is None:
+                    found.append(info.group)
+                await self._spend(3 * FOUND)
+            looked.led = not found  # if a leader has changed meanwhile, the cache has forgotten `looked`
+        return [group async for group in self._pace.through(found, 3 * FOUND) if cluster.unled_lately(group)]
 
 
 MAX_PARTITIONS = 2000
@@ -427,11 +431,11 @@ class CachedTopic:
 
     __slots__ = ("led", "rows", "topic")
 
-    def __init__(self, topic: Topic, view: ClusterView) -> None:
+    def __init__(self, topic: Topic) -> None:
         self.topic = topic
         self.rows: dict[MetadataForm, CachedTopicRow] = {}
-        self.led = all(view.live_leader(info.group)[0] is not None for info in topic.partitions)
-        """Every partition has a leader that can be reached."""
+        self.led = False
+        """Every partition is known to have a leader that can be reached."""
 
 
 class TopicMetadataCache(ClusterListener):
@@ -462,18 +466,18 @@ class TopicMetadataCache(ClusterListener):
             self._rows = rows
             self.restored()
 
-    def look(self, topic: Topic) -> tuple[CachedTopic, int]:
-        """Who leads the topic, and the units of work that it took."""
+    def look(self, topic: Topic) -> CachedTopic:
+        """What is known of the topic."""
         found = self._topics.get(topic.name)
         if found is not None and found.topic is topic:
-            return found, FOUND
+            return found
         self.topic_changed(topic.name)
-        made = self._topics[topic.name] = CachedTopic(topic, self._cluster)
-        return made, FOUND * (1 + len(topic.partitions))
+        made = self._topics[topic.name] = CachedTopic(topic)
+        return made
 
     def row(self, topic: Topic, form: MetadataForm) -> CachedTopicRow:
         """The topic's row, done or to be gone on with."""
-        looked, _ = self.look(topic)
+        looked = self.look(topic)
         row = looked.rows.get(form)
         if row is None:
             row = looked.rows[form] = CachedTopicRow()
