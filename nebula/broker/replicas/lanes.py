@@ -428,8 +428,10 @@ class Lanes:
         if error is not None:
             self._drain.disk_failed(error)
         for loan, row in moved:
-            with self.log.failuresHandled("somebody who waited for a commit has failed"):
+            try:
                 self._drain.guard(loan.replica, self._go_on, loan, row)
+            except Exception:
+                self.log.failure("somebody who waited for a commit has failed")
         for what, _, connection, data in found:
             if what == FRAME:
                 connection.passed_on(data)
@@ -441,7 +443,8 @@ class Lanes:
         loan = self.loans[row.group]
         replica, raft = loan.replica, loan.replica.raft
         term, lead, before = raft.term, raft.lead, raft.tail.base
-        replica.producers.state.grow(row.grown)
+        if row.grown:
+            replica.producers.state.grow(row.grown)
         if row.unnoted:
             replica.producers.followed(row.unnoted)
         if row.nbytes:
