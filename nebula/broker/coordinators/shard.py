@@ -10,6 +10,7 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Callable, Sequence
+from functools import lru_cache
 from typing import Generic, NamedTuple, TypeVar
 
 from twisted.logger import Logger
@@ -368,6 +369,7 @@ LOOK_S = 1.0
 """All partitions are looked at at least so often. Fifty of them, fifty times a second, would take more than a quiet node does."""
 
 
+@lru_cache(maxsize=256)  # each transaction asks several times; a key may have 32 kB
 def coordinating_partition(key: str, partitions: int) -> int:
     """The partition of an internal topic that a key belongs to. It uses Java's String.hashCode, so that Kafka's tools agree."""
     number = 0

@@ -42,6 +42,7 @@ KNOWN = frozenset({
 if any of this did: both were seen to fail it after a shutdown (`EXT4_IOC_SHUTDOWN`, `XFS_IOC_GOINGDOWN`). A further one is
 added when that was seen."""
 
+LIBC = ctypes.CDLL(None, use_errno=True)
 SyncFileSystem = Callable[[int], None]
 
 
@@ -53,7 +54,7 @@ def syncfs(fd: int) -> SyncFileSystem | None:
     """
     if not sys.platform.startswith("linux") or _release() < TRUSTED_FROM or _kind(fd) not in KNOWN:
         return None
-    found = getattr(ctypes.CDLL(None, use_errno=True), "syncfs", None)
+    found = getattr(LIBC, "syncfs", None)
     if found is None:
         return None
 
@@ -85,7 +86,7 @@ def syncfs_from_now(path: str) -> SyncFileSystem | None:
     return call
 
 
-_begin_writing = getattr(ctypes.CDLL(None), "sync_file_range", lambda *_: 0)
+_begin_writing = getattr(LIBC, "sync_file_range", lambda *_: 0)
 
 
 def hurry(fd: int) -> None:
@@ -96,7 +97,7 @@ def hurry(fd: int) -> None:
 def _kind(fd: int) -> int:
     """`f_type`, the first field of `struct statfs` and a long; where it is not, no known file system is found."""
     room = ctypes.create_string_buffer(512)  # the structure has 120 bytes at most
-    if ctypes.CDLL(None).fstatfs(fd, room):
+    if LIBC.fstatfs(fd, room):
         return 0
     return ctypes.c_long.from_buffer(room).value & 0xFFFFFFFF
 

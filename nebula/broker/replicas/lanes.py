@@ -356,7 +356,7 @@ class Lanes:
         if self._back:
             back, self._back = self._back, {}
             for replica in back.values():
-                if not replica.unusual:
+                if not replica.unusual and replica.raft.tail.base.offset != replica.quiet_at:  # else no records come
                     self._lend(replica)
         if self._offered:
             offered, self._offered = self._offered, {}

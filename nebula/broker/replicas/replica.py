@@ -116,6 +116,8 @@ class Replica:
         self._seen_voters = raft.members.voters
         self.dormant = False
         """The group sleeps, by agreement of its members, and is not ticked. `wake` comes before anything else that happens to it."""
+        self.quiet_at = log.end().offset
+        """Where the log ended when the replica was opened, or last fell asleep."""
         self.doubted = False
         """This replica led, and the group may have another leader by now (`host.py`)."""
         self.first_choice = False
@@ -309,6 +311,7 @@ class Replica:
         """Let the replica sleep: it is not ticked until something happens (see `dormancy.py`)."""
         if not self.dormant:
             self.dormant = self.unusual = True
+            self.quiet_at = self.raft.tail.base.offset
             self._drain.recall(self)
             self._listener.rested(self)
 
