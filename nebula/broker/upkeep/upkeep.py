@@ -44,7 +44,7 @@ class Upkeep:
 
     def look(self, current: bool) -> None:
         """`current`: has this node applied all that was decided before its start? Only then it knows what may go."""
-        self._scrubber.look()
+        self._scrubber.look(hurry=not current)
         if current:
             configs = self._state().cluster_configs
             self._producers.look(self._replicas.groups.values(), self._clock.seconds(), configs)
@@ -146,12 +146,14 @@ class Scrubber:
         """Until the next round may begin."""
         self.checked_bytes = 0
 
-    def look(self) -> None:
-        """Called about once a second: begin with the next segment, if it is time."""
+    def look(self, hurry: bool = False) -> None:
+        """Called about once a second: begin with the next segment, if it is time. `hurry`: the last round may have missed replicas."""
         self._budget = min(self._budget + BYTES_PER_LOOK, BYTES_PER_LOOK * SAVED_LOOKS)
         self._looks_left -= 1
         if not self._busy:
             self._next()
+        if hurry:
+            self._looks_left = 0
 
     def _next(self) -> None:
         if self._budget <= 0:

@@ -125,6 +125,13 @@ class ScrubberTests(SynchronousTestCase):
         self.assertEqual(len(self.steps.jobs), 1)  # one at a time
         self.assertLessEqual(self.scrubber._budget, BYTES_PER_LOOK * SAVED_LOOKS)
 
+    def test_rounds_wait(self) -> None:
+        """If this failed, an idle node would read its few records every second, or one that starts would wait before it reads them."""
+        self.scrubber = Scrubber(self.steps, lambda: self.partitions, self.node.drain.guard, 1000)
+        self.scrubber.look(hurry=True)
+        self.rounds(200)
+        self.assertEqual(self.scrubber.checked_bytes, 2 * self.stored())
+
     def test_small_batches(self) -> None:
         """Broken: a node whose producers send single records reads them again and again, with a third of a core."""
         self.patch(upkeep, "BATCH_BYTES", BYTES_PER_LOOK)
