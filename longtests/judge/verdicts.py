@@ -129,6 +129,8 @@ def _two_mistakes(f: Finding) -> bool:
         certain.add("INVALID_PARTITIONS")
     if f.step.name == "create" and f.step.get("replicas") in (0, 2):
         certain.add("INVALID_REPLICATION_FACTOR")
+    if f.step.name == "create" and f.step.get("placed") in ([1], [0, 0]):
+        certain.add("INVALID_REPLICA_ASSIGNMENT")
     return bool(f.path.endswith(".error") and f.kafka and f.nebula and {f.kafka, f.nebula} & certain)
 
 
