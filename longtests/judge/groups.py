@@ -285,6 +285,12 @@ async def subscribe_by_pattern(stage: Stage, pattern: str = "@.*") -> Any:
     return await rest(stage, group, 1)
 
 
+async def _become_classic(stage: Stage, group: str) -> None:
+    """A group in which only classic members are left changes its protocol: in Kafka before the answer, in Nebula at the next tick."""
+    if any(each.kind == "classic" for each in _members(stage, group)):
+        await stage.pause()
+
+
 @step
 async def leave(stage: Stage, who: str = "m1", group: str = "g", for_good: bool = True) -> Any:
     """A static member of a consumer group may leave for a while only."""
@@ -298,6 +304,7 @@ async def leave(stage: Stage, who: str = "m1", group: str = "g", for_good: bool 
         body["member_epoch"] = -2 if member.instance and not for_good else -1
         answer = await stage.call(BEATS[member.kind], int(member.kind != "streams"), body)
     member.error = errors.UNKNOWN_MEMBER_ID
+    await _become_classic(stage, group)
     return [error_name(code) for code in codes(answer)]
 
 
@@ -306,7 +313,9 @@ async def remove_member(stage: Stage, who: str = "m1", group: str = "g", static:
     """An operator removes it, and it does not know."""
     member = stage.members.get((group, who))
     row = {"group_instance_id": who} if static else {"member_id": member.id if member and member.id else "nobody"}
-    return await stage.ask("LeaveGroup", 5, {"group_id": stage.name(group), "members": [row]})
+    seen = await stage.ask("LeaveGroup", 5, {"group_id": stage.name(group), "members": [row]})
+    await _become_classic(stage, group)
+    return seen
 
 
 def _speaker(stage: Stage, who: str, group: str, epoch: int) -> Body:

@@ -120,6 +120,8 @@ def _as_disputed(f: Finding) -> bool:
 
 def _two_mistakes(f: Finding) -> bool:
     """Both refuse, and one of them for a mistake that the request has for certain."""
+    if f.step.name == "answer" and f.earlier("delete"):  # for records of a deleted topic, in the name of a new one
+        return (f.kafka, f.nebula) == ("UNKNOWN_TOPIC_OR_PARTITION", "INVALID_RECORD_STATE")
     certain = {"INVALID_REQUIRED_ACKS"} if f.step.get("acks") == 2 else set()
     if f.step.get("codec") == 4 and f.step.get("v") < 7:
         certain.add("UNSUPPORTED_COMPRESSION_TYPE")
@@ -218,6 +220,27 @@ def _queue_as_it_was(f: Finding) -> bool:
     return f.step.name in ("take", "answer") and bool(late or (gone and f.earlier("take")))
 
 
+def _not_shown_yet(f: Finding) -> bool:
+    """A commit of which nothing was written has made a group. Kafka shows it only after somebody else's next write."""
+    unlisted = f.step.name == "list_groups" and f.path == ".groups" and len(f.kafka) < len(f.nebula)
+    missed = unlisted or (f.step.name == "describe_group" and f.kafka in ("GROUP_ID_NOT_FOUND", "Dead"))
+    return missed and any("OFFSET_METADATA_TOO_LARGE" in str(seen) for _, seen in f.before)
+
+
+def _skips_jobs(f: Finding) -> bool:
+    """Kafka begins at the end, and Nebula has records before that."""
+    skipped = f.step.name == "take" and f.path == ".offset, deliveries" and f.nebula and f.nebula[0] not in f.kafka
+    return bool(skipped) and not any("earliest" in each.get("configs").values() for each in f.earlier("configure"))
+
+
+def _start_forgotten(f: Finding) -> bool:
+    """After its restart Kafka does not know where a queue began for which nobody had answered."""
+    described = [seen for each, seen in f.before if each.name == "describe_queue"]
+    return (
+        _skips_jobs(f) and bool(f.earlier("restart")) and any("'start_offset': -1" in str(each) for each in described)
+    )
+
+
 def _forgotten_producer(f: Finding) -> bool:
     """At its start Kafka has forgotten a producer whose last records say that they are a day old."""
     old = any(each.get("who") and each.get("time") == -86_400_000 for each in f.earlier("publish"))
@@ -278,6 +301,9 @@ EXCUSES = (
     Excuse("producers", _end_too_large, _always),
     Excuse("waiting", _queue_as_it_was, _always),
     Excuse("queues", _other_portion, _always),
+    Excuse("waiting", _not_shown_yet),
+    Excuse("restarts", _start_forgotten, _always),
+    Excuse("queues", lambda f: _skips_jobs(f) and any(each.get("partition") == 1 for each in f.earlier("reset_queue")), _always),
     Excuse("waiting", _start_as_written),
     Excuse("times", lambda f: f.step.name == "find_offset" and f.path and f.whole[0].get("is an end")),
     Excuse("times", lambda f: f.step.get("longer") not in (None, -1) and f.nebula == []),

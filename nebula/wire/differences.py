@@ -75,14 +75,14 @@ DIFFERENCES = (
     ),
     Difference(
         "waiting", "Metadata ShareGroupHeartbeat StreamsGroupHeartbeat ShareAcknowledge DescribeShareGroupOffsets",
-        "new topics and assignments, and a queue's deletions and lag, come with a later answer", "with the first",
+        "new topics, groups and assignments, and a queue's deletions and lag, come with a later answer", "with the first",
         "clients begin sooner, and a lag of 0 means done",
     ),
     Difference(
         "queues", "ShareGroupHeartbeat ShareGroupDescribe ShareFetch",
-        "a partition has as few readers as can be; failing records are halved by batches",
-        "in a small group all read every partition; also across batches, and a last delivery is always alone",
-        "no worker is idle, and no record is given up for another",
+        "a partition has as few readers as can be; failing records are halved by batches; a topic's further partitions begin at the end",
+        "in a small group all read every partition; also across batches, and a last delivery is always alone; at their start",
+        "no worker is idle, and no record is skipped or given up for another",
     ),
     Difference(
         "times", "Produce ListOffsets ListTransactions",
@@ -96,8 +96,8 @@ DIFFERENCES = (
     ),
     Difference(
         "restarts", "JoinGroup DescribeProducers ListGroups",
-        "a static member keeps its old subscription; a broker forgets producers of old records, and may revive configs and groups",
-        "none of these", "a retry is still recognised, and nothing stale comes back",
+        "a static member keeps its old subscription; a broker may forget producers and a queue's start, and revive configs and groups",
+        "none of these", "no record is doubled or skipped, and nothing stale comes back",
     ),
 )  # fmt: skip
 
