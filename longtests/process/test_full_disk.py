@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import subprocess
 from collections import Counter
@@ -17,6 +18,18 @@ from tests.schemas.asking import NodePort
 
 SMALL, LARGE = "size=56m", "size=200m"
 RECORD = 200_000
+
+
+def take_the_rest(disk: str, path: str) -> None:
+    """Fill a disk with a file. The node may write between the question how much is free and the taking."""
+
+    def taken() -> bool:
+        with open(path, "wb", buffering=0) as file, contextlib.suppress(OSError):
+            os.posix_fallocate(file.fileno(), 0, os.statvfs(disk).f_bavail * os.statvfs(disk).f_frsize)
+            return True
+        return False
+
+    eventually("the disk is full", taken)
 
 
 class SmallDisks(SynchronousTestCase):
@@ -57,8 +70,7 @@ class NewTopicTests(SmallDisks):
         self.cluster.leader_of("before", 0)
         (disk,) = self.mounts
         other = os.path.join(disk, "other")
-        with open(other, "wb", buffering=0) as file:
-            os.posix_fallocate(file.fileno(), 0, os.statvfs(disk).f_bavail * os.statvfs(disk).f_frsize)
+        take_the_rest(disk, other)
         topic = {"name": "t", "num_partitions": 30, "replication_factor": 1, "assignments": [], "configs": []}
         with WireClient(self.cluster.client_address("n1")) as client:
             client.call(19, 5, {"topics": [topic], "timeout_ms": 1000, "validate_only": False})
@@ -72,8 +84,7 @@ class NewTopicTests(SmallDisks):
         port, (disk,) = NodePort(self.cluster, "n1"), self.mounts
         self.assertEqual(port.register("before", "int").json["id"], 1)
         other = os.path.join(disk, "other")
-        with open(other, "wb", buffering=0) as file:
-            os.posix_fallocate(file.fileno(), 0, os.statvfs(disk).f_bavail * os.statvfs(disk).f_frsize)
+        take_the_rest(disk, other)
         large = {"type": "fixed", "name": "Large", "size": 1, "doc": "x" * 700_000}
         refused = port.register("large", large)
         self.assertEqual((refused.status, "full" in refused.json["message"]), (503, True), refused)

@@ -6,6 +6,7 @@ import os
 import subprocess
 import sys
 from glob import glob
+from pathlib import Path
 from typing import Any
 
 from confluent_kafka import Consumer, Producer, TopicPartition
@@ -13,6 +14,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.disk.files import RealDisk
 from nebula.model import START
+from nebula.storage.durability import read_mark
+from nebula.storage.layout import NodeLayout
 from nebula.storage.segment import FoundBatch, walk
 from nebula.testing.processes import ProcessCluster, eventually
 from tests.cli.running import SCRIPT
@@ -82,6 +85,16 @@ class RotTests(SynchronousTestCase):
         """Broken: rot in what was synced last is cut as a torn tail, and the node helps to elect who lacks it."""
         leader = self.cluster.leader_of("t", 0)
         victim = next(name for name in self.cluster.names if name != leader)
+        marks, group = (
+            Path(NodeLayout(self.cluster.data_dir(victim)).marks),
+            int(Path(self.directory(victim)).name.split("-")[0]),
+        )
+
+        def marked() -> bool:
+            mark = read_mark(lambda size, at: marks.read_bytes()[at : at + size], group)
+            return mark is not None and mark[1].offset == len(self.acked)
+
+        eventually("the follower has noted what it has synced", marked)
         self.cluster.kill(victim)
         path, last = self.last_batch(victim)
         with open(path, "r+b") as file:
