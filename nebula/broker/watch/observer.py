@@ -113,7 +113,9 @@ class FirstPublish:
 
     def __init__(self, replica: Replica, events: EventLog) -> None:
         self._replica, self._events = replica, events
-        self._term, self._end, self._began = replica.term, replica.end.offset, monotonic()
+        self._term, self._began = replica.term, monotonic()
+        self._end = max(replica.log.epoch_end(self._term - 1)[1], replica.log_start)
+        """Where the term begins. A record may have come in the turn of the election."""
 
     def __call__(self) -> None:
         replica = self._replica

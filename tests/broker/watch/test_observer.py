@@ -8,7 +8,10 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.watch.observer import Observer
 from nebula.cluster.groups import Cause, Rebalance
-from nebula.model import Voter
+from nebula.model import TopicPartition, Voter
+from nebula.records.batch import read_header
+from nebula.records.record import build_batch
+from tests.simulator.host import HostInHand
 
 
 class ObserverTests(SynchronousTestCase):
@@ -24,6 +27,22 @@ class ObserverTests(SynchronousTestCase):
             observer.leader_changed(replica, (1, Voter(name, "disk")))
         causes = [event["cause"] for event in observer.recent]
         self.assertEqual(causes, ["the process of n1 has ended", "0.250 s since n2 was heard", None])
+
+    def test_a_record_in_the_turn_of_the_election(self) -> None:
+        """Broken: where a publish waits for the new leader, nobody is told that the change of leaders is over."""
+        node, observer = HostInHand(), Observer("n1", lambda _name: None, Mock(), tuple)
+        replica = node.open(1, place=TopicPartition("t", 0))
+        node.run()
+        node.replicas.listen(observer)
+        for end in range(2):
+            replica.step_down()
+            node.run()
+            replica.raft.campaign()
+            replica.ballot_persisted(replica.raft.ballot)
+            batch = build_batch([(None, b"v", (), 0)])
+            replica.append(batch, read_header(batch))
+            node.run()
+            self.assertEqual([observer.recent[-1][key] for key in ("type", "offset")], ["publishes", end])
 
     def test_a_rebalance_is_told_twice(self) -> None:
         """Broken: nobody sees whether a rebalance came to an end."""
