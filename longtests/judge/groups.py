@@ -286,7 +286,7 @@ async def subscribe_by_pattern(stage: Stage, pattern: str = "@.*") -> Any:
 
 
 async def _become_classic(stage: Stage, group: str) -> None:
-    """A group in which only classic members are left changes its protocol: in Kafka before the answer, in Nebula at the next tick."""
+    """A group in which only classic members are left changes its protocol. Nebula lists it so from its next tick on."""
     if any(each.kind == "classic" for each in _members(stage, group)):
         await stage.pause()
 

@@ -422,7 +422,12 @@ class Coordinators(CoordinatedTopic[GroupShard]):
         """
         if not group and not nameless:
             raise GroupError(errors.INVALID_GROUP_ID)
-        return self.shard_of(group)
+        shard = self.shard_of(group)
+        if isinstance(found := shard.groups.get(group), ConsumerGroup) and found.wake_at == 0 and found.only_classic:
+            found.tick(
+                self.now()
+            )  # it becomes classic now, or a member would join in one protocol and go on in the other
+        return shard
 
     def portrait(self, name: str) -> dict[str, Any] | None:
         """What this coordinator knows of a group, for people; None if there is no such group.

@@ -292,8 +292,13 @@ class ConsumerGroup(AssignedGroup[ConsumerHeartbeat, ConsumerMember, TopicIdPart
         super().remove(member)
         self._drop_patterns()
 
+    @property
+    def only_classic(self) -> bool:
+        """Has it members, and do all speak the classic protocol?"""
+        return bool(self.live) and all(member.classic is not None for member in self.roster)
+
     def _goes_on_as_it_is(self) -> bool:
-        if self.live and all(member.classic is not None for member in self.roster):
+        if self.only_classic:
             self._host.downgrade(self)
             return False
         return True

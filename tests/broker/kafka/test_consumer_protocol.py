@@ -277,6 +277,14 @@ class CallsTests(SynchronousTestCase):
         self.join_classic(metadata=b"m")
         self.assertEqual(self.beat("a", 0)["error_code"], errors.GROUP_ID_NOT_FOUND)
 
+    def test_a_request_right_after_the_last_new_member_has_left(self) -> None:
+        """If this failed, a member that joined before the coordinator's next tick would be unknown after it."""
+        self.join_classic()
+        self.beat("new", 0)
+        self.beat("new", -1)
+        (row,) = self.ask("ConsumerGroupDescribe", 1, {"group_ids": ["g"]})["groups"]
+        self.assertEqual(row["error_code"], errors.GROUP_ID_NOT_FOUND)
+
     def test_upgrade_and_downgrade_in_place(self) -> None:
         """Broken: a running group has to stop to change its protocol."""
         old = self.join_classic()
