@@ -229,8 +229,13 @@ def _not_shown_yet(f: Finding) -> bool:
 
 def _skips_jobs(f: Finding) -> bool:
     """Kafka begins at the end, and Nebula has records before that."""
-    skipped = f.step.name == "take" and f.path == ".offset, deliveries" and f.nebula and f.nebula[0] not in f.kafka
-    return bool(skipped) and not any("earliest" in each.get("configs").values() for each in f.earlier("configure"))
+    skipped = f.step.name == "take" and f.path == ".offset, deliveries" and isinstance(f.nebula, list)
+    return (
+        skipped
+        and bool(f.nebula)
+        and f.nebula[0] not in f.kafka
+        and not any("earliest" in each.get("configs").values() for each in f.earlier("configure"))
+    )
 
 
 def _start_forgotten(f: Finding) -> bool:
@@ -313,6 +318,14 @@ EXCUSES = (
 )  # fmt: skip
 
 
+def _covers(excuse: Excuse, finding: Finding) -> bool:
+    """An excuse does not cover what has another form than it expects, such as "no answer" for a list."""
+    try:
+        return bool(excuse.covers(finding))
+    except (TypeError, LookupError, AttributeError):
+        return False
+
+
 class Tally:
     """What was explained, and what was not compared for that reason; by the rows of the table."""
 
@@ -333,7 +346,7 @@ def first_difference(
     for at, (step, theirs, ours) in enumerate(zip(program, kafka, nebula, strict=False)):
         for unequal in _unequal(theirs, ours):
             finding = Finding(list(zip(program[:at], kafka, strict=False)), step, *unequal, (theirs, ours))
-            excuse = next((each for each in EXCUSES if each.covers(finding)), None)
+            excuse = next((each for each in EXCUSES if _covers(each, finding)), None)
             if excuse is None:
                 return finding
             tally.explained[excuse.row] += 1
