@@ -38,7 +38,9 @@ class ObserverTests(SynchronousTestCase):
             replica.step_down()
             node.run()
             replica.raft.campaign()
-            replica.ballot_persisted(replica.raft.ballot)
+            replica.tick(node.now)
+            while not replica.leads:
+                node.turns.pop(0)()
             batch = build_batch([(None, b"v", (), 0)])
             replica.append(batch, read_header(batch))
             node.run()
