@@ -381,8 +381,10 @@ class ClusterState:
         if not many:
             yield _json(state)
             return
+        access = state.pop("access")  # the first key; thousands of users are a part of their own
         before, key, behind = _json(state).rpartition(b'"topics":[')  # only the version follows it
-        yield before + key
+        yield from (b"{", b'"access":')
+        yield _json(access) + b"," + before[1:] + key
         pieces = _topic_pieces(topics)
         while part := b"".join(islice(pieces, PARTITIONS_A_PART)):
             yield part

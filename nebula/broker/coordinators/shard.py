@@ -8,7 +8,7 @@ very code.
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections import deque
+from collections import OrderedDict, deque
 from collections.abc import Callable, Sequence
 from functools import lru_cache
 from typing import Generic, NamedTuple, TypeVar
@@ -141,7 +141,7 @@ class Shard(ABC):
         """The leadership is lost: whoever waits for an answer asks the next coordinator."""
 
 
-ROW_COST = 64
+ROW_COST = 256
 """What taking up one key costs beside its bytes, in bytes of reading."""
 
 
@@ -176,7 +176,8 @@ class Loading:
         self._take_up = take_up
         self._at = replica.log_start
         self._until = replica.high_watermark
-        self._newest: dict[bytes, bytes] = {}
+        self._newest: OrderedDict[bytes, bytes] = OrderedDict()
+        """A plain dict finds its first key only behind all that were taken out."""
         self._take_up_open = take_up_open
         self._open: dict[int, dict[bytes, OpenValue]] = {}
         """By producer id."""
@@ -190,8 +191,7 @@ class Loading:
             return self._read(budget), False
         used = 0
         while self._newest and used < budget:
-            key = next(iter(self._newest))
-            value = self._newest.pop(key)
+            key, value = self._newest.popitem(last=False)
             used += ROW_COST + len(value)
             try:
                 self._take_up(key, value)

@@ -127,7 +127,7 @@ class ManyCommandsTests(SynchronousTestCase):
         (whole,) = state.encoded_parts()
         self.patch(cluster_state, "PARTITIONS_A_PART", 10)
         parts = list(state.encoded_parts())
-        self.assertEqual((len(parts), b"".join(parts)), (6, whole))
+        self.assertEqual((len(parts), b"".join(parts)), (8, whole))
 
     def test_who_leads_how_many(self) -> None:
         """If this failed, each new topic would look at all others, or be led by a node that has most to do."""
@@ -227,7 +227,7 @@ class SnapshotTests(SynchronousTestCase):
         while not node.controller.compact(1):
             node.do(DeleteTopic(f"topic-{9 - calls}"), create(f"new-{calls}"))
             calls += 1
-        self.assertEqual((calls, node.controller.replica.log.start_record().snapshot), (4, before))
+        self.assertEqual((calls, node.controller.replica.log.start_record().snapshot), (5, before))
         disk.crash(random.Random(1))
         self.assertEqual(Alone(disk).state.encode(), node.state.encode())
 
