@@ -9,7 +9,7 @@ it when the leadership goes.
 - `consumer_groups`: the groups that this node coordinates. Kafka's calls about groups begin there.
 - `transaction_coordinators`: the state machine of transactional ids (`nebula.cluster.transactions`). Kafka's calls about transactions
   begin there, and partitions are told from there how transactions have ended.
-- `marker_writer`: writes those ends into the partitions of this node.
+  It also writes those ends into the partitions of this node.
 - `share_states`: what share groups have done with partitions, as it outlives the leaders of those.
 - `led_share_partitions`: partitions that this node leads, as share groups read them (`nebula.cluster.shares`), and what members get.
 - `lag`: how far groups are behind. `consumed_offsets`: what they have read, which retention asks for.

@@ -424,9 +424,8 @@ class Coordinators(CoordinatedTopic[GroupShard]):
             raise GroupError(errors.INVALID_GROUP_ID)
         shard = self.shard_of(group)
         if isinstance(found := shard.groups.get(group), ConsumerGroup) and found.wake_at == 0 and found.only_classic:
-            found.tick(
-                self.now()
-            )  # it becomes classic now, or a member would join in one protocol and go on in the other
+            # It becomes classic now, or a member would join in one protocol and go on in the other.
+            found.tick(self.now())
         return shard
 
     def portrait(self, name: str) -> dict[str, Any] | None:
