@@ -95,6 +95,11 @@ class TidyTests(SynchronousTestCase):
         self.assertEqual([f"{where}: {n}" for where, n in sizes if n > 70], [])
         self.assertLessEqual(median(n for _where, n in sizes), 8)
 
+    def test_signatures(self) -> None:
+        """If this failed, signatures would have two layouts: only tables of data are kept from the formatter."""
+        packed = re.compile(r"^ *\) -> .*# fmt: skip", re.M)
+        self.assertEqual([str(p.relative_to(ROOT)) for p in sources("nebula") if packed.search(p.read_text())], [])
+
     def test_names_of_types(self) -> None:
         """If this failed, two types would have one name, and a reader would take one for the other."""
         generated = ROOT / "nebula" / "wire" / "bodies"

@@ -22,8 +22,6 @@ class BackupFailed(NebulaError):
 
 @dataclass(frozen=True, slots=True)
 class KeptTopic:
-    """A topic."""
-
     id: str
     """In hex. Its chunks are filed under it, so a topic that was made again under the same name has others. A compacted topic is
     copied anew from time to time: behind its id stands when the copy was begun."""

@@ -122,12 +122,7 @@ class Restoring:
                 self._partition(topic, TopicPartition(wish.into, number), first, end, told)
 
     def _partition(
-        self,
-        topic: KeptTopic,
-        place: TopicPartition,
-        first: Offset,
-        end: Offset,
-        told: Callable[[int], object],
+        self, topic: KeptTopic, place: TopicPartition, first: Offset, end: Offset, told: Callable[[int], object]
     ) -> None:
         at, tries = self._end(place), 0
         for _batch in self._batches(topic.id, place, first, min(at, end)):

@@ -151,7 +151,6 @@ class NebulaNode(MultiService):
         self.reactor.callLater(0, stop, self.reactor)
 
     def _link(self) -> None:
-        """The links to the other nodes."""
         s = self.settings
         foreign_peers = ForeignPeers(s.peers, s.data_dir, self.reactor, self._refused_late)
         duplicate_names = DuplicateNames(s.node, s.data_dir, self.reactor, self._refused_late)

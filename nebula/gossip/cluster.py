@@ -95,9 +95,15 @@ class GossipCluster:
     """
 
     def __init__(
-        self, me: Member, cluster: str, seeds: Sequence[HostPort], rng: Random, now: float,
-        generation: int = 1, settings: GossipSettings | None = None,
-    ) -> None:  # fmt: skip
+        self,
+        me: Member,
+        cluster: str,
+        seeds: Sequence[HostPort],
+        rng: Random,
+        now: float,
+        generation: int = 1,
+        settings: GossipSettings | None = None,
+    ) -> None:
         check_member(me)
         encode_meta(me.meta)
         check_text("cluster", cluster, MAX_NAME, may_be_empty=True)
@@ -298,9 +304,13 @@ class GossipCluster:
     # ── what is said ────────────────────────────────────────────────────────────────────────────────────────────────
 
     def _ping(
-        self, purpose: Purpose, target: NodeName, address: HostPort,
-        asker: tuple[HostPort, int] | None = None, repeated: bool = False,
-    ) -> None:  # fmt: skip
+        self,
+        purpose: Purpose,
+        target: NodeName,
+        address: HostPort,
+        asker: tuple[HostPort, int] | None = None,
+        repeated: bool = False,
+    ) -> None:
         if len(self._probes) >= MAX_PROBES:
             return
         timeout = self.settings.probe_timeout
@@ -324,9 +334,18 @@ class GossipCluster:
         return [encode_claim(entry.claim(self._me.member.name if entry.status is Status.SUSPECT else ""))]
 
     def _send(
-        self, kind: DatagramKind, address: HostPort, *, nonce: int = 0, target: NodeName = "", echo: int = 0,
-        proved: bool = True, claims: Sequence[bytes] = (), news: bool = True, limit: int = MAX_DATAGRAM,
-    ) -> None:  # fmt: skip
+        self,
+        kind: DatagramKind,
+        address: HostPort,
+        *,
+        nonce: int = 0,
+        target: NodeName = "",
+        echo: int = 0,
+        proved: bool = True,
+        claims: Sequence[bytes] = (),
+        news: bool = True,
+        limit: int = MAX_DATAGRAM,
+    ) -> None:
         """Queue a datagram of at most `limit` bytes, filled up with news if `news`. If its head does not fit, send nothing.
 
         Without `proved` it does not name the cluster: anybody may have asked.
@@ -345,9 +364,8 @@ class GossipCluster:
                 fitting.append(claim)
         if news:
             fitting += self._news.take(limit - size, len(self._table) + 1, MAX_CLAIMS - len(fitting))
-        data = b"".join(
-            (head[:-1], bytes((len(fitting),)), *fitting)
-        )  # the head ends with the number of claims, which was 0
+        # The head ends with the number of claims, which was 0.
+        data = b"".join((head[:-1], bytes((len(fitting),)), *fitting))
         if kind is DatagramKind.PING:
             data = data.ljust(QUESTION_SIZE, b"\0")
         if len(data) <= limit and len(self._outgoing) < MAX_OUTGOING:
@@ -492,7 +510,7 @@ class GossipCluster:
 class Broadcasts:
     """News to pass on: the latest claim about each member, sent a bounded number of times.
 
-    Claims to pass on. A newer claim replaces the older one about the same member, so there are at most as many as members.
+    A newer claim replaces the older one about the same member, so there are at most as many as members.
     """
 
     def __init__(self, retransmit: int) -> None:

@@ -52,8 +52,6 @@ _STANDING = struct.Struct(">BQ")
 
 
 class DatagramKind(IntEnum):
-    """The kinds of datagrams."""
-
     PING = 1
     ACK = 2
     PING_REQ = 3
@@ -68,8 +66,6 @@ class DatagramKind(IntEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Datagram:
-    """One datagram."""
-
     kind: DatagramKind
     cluster: str
     sender: NodeName
@@ -82,7 +78,6 @@ class Datagram:
 
 
 def encode(message: Datagram) -> bytes:
-    """The message as a datagram."""
     encoded = [encode_claim(claim) for claim in message.claims]
     return b"".join((
         MAGIC, bytes((message.kind,)), _text(message.cluster), _text(message.sender),
@@ -93,7 +88,6 @@ def encode(message: Datagram) -> bytes:
 
 @lru_cache(REMEMBERED)
 def encode_claim(claim: Claim) -> bytes:
-    """A claim as bytes of a datagram."""
     m = claim.member
     meta = encode_meta(m.meta)
     return b"".join((

@@ -241,9 +241,14 @@ class WorkerProcess:
     log = Logger()
 
     def __init__(
-        self, name: NodeName, command: Sequence[str], environ: Mapping[str, str], reactor: Any,
-        write: Callable[[str], None], ended: Callable[[int], None],
-    ) -> None:  # fmt: skip
+        self,
+        name: NodeName,
+        command: Sequence[str],
+        environ: Mapping[str, str],
+        reactor: Any,
+        write: Callable[[str], None],
+        ended: Callable[[int], None],
+    ) -> None:
         """`ended` hears the exit code of a process that was not to end; a signal's number is negative."""
         self.name = name
         self._command = command

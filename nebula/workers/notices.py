@@ -60,7 +60,6 @@ class CaughtUpNotice:
             self._timer = self._clock.callLater(PAUSE_S, self.ready)
 
     def stopping(self) -> None:
-        """Ask no more."""
         self._stopping = True
         if self._timer is not None and self._timer.active():
             self._timer.cancel()

@@ -45,9 +45,13 @@ class AssignedReplicas:
     """Opens, configures and deletes replicas as topics come, change and go."""
 
     def __init__(
-        self, me: NodeName, replicas: Replicas, opened: ReplicaOpened,
-        later: Callable[[Callable[[], None], bool], None] | None = None, clock: Callable[[], float] = time.perf_counter,
-    ) -> None:  # fmt: skip
+        self,
+        me: NodeName,
+        replicas: Replicas,
+        opened: ReplicaOpened,
+        later: Callable[[Callable[[], None], bool], None] | None = None,
+        clock: Callable[[], float] = time.perf_counter,
+    ) -> None:
         """`later` makes a call in a turn of its own, and is told whether replicas were made or opened in this one; without it everything is
         opened at once."""
         self._clock = clock
@@ -238,8 +242,6 @@ def caches(topic: Topic) -> bool:
 class WantedVoters:
     """Who should vote in each group, by the controller's assignment and the registered disks. It is kept up with the controller's
     commands, because gathering it anew takes long where there are many partitions.
-
-    One node's copy.
     """
 
     def __init__(self) -> None:

@@ -24,8 +24,6 @@ class NotCaughtUp(ClusterChangeRefused):
 
 
 class TopicNameTaken(ClusterChangeRefused):
-    """There is a topic of this name already."""
-
     code = "NEB-1104"
 
 

@@ -27,9 +27,13 @@ Hellos = Mapping[NodeName, Hello]
 
 
 def hello(
-    identity: Identity, members: frozenset[NodeName], addresses: Addresses, trust: NodeTrust | None = None,
-    space: Room | None = None, opening: Callable[[], bool] = lambda: False,
-) -> Hello:  # fmt: skip
+    identity: Identity,
+    members: frozenset[NodeName],
+    addresses: Addresses,
+    trust: NodeTrust | None = None,
+    space: Room | None = None,
+    opening: Callable[[], bool] = lambda: False,
+) -> Hello:
     """What this node says of itself on every connection to a peer.
 
     :param members: the names that this node was started with, its own among them.

@@ -200,7 +200,6 @@ class Controller:
     # ── what other nodes ask ────────────────────────────────────────────────────────────────────────────────────────
 
     def serve_peers(self, serve: ServeCall) -> None:
-        """Register it."""
         serve("submit", self.relay, str)
         serve("submit_here", lambda encoded: self.submit_here(encoded.encode()), str)
         serve("read_point", self.read_point_here, None)

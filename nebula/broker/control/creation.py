@@ -63,9 +63,14 @@ class TopicCreation:
         """Partitions whose creation is under way."""
 
     def plan(
-        self, name: str, partitions: int = -1, replication: int = -1, assignments: Sequence[Assigned] = (),
-        configs: Mapping[str, str | None] | None = None, load: dict[NodeName, int] | None = None,
-    ) -> CreateTopic:  # fmt: skip
+        self,
+        name: str,
+        partitions: int = -1,
+        replication: int = -1,
+        assignments: Sequence[Assigned] = (),
+        configs: Mapping[str, str | None] | None = None,
+        load: dict[NodeName, int] | None = None,
+    ) -> CreateTopic:
         """The command that creates `name`, checked; -1 is this node's default.
 
         `load` counts leaders per node, for many topics at once.
@@ -157,8 +162,7 @@ class TopicCreation:
 
         def failed(failure: Any) -> NebulaError:
             failure.trap(NebulaError)
-            error: NebulaError = failure.value
-            return error
+            return failure.value
 
         return self.create(command).addBoth(over).addCallbacks(lambda _outcome: None, failed)
 

@@ -57,10 +57,20 @@ class ClusterMembership(ReplicaListener):
     """What this node does as a member of its cluster."""
 
     def __init__(
-        self, identity: Identity, host: ReplicaHost, links: Links, addresses: Addresses, settings: NodeSettings,
-        clock: Clock, rng: random.Random, *, serve: ServeCall, joined: Callable[[str], None],
-        caught_up: Callable[[], None], look_within: Callable[[float], None],
-    ) -> None:  # fmt: skip
+        self,
+        identity: Identity,
+        host: ReplicaHost,
+        links: Links,
+        addresses: Addresses,
+        settings: NodeSettings,
+        clock: Clock,
+        rng: random.Random,
+        *,
+        serve: ServeCall,
+        joined: Callable[[str], None],
+        caught_up: Callable[[], None],
+        look_within: Callable[[float], None],
+    ) -> None:
         """`serve` registers what other nodes may ask. `joined` hears of the cluster that this node, which was empty, belongs to now.
         `caught_up` is called when the node is ready. `look_within` is called with the seconds within which the next `look` is needed."""
         self._identity = identity
@@ -176,7 +186,6 @@ class ClusterMembership(ReplicaListener):
         self.view.become_current()
 
     def stop(self) -> None:
-        """Begin nothing any more."""
         self._stopped = True
         self.registration.stop()
 
@@ -318,7 +327,7 @@ AT_ONCE = 100
 class FullDiskHandover:
     """A node whose disk is full lets those lead that have room. Until it has room again, clients publish there.
 
-    One node's part in it. Hellos say whose disk is full.
+    Hellos say whose disk is full.
     """
 
     def __init__(self, replicas: Replicas, links: Links, space: Room) -> None:
@@ -471,9 +480,14 @@ class Registration:
     """
 
     def __init__(
-        self, view: ClusterView, addresses: Addresses, reactor: Clock, caught_up: Callable[[], None],
-        founded: Callable[[], Level], rack: str = "",
-    ) -> None:  # fmt: skip
+        self,
+        view: ClusterView,
+        addresses: Addresses,
+        reactor: Clock,
+        caught_up: Callable[[], None],
+        founded: Callable[[], Level],
+        rack: str = "",
+    ) -> None:
         """`caught_up` is called once, when all that was decided before this node's start is applied here. `founded`: at which level this
         node founded the cluster with others; 0 if it joined."""
         self._view = view
@@ -553,7 +567,6 @@ class Registration:
         self._forgotten = True
 
     def stop(self) -> None:
-        """Begin nothing any more."""
         self._stopped = True
 
 

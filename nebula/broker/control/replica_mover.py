@@ -68,9 +68,12 @@ class ReplicaMover:
         """Leaderships given back to preferred leaders in the last look."""
 
     def look(
-        self, now: float, goals: Mapping[GroupID, tuple[Voter, ...]], unsettled: Set[GroupID] = frozenset(),
+        self,
+        now: float,
+        goals: Mapping[GroupID, tuple[Voter, ...]],
+        unsettled: Set[GroupID] = frozenset(),
         followers: frozenset[Voter] = frozenset(),
-    ) -> None:  # fmt: skip
+    ) -> None:
         """One step in every group that needs one.
 
         :param goals: the wanted voters of every group, preferred leader first.

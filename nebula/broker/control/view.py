@@ -107,7 +107,6 @@ class ClusterView(ReplicaListener):
 
     @property
     def my_id(self) -> int:
-        """This node's."""
         return self.node_id(self.me.node)
 
     @property
@@ -426,7 +425,6 @@ class PeerCheckRound:
         ]  # fmt: skip
 
     def begin(self) -> None:
-        """Ask."""
         for name in [*self._silent]:
             self._peer_check.links.call(name, "alive", None).addBoth(self._heard, name)
         self._look()

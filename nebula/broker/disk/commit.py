@@ -140,9 +140,14 @@ class GroupCommit:
     log = Logger()
 
     def __init__(
-        self, reactor: ThreadedReactor, sync: Callable[[int], object] | None = None, inline_bytes: int = 4 << 20,
-        sync_system: Sync | None = None, duplicates: int = 10_000, system: System = SYSTEM,
-    ) -> None:  # fmt: skip
+        self,
+        reactor: ThreadedReactor,
+        sync: Callable[[int], object] | None = None,
+        inline_bytes: int = 4 << 20,
+        sync_system: Sync | None = None,
+        duplicates: int = 10_000,
+        system: System = SYSTEM,
+    ) -> None:
         """`sync_system` makes durable all that was written to the file system of a descriptor; None: file by file.
 
         `duplicates` bounds the descriptors of one round; there are two at a time.
@@ -214,9 +219,8 @@ class GroupCommit:
         for seconds, count in rounds:
             self.rounds += count
             self.timing.observe(seconds, count)
-            if (
-                cut_at <= INLINE_FILES or not QUICK_S <= seconds <= LONG_S
-            ):  # else the files were many, and the disk is not slow
+            # A round that took longer only because its files were many does not say that the disk is slow.
+            if cut_at <= INLINE_FILES or not QUICK_S <= seconds <= LONG_S:
                 for _ in range(min(count, LATEST)):
                     self._expect(seconds)
 
@@ -444,9 +448,13 @@ class Syncs:
     """
 
     def __init__(
-        self, sync: Sync, whole: Sync | None = None, system: System = SYSTEM,
-        clock: Callable[[], float] | None = None, device: Callable[[int], int] | None = None,
-    ) -> None:  # fmt: skip
+        self,
+        sync: Sync,
+        whole: Sync | None = None,
+        system: System = SYSTEM,
+        clock: Callable[[], float] | None = None,
+        device: Callable[[int], int] | None = None,
+    ) -> None:
         """`whole` makes durable all of the file system that a descriptor is in; None: there is no such call."""
         self._sync = sync
         self._whole = whole
@@ -495,7 +503,6 @@ class Syncs:
             raise errors[0]
 
     def stop(self) -> None:
-        """End the threads."""
         self._whole = None  # it has a descriptor of its own
         if self._pool is not None:
             self._pool.shutdown()

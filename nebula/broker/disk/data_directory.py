@@ -35,8 +35,13 @@ class DataDirectory:
     """It is locked from the moment it is made until `release`."""
 
     def __init__(
-        self, path: str, open_files: int, reactor: ThreadedReactor, failed: Callable[[BaseException], None], system: System = SYSTEM
-    ) -> None:  # fmt: skip
+        self,
+        path: str,
+        open_files: int,
+        reactor: ThreadedReactor,
+        failed: Callable[[BaseException], None],
+        system: System = SYSTEM,
+    ) -> None:
         """`open_files`: how many files may be open at a time; 0 for half of what the process may open.
         `failed` hears of writes in the background that failed.
 

@@ -80,8 +80,6 @@ def connections(limit: int) -> int:
 
 
 class Descriptors:
-    """The descriptors of one node."""
-
     def __init__(self, cap: int, system: System = SYSTEM) -> None:
         self.cap = max(LEAST, cap)
         self._files = system.files
@@ -137,7 +135,6 @@ class Descriptors:
             pass
 
     def add(self, file: ClosableFile) -> None:
-        """`file` has a descriptor now."""
         self._open[file] = None
 
     def discard(self, file: ClosableFile) -> None:

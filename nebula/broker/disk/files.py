@@ -125,7 +125,6 @@ class RealFile:
         self._files.ftruncate(self._fd if self._fd >= 0 else self._again(), size)
 
     def size(self) -> int:
-        """The size in bytes."""
         return self._files.fstat(self._fd if self._fd >= 0 else self._again()).st_size
 
     def sync(self) -> None:

@@ -49,8 +49,6 @@ def with_room(room: Room, call: Callable[P, R], *args: P.args, **more: P.kwargs)
 
 
 class Space:
-    """One node's disk."""
-
     log = Logger()
 
     def __init__(self, disk: Disk, directory: str, *, ballast: int = BALLAST_BYTES, room: int = ROOM_BYTES) -> None:

@@ -40,8 +40,13 @@ MAX_NAMES = 1024
 
 
 def gossip_cluster(
-    me: Voter, cluster: str, seeds: Iterable[tuple[str, int]], listeners: Listeners, rng: random.Random, clock: DatedClock
-) -> GossipCluster:  # fmt: skip
+    me: Voter,
+    cluster: str,
+    seeds: Iterable[tuple[str, int]],
+    listeners: Listeners,
+    rng: random.Random,
+    clock: DatedClock,
+) -> GossipCluster:
     """What a node that starts says of itself. `cluster`: its id, if the node belongs to one; `seeds`: the members that it asks first."""
     host, port = listeners.gossip
     member = Member(me.node, me.incarnation, host, port, __version__, {"raft": listeners.raft_address[1]})

@@ -54,8 +54,6 @@ def shown(form: ParameterForm) -> str:
 
 
 class PeerCalls:
-    """The calls that this node answers."""
-
     def __init__(self) -> None:
         self._answers: dict[str, tuple[Callable[..., Any], ParameterForm, Callable[[Any], bool]]] = {}
 

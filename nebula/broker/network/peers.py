@@ -385,10 +385,7 @@ RAFT = 0x52
 
 @implementer(IHandshakeListener)
 class PeerProtocol(FramedProtocol):
-    """One connection between two nodes. Over TLS neither side says or believes anything before it knows the other.
-
-    One connection between two nodes, either side.
-    """
+    """One connection between two nodes. Over TLS neither side says or believes anything before it knows the other."""
 
     max_frame = MAX_HELLO
     log = Logger()
@@ -419,7 +416,6 @@ class PeerProtocol(FramedProtocol):
 
     @property
     def is_encrypted(self) -> bool:
-        """Is it by TLS?"""
         return isinstance(self.transport, TLSProtocol)
 
     def handshakeCompleted(self) -> None:
@@ -603,10 +599,7 @@ class PeerGone(NebulaError):
 
 
 class PeerLink(ClientFactory):
-    """One lane to one other node. It dials, dials again, queues one turn's messages, and waits for the answers to calls.
-
-    One outgoing lane to one peer: dials, dials again, and queues one turn's messages.
-    """
+    """One lane to one other node. It dials, dials again, queues one turn's messages, and waits for the answers to calls."""
 
     noisy = False
     log = Logger()

@@ -24,9 +24,14 @@ class Rekeying:
     log = Logger()
 
     def __init__(
-        self, path: str, trust: NodeTrust, peers: Peers, gossip: GossipProtocol, listeners: Listeners,
+        self,
+        path: str,
+        trust: NodeTrust,
+        peers: Peers,
+        gossip: GossipProtocol,
+        listeners: Listeners,
         changed: Callable[[tuple[Secret, ...], tuple[Secret, ...]], None],
-    ) -> None:  # fmt: skip
+    ) -> None:
         """`changed` hears of the secrets before and now, once the node uses these."""
         self._path = path
         self._trust = trust

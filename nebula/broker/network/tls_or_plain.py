@@ -32,7 +32,6 @@ class Undecided(Protocol):
         self.factory.silent[self] = None
 
     def abort(self) -> None:
-        """End the connection."""
         self.transport.abortConnection()
 
     def dataReceived(self, data: bytes) -> None:

@@ -48,8 +48,6 @@ class Actor(Protocol):
 
 
 class Audit:
-    """One node's audit log."""
-
     log = Logger()
     warnings = LimitedWarnings()
 

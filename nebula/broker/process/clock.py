@@ -48,7 +48,7 @@ class NodeClock:
 
     def __init__(
         self, reactor: Clock, monotonic: Callable[[], float] = time.monotonic, wall: Callable[[], float] = time.time
-    ) -> None:  # fmt: skip
+    ) -> None:
         self.callLater = reactor.callLater
         self.seconds = monotonic
         self.wall_s = wall

@@ -53,7 +53,6 @@ class Stalls:
         self._now_s = max(self._now_s, late_s)
 
     def samples(self) -> Iterator[Sample]:
-        """The metrics about stalls."""
         yield "nebula_reactor_stall_seconds_max", (), self.max_s
         yield "nebula_reactor_stall_seconds", (), self.histogram
 

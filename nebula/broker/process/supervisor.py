@@ -72,7 +72,6 @@ class Supervisor:
         self._watch()
 
     def ready(self) -> None:
-        """The node serves."""
         self.say("READY=1\nSTATUS=serving")
 
     def stopping(self) -> None:

@@ -328,8 +328,6 @@ class ElectionQueue:
     2. The line decides who is woken when, nothing else: what is woken asks for pre-votes like any other group (`raft/election.py`).
     3. Groups that are awake, those with traffic, are not sent here: they have their elections before the line moves. Only where
        hundreds of them have been without a leader for a while their own timers are not enough, and they stand in line too.
-
-    The line of sleeping groups that need a leader, as this node sees it.
     """
 
     def __init__(

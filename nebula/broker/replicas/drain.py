@@ -260,13 +260,9 @@ class WriteCaching:
 
     Its rounds go through the same group commit as all others, so that a topic may change its mind at any time: a round
     never ends before an earlier one.
-
-    The writes of a node that no acknowledgement waits for.
     """
 
-    def __init__(
-        self, commits: Syncer, guard: Callable[..., Any], failed: Callable[[BaseException], None]
-    ) -> None:  # fmt: skip
+    def __init__(self, commits: Syncer, guard: Callable[..., Any], failed: Callable[[BaseException], None]) -> None:
         self._commits = commits
         self._guard = guard
         self._failed = failed

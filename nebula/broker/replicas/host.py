@@ -46,9 +46,14 @@ class ReplicaHost:
     """The replicas of one disk: their journal of ballots, their drain, their dormancy, and who else is there."""
 
     def __init__(
-        self, me: Voter, environment: ReplicaEnvironment, settings: RaftSettings, failed: Callable[[BaseException], None],
-        gave_up: Callable[[Replica, NebulaError], None] = lambda _replica, _error: None, repairs: Repairs | None = None,
-    ) -> None:  # fmt: skip
+        self,
+        me: Voter,
+        environment: ReplicaEnvironment,
+        settings: RaftSettings,
+        failed: Callable[[BaseException], None],
+        gave_up: Callable[[Replica, NebulaError], None] = lambda _replica, _error: None,
+        repairs: Repairs | None = None,
+    ) -> None:
         """`failed`: the disk failed, and nothing is carried out any more. `gave_up`: one replica is broken, the others go on.
         `repairs`: without them, a replica that is damaged stays closed until the next start."""
         self.ballots = with_room(environment.space, BallotJournal.open, environment.disk, environment.directory)
@@ -148,9 +153,13 @@ class DoubtedLeaders:
     """
 
     def __init__(
-        self, presence: Presence, confirmed: Callable[[Replica], Deferred[None]], given_up: Callable[[Replica], None],
-        clock: Callable[[], float], patience_s: float,
-    ) -> None:  # fmt: skip
+        self,
+        presence: Presence,
+        confirmed: Callable[[Replica], Deferred[None]],
+        given_up: Callable[[Replica], None],
+        clock: Callable[[], float],
+        patience_s: float,
+    ) -> None:
         """`confirmed`: see `SleepingReads.confirmed`. `given_up` hears of leaders that slept, have reached no majority for `patience_s`,
         and lead no more."""
         self._presence = presence
@@ -226,14 +235,17 @@ class SleepingReads:
     after the question, no other leader had been elected: that is what a round of heartbeats shows (durability rule 6). All groups that
     are asked about in a turn share one question to each node. Where the answers are not enough, the group wakes, and is confirmed by
     heartbeats.
-
-    One node's questions.
     """
 
     def __init__(
-        self, replicas: Replicas, presence: Presence, others: ReplicaLinks, clock: Callable[[], float],
-        at_turn_end: Callable[[Callable[[], None]], None], row: Callable[[Replica], SleepingRow],
-    ) -> None:  # fmt: skip
+        self,
+        replicas: Replicas,
+        presence: Presence,
+        others: ReplicaLinks,
+        clock: Callable[[], float],
+        at_turn_end: Callable[[Callable[[], None]], None],
+        row: Callable[[Replica], SleepingRow],
+    ) -> None:
         """:param row: a group as `Dormancy` asks about it."""
         self._replicas = replicas
         self._presence = presence

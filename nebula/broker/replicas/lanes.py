@@ -127,8 +127,6 @@ class Loan:
 
 
 class Lanes:
-    """The lanes of one node."""
-
     log = Logger()
 
     def __init__(
@@ -270,9 +268,14 @@ class Lanes:
         self._offered[connection] = lend
 
     def watch(
-        self, connection: LentConnection, kind: int, back: Callable[[Released], None] = lambda _released: None, sender: int = 0,
-        grants: Grants | None = None, who: bytes = b"",
-    ) -> int:  # fmt: skip
+        self,
+        connection: LentConnection,
+        kind: int,
+        back: Callable[[Released], None] = lambda _released: None,
+        sender: int = 0,
+        grants: Grants | None = None,
+        who: bytes = b"",
+    ) -> int:
         """Lend a connection, until its `take_back` is called or the kernel returns it. Returns its number, or -1 if it has none."""
         wires = connection.wires()
         if wires is None:
@@ -404,9 +407,15 @@ class Lanes:
             self._drain.disk_failed(error)
 
     def _note(
-        self, rows: list[Any], left: list[tuple[int, int, Any]], heard: list[tuple[int, float]], answered: list[tuple[float, int]],
-        synced: list[tuple[float, int]], cut_at: int, errno: int,
-    ) -> None:  # fmt: skip
+        self,
+        rows: list[Any],
+        left: list[tuple[int, int, Any]],
+        heard: list[tuple[int, float]],
+        answered: list[tuple[float, int]],
+        synced: list[tuple[float, int]],
+        cut_at: int,
+        errno: int,
+    ) -> None:
         """Make Python's state true again (invariant 1). Only then do what the kernel has left."""
         moved = [self._moved(Moved(*row)) for row in rows]
         for sender, at in heard:

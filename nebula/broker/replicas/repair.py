@@ -28,8 +28,12 @@ class Repairs:
     log = Logger()
 
     def __init__(
-        self, jobs: JobRunner, disk: Disk, later: Callable[[float, Callable[[], None]], Any], reopen: Callable[[GroupID], object]
-    ) -> None:  # fmt: skip
+        self,
+        jobs: JobRunner,
+        disk: Disk,
+        later: Callable[[float, Callable[[], None]], Any],
+        reopen: Callable[[GroupID], object],
+    ) -> None:
         """`disk` is used on the thread of `jobs` only; `later` is a reactor's callLater."""
         self._jobs = jobs
         self._disk = disk

@@ -84,9 +84,15 @@ class Replica:
     """Clients' calls use `append` (see `Appends`) and `read`; the drain calls `carry_out`."""
 
     def __init__(
-        self, group: GroupID, name: str, raft: RaftNode, log: NebulaLog, drain: Drain,
-        listener: ReplicaListener | None = None, place: TopicPartition | None = None,
-    ) -> None:  # fmt: skip
+        self,
+        group: GroupID,
+        name: str,
+        raft: RaftNode,
+        log: NebulaLog,
+        drain: Drain,
+        listener: ReplicaListener | None = None,
+        place: TopicPartition | None = None,
+    ) -> None:
         self.group = group
         self.name = name
         self.place = place

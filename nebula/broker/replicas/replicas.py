@@ -136,9 +136,14 @@ class Replicas(ReplicaListener):
             self._drain.disk_failed(error)
 
     def open(
-        self, group: GroupID, name: str, voters: tuple[Voter, ...] | None, tp: TopicPartition | None, segment_bytes: int,
+        self,
+        group: GroupID,
+        name: str,
+        voters: tuple[Voter, ...] | None,
+        tp: TopicPartition | None,
+        segment_bytes: int,
         term: Term = 0,
-    ) -> Replica:  # fmt: skip
+    ) -> Replica:
         """Open a replica, or create it with `voters` as its group's first members.
 
         :raises HalfMade: there is none, and no `voters` were given.
@@ -175,9 +180,14 @@ class Replicas(ReplicaListener):
         return replica
 
     def open_or_tell(
-        self, group: GroupID, name: str, voters: tuple[Voter, ...] | None, tp: TopicPartition | None, segment_bytes: int,
+        self,
+        group: GroupID,
+        name: str,
+        voters: tuple[Voter, ...] | None,
+        tp: TopicPartition | None,
+        segment_bytes: int,
         term: Term = 0,
-    ) -> Replica | None:  # fmt: skip
+    ) -> Replica | None:
         """Open a replica like `open`. If that fails, log it once and return None; the other replicas go on.
 
         A replica under repair is opened when the repair is done. On a full disk a replica waits for room. No new one is created there,
@@ -545,8 +555,6 @@ class EarlyMessages:
 
     They are kept until the replica is made, because a lost vote would cost the group an election timeout without leader. Whatever does
     not fit is dropped, as a network may do: Raft sends it again.
-
-    Messages about groups whose creation this node has not applied yet.
     """
 
     def __init__(self) -> None:

@@ -32,7 +32,6 @@ class ReplicaSamples(ReplicaListener):
         self._elections.pop(replica.name, None)
 
     def samples(self) -> Iterator[Sample]:
-        """All of them."""
         yield "nebula_log_damaged", (), self._replicas.damaged()
         yield from self._traffic()
         for _group, replica in sorted(self._replicas.groups.items()):

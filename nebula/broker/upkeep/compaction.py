@@ -144,9 +144,14 @@ class CompactionRounds:
     log = Logger()
 
     def __init__(
-        self, every_s: float, state: Callable[[], ClusterState], me: NodeName, replicas: Replicas, cleaner: Cleaner,
+        self,
+        every_s: float,
+        state: Callable[[], ClusterState],
+        me: NodeName,
+        replicas: Replicas,
+        cleaner: Cleaner,
         clock: DatedClock,
-    ) -> None:  # fmt: skip
+    ) -> None:
         """`every_s`: the longest time between two looks for work; a config of the cluster may make it shorter."""
         self._every_s = every_s
         self._state = state

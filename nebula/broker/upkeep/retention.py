@@ -39,9 +39,14 @@ class RetentionRounds:
     log = Logger()
 
     def __init__(
-        self, every_s: float, state: Callable[[], ClusterState], replicas: Replicas, cleaner: Cleaner,
-        clock: NodeClock, consumed: Callable[[Question], Awaitable[GroupNeeds]],
-    ) -> None:  # fmt: skip
+        self,
+        every_s: float,
+        state: Callable[[], ClusterState],
+        replicas: Replicas,
+        cleaner: Cleaner,
+        clock: NodeClock,
+        consumed: Callable[[Question], Awaitable[GroupNeeds]],
+    ) -> None:
         """`consumed` asks the groups' coordinators."""
         self._every_s = every_s
         self._state = state

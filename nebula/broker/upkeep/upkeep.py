@@ -26,9 +26,15 @@ class Upkeep:
     """`look` is to be called about once a second."""
 
     def __init__(
-        self, host: ReplicaHost, jobs: JobRunner, clock: NodeClock, *, every_s: float,
-        state: Callable[[], ClusterState], consumed: Callable[[Question], Awaitable[GroupNeeds]],
-    ) -> None:  # fmt: skip
+        self,
+        host: ReplicaHost,
+        jobs: JobRunner,
+        clock: NodeClock,
+        *,
+        every_s: float,
+        state: Callable[[], ClusterState],
+        consumed: Callable[[Question], Awaitable[GroupNeeds]],
+    ) -> None:
         """`every_s`: between two rounds of retention. `state`: what the controller has decided. `consumed` asks the coordinators of
         groups what these still need."""
         replicas, guard = host.replicas, host.drain.guard
@@ -52,7 +58,6 @@ class Upkeep:
             self.compaction.look()
 
     def samples(self) -> Iterator[Sample]:
-        """The metrics about upkeep."""
         yield "nebula_scrubbed_bytes", (), self._scrubber.checked_bytes
 
 
@@ -64,10 +69,7 @@ partition does not do where there are ten thousand partitions."""
 
 
 class ProducerExpiry:
-    """A node forgets producers that were silent for long. If it remembers too many, it forgets them earlier.
-
-    The rounds of one node.
-    """
+    """A node forgets producers that were silent for long. If it remembers too many, it forgets them earlier."""
 
     def __init__(self) -> None:
         self._next = 0.0
@@ -133,7 +135,7 @@ class Scrubber:
 
     def __init__(
         self, jobs: JobRunner, partitions: Callable[[], Iterable[Replica]], guard: Guard, round_s: float = 0.0
-    ) -> None:  # fmt: skip
+    ) -> None:
         self._jobs = jobs
         self._round_s = round_s
         self._partitions = partitions

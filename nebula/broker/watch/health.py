@@ -35,9 +35,15 @@ class Health:
     """Answers /healthz, /readyz, and the supervisor."""
 
     def __init__(
-        self, cluster: ClusterView, replicas: Replicas, links: Links, space: Room, clock: Clock, awaited: Callable[[], str],
+        self,
+        cluster: ClusterView,
+        replicas: Replicas,
+        links: Links,
+        space: Room,
+        clock: Clock,
+        awaited: Callable[[], str],
         refusals: Callable[[], list[str]] = list,
-    ) -> None:  # fmt: skip
+    ) -> None:
         """`awaited` says why an empty node belongs to no cluster yet, and `refusals` why clients do not get through to it."""
         self._refusals = refusals
         self._cluster = cluster
@@ -101,9 +107,8 @@ class Health:
         missing += self._refusals()
         behind, unfit = list(goals.items()), await self._unfit()
         deadline = self._clock.seconds() + GRACE_S
-        while (
-            True
-        ):  # what was right once is not looked at again: a node that starts may have thousands of replicas, and no time
+        while True:
+            # What was right once is not looked at again: a node that starts may have thousands of replicas, and no time.
             while behind and not self._behind(*behind[-1]):
                 behind.pop()
             while unfit and not self._wrong(unfit[-1][0]):

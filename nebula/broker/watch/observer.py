@@ -32,9 +32,12 @@ class Observer(ReplicaListener):
     """One node's events, health and metrics."""
 
     def __init__(
-        self, node: NodeName, silence: Callable[[NodeName], float | None], health: Callable[[], Health],
+        self,
+        node: NodeName,
+        silence: Callable[[NodeName], float | None],
+        health: Callable[[], Health],
         parts: Callable[[], Iterable[Callable[[], Iterable[Sample]]]],
-    ) -> None:  # fmt: skip
+    ) -> None:
         """Whoever shows a node is attached before the node begins. So `health` and `parts` are asked for when somebody looks.
 
         :param silence: seconds since a node was last heard.
@@ -80,7 +83,6 @@ class Observer(ReplicaListener):
     # ── what is asked ───────────────────────────────────────────────────────────────────────────────────────────────
 
     def alive(self) -> str:
-        """Empty, or why the node does not work."""
         return self._health().alive()
 
     def ready(self) -> Deferred[list[str]]:
@@ -89,11 +91,9 @@ class Observer(ReplicaListener):
 
     @property
     def recent(self) -> list[Event]:
-        """The newest events, oldest first."""
         return list(self.events.recent)
 
     def listen(self, listener: Callable[[Event], None]) -> Callable[[], None]:
-        """Every event from now on, until what this returns is called."""
         return self.events.listen(listener)
 
     def samples(self) -> Iterator[Sample]:
@@ -138,8 +138,6 @@ class EventLog:
     """What happened on this node, for /events and `nebula raft -w`.
 
     Rule: `tell` never waits and never fails. The newest EVENTS are kept. A listener that fails hears nothing more.
-
-    The newest events, and those who listen.
     """
 
     log = Logger()
@@ -157,10 +155,17 @@ class EventLog:
         self._serial = max([self._serial, *(event["id"] for event in events)])
 
     def tell(
-        self, kind: EventKind, type_: str, *, group: str | None = None, from_: str | None = None, to: str | None = None,
-        term: int | None = None, offset: int | None = None, cause: str | None = None,
-    ) -> None:  # fmt: skip
-        """Something happened."""
+        self,
+        kind: EventKind,
+        type_: str,
+        *,
+        group: str | None = None,
+        from_: str | None = None,
+        to: str | None = None,
+        term: int | None = None,
+        offset: int | None = None,
+        cause: str | None = None,
+    ) -> None:
         self._serial += 1
         event: Event = {
             "id": self._serial, "ts": round(self._wall_s(), 3), "node": self._node, "kind": kind, "group": _cut(group),

@@ -81,9 +81,17 @@ class Troubles:
     """Those of one node. `look` is to be called about once a second."""
 
     def __init__(
-        self, clock: ClusterClock, cluster: ClusterView, replicas: Replicas, links: Links, groups: Coordinators, lag: LagWatch,
-        turns: LongTurns, certificates: Callable[[], Iterable[OwnCertificates]], room: Callable[[], tuple[int, int]],
-    ) -> None:  # fmt: skip
+        self,
+        clock: ClusterClock,
+        cluster: ClusterView,
+        replicas: Replicas,
+        links: Links,
+        groups: Coordinators,
+        lag: LagWatch,
+        turns: LongTurns,
+        certificates: Callable[[], Iterable[OwnCertificates]],
+        room: Callable[[], tuple[int, int]],
+    ) -> None:
         """`room` gives the free bytes of the disk, and all."""
         self._clock = clock
         self._cluster = cluster

@@ -72,10 +72,7 @@ class ProducerEpoch(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Transaction:
-    """What the coordinator keeps of one transactional id. It is a value: a change makes another one.
-
-    The row of one transactional id.
-    """
+    """What the coordinator keeps of one transactional id. It is a value: a change makes another one."""
 
     producer_id: int
     epoch: int
@@ -197,9 +194,8 @@ def verify(row: Transaction | None, asker: ProducerEpoch, places: Iterable[Trans
 
 
 def end(
-    row: Transaction | None, asker: ProducerEpoch, commit: bool, now_ms: int, fresh_id: int = NO_ID, *,
-    next_epoch: bool,
-) -> Transaction:  # fmt: skip
+    row: Transaction | None, asker: ProducerEpoch, commit: bool, now_ms: int, fresh_id: int = NO_ID, *, next_epoch: bool
+) -> Transaction:
     """EndTxn. The row that was given stands for a retry: what was asked for has happened.
 
     :param next_epoch: the client speaks the newer dialect, and goes on with the epoch that the answer has.
