@@ -164,7 +164,6 @@ class Replica:
 
     @property
     def commit(self) -> Position:
-        """Where the committed part of the log ends."""
         return self.raft.commit
 
     @property
@@ -776,7 +775,6 @@ class Appends:
 
     @property
     def waiting(self) -> bool:
-        """A publish waits for its commit."""
         return bool(self._waiters or self.strict)
 
     def fail(self) -> None:
