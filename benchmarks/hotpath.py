@@ -1,4 +1,4 @@
-"""CPU time of one small publish inside a node, without sockets and disks' waits: what Python itself costs.
+"""CPU time of one small publish inside a node, without sockets and disks' waits: what it costs in Python, without lanes.
 
     python benchmarks/hotpath.py [--connections 50] [--depth 5] [--turns 400] [--guarded]
 

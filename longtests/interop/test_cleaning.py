@@ -111,7 +111,7 @@ class DeleteRecordsTests(Base):
         client = self.leader(topic)
         row = client.fetch(topic, 0, 4)
         self.assertEqual(
-            (row["error_code"], row["log_start_offset"], row["high_watermark"]), (errors.OFFSET_OUT_OF_RANGE, -1, -1)
+            (row["error_code"], row["log_start_offset"], row["high_watermark"]), (errors.OFFSET_OUT_OF_RANGE, 5, 8)
         )
         self.assertEqual([offset for offset, _ in client.fetch(topic, 0, 5)["values"]], [5, 6, 7])
         self.fill(topic, 1)

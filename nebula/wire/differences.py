@@ -84,6 +84,7 @@ DIFFERENCES = (
         "in a small group all read every partition; also across batches, and a last delivery is always alone; at their start",
         "no worker is idle, and no record is skipped or given up for another",
     ),
+    Difference("offsets out of range", "Fetch", "the bounds are -1", "both bounds are told", "the client can say what there is"),
     Difference(
         "times", "Produce ListOffsets ListTransactions",
         "also a transaction's end, a deleted record, a repeated batch and an idle id have one", "only records and open transactions",

@@ -8,7 +8,9 @@ from typing import Any
 from longtests.interop.cases.base import Case, fetch, produce, topic
 from longtests.interop.cases.base import batch as records
 
-ACCEPTED: dict[str, str] = {}
+ACCEPTED: dict[str, str] = {
+    "fetch below the start": "offsets out of range",
+}
 
 
 def _delete(offset: int, name: str = "shortened", partition: int = 0) -> dict[str, Any]:

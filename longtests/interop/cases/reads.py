@@ -6,7 +6,9 @@ from collections.abc import Iterator
 
 from longtests.interop.cases.base import Case, fetch, offsets
 
-ACCEPTED: dict[str, str] = {}
+ACCEPTED: dict[str, str] = {
+    f"fetch {offset} v{version}": "offsets out of range" for offset in (8, 9, -1, 100) for version in (4, 8, 11, 12)
+}
 
 
 def cases() -> Iterator[Case]:

@@ -228,7 +228,7 @@ class FetchAttempts:
             self._bad_news.append((replica, row))
             return row, 0, replica
         if not replica.log_start <= offset <= replica.end.offset:
-            row = {**NONE, "partition_index": index, "error_code": errors.OFFSET_OUT_OF_RANGE}
+            row["error_code"] = errors.OFFSET_OUT_OF_RANGE
             self._bad_news.append((replica, row))
             return row, 0, replica
         if self._rack:
