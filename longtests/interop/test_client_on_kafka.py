@@ -160,7 +160,8 @@ class KafkaTests(TestCase):
                 records = reader.poll(60)
                 with client.transaction(reader):
                     client.publish_many("done", records)
-            self.assertGreater(client.group_offsets("once")["stars", 0], records[-1].offset)
+            committed = eventually("the transaction's marker", lambda: client.group_offsets("once")["stars", 0])
+            self.assertGreater(committed, records[-1].offset)
             for topic, assignor, word in (("^star(", "range", "regular expression"), ("stars", "best", "assignor")):
                 bad = client.consume(topic, group="bad", protocol="consumer", assignors=assignor)
                 self.assertIn(word, str(self.assertRaises(ClientError, bad.poll, 60)).lower())
