@@ -10,8 +10,11 @@ import os
 import re
 import subprocess
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 from glob import glob
 from pathlib import Path
+from threading import Event
 
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -38,6 +41,8 @@ class Cluster:
         self.terminal = Terminal(folder, self.nodes.base, self.nodes.bootstrap)
         self.new: ProcessCluster | None = None
         self.stuck: subprocess.Popen[bytes] | None = None
+        self.scene = ExitStack()
+        """What ends with the present scene."""
         self.disk = self.nodes.data_dir("n3")
         os.mkdir(self.disk)
         subprocess.run(["mount", "-t", "tmpfs", "-o", "size=96m", "tmpfs", self.disk], check=True, timeout=30)
@@ -49,6 +54,7 @@ class Cluster:
                 client.publish_many("orders", [(None, str(n)) for n in range(RECORDS // 3)], partition=partition)
 
     def end(self) -> None:
+        self.scene.close()
         if self.stuck is not None:
             self.stuck.kill()
             self.stuck.wait(20)
@@ -117,6 +123,21 @@ class Cluster:
         (self.terminal.folder / "billing.py").write_text(program)
         self.stuck = subprocess.Popen(["python", "billing.py"], env=self.terminal.environ, cwd=self.terminal.folder)
 
+    def publishing(self) -> None:
+        """Records come all the time: `doctor` tells of the syncs of the last second."""
+        self.well()
+        client = self.scene.enter_context(NebulaClient(self.nodes.bootstrap, timeout=START_S, delivery_timeout=START_S))
+        client.create_topic("clicks", 1, 3)
+        self.scene.callback(client.delete_topic, "clicks")
+        over = Event()
+
+        def publish() -> None:
+            while not over.wait(0.05):
+                client.publish("clicks", None, "v")
+
+        self.scene.callback(self.scene.enter_context(ThreadPoolExecutor(1)).submit(publish).result)
+        self.scene.callback(over.set)
+
     def restored(self) -> None:
         """Stopped, copied, lost, and put back."""
         self.well()
@@ -161,6 +182,7 @@ class TroubleTests(SynchronousTestCase):
             method()
             for command, expected in commands(Block("console", text)):
                 self.see(cluster.terminal, scene, command, expected)
+            cluster.scene.close()
         self.assertGreater(len(scenes), 10)
         self.assertEqual(PAGE.read_text().count("```console"), len(scenes), "a block without a scene")
 
