@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import base64
 import json
-import struct
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple
@@ -67,7 +66,17 @@ def follow_entry(data: Buffer, place: Position) -> tuple[Entry | None, int]:
     return Entry(Position(place.term, offset), taken, DATA, Followed(newest, last, count, numbered, marks)), size
 
 
-_CRC = struct.Struct(">I")
+def checksummed(body: bytes) -> bytes:
+    """`body` behind its CRC-32C: the form of a start record, and of the small files beside a log."""
+    return crc32c(body).to_bytes(4, "big") + body
+
+
+def checked_body(data: Buffer, what: str) -> bytes:
+    """The body of `checksummed` bytes. :raises DecodeError: they are damaged; its message calls them `what`."""
+    body = bytes(data[4:])
+    if len(data) < 4 or int.from_bytes(data[:4], "big") != crc32c(body):
+        raise DecodeError(f"{what} whose checksum does not fit")
+    return body
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,15 +115,12 @@ class StartRecord:
             }
         ).encode()
         at = body.rindex(b'""') + 1  # JSON would look for characters to escape in megabytes that have none
-        body = b"".join((body[:at], base64.b64encode(self.snapshot), body[at:]))
-        return _CRC.pack(crc32c(body)) + body
+        return checksummed(b"".join((body[:at], base64.b64encode(self.snapshot), body[at:])))
 
     @classmethod
     def decode(cls, data: Buffer) -> StartRecord:
         """Decode a start record. :raises DecodeError: it is damaged."""
-        body = bytes(data[4:])
-        if len(data) < 4 or _CRC.unpack(bytes(data[:4]))[0] != crc32c(body):
-            raise DecodeError("a start record whose checksum does not fit")
+        body = checked_body(data, "a start record")
         try:
             raw: dict[str, Any] = json.loads(body)
             return cls(

@@ -21,6 +21,7 @@ from typing import Any, NamedTuple
 from crc32c import crc32c
 
 from nebula.model import DecodeError, GroupMembers, Position, Voter
+from nebula.records.entries import checked_body, checksummed
 from nebula.storage.disk import Disk
 from nebula.storage.layout import LogLayout
 from nebula.storage.segment import LastBatch, Segment
@@ -54,15 +55,12 @@ class Checkpoint:
     def encode(self) -> bytes:
         """CRC-32C, then JSON, which an operator can read."""
         fields = [self.generation, self.position, self.terms, self.configs, list(map(_row, self.segments))]
-        body = json.dumps([*fields, self.listed] if self.listed else fields).encode()
-        return crc32c(body).to_bytes(4, "big") + body
+        return checksummed(json.dumps([*fields, self.listed] if self.listed else fields).encode())
 
     @classmethod
     def decode(cls, data: bytes) -> Checkpoint:
         """Decode the file's content. :raises DecodeError: it is damaged."""
-        body = data[4:]
-        if len(data) < 4 or int.from_bytes(data[:4], "big") != crc32c(body):
-            raise DecodeError("a checkpoint whose checksum does not fit")
+        body = checked_body(data, "a checkpoint")
         try:
             generation, position, terms, configs, rows, *listed = json.loads(body)
             return cls(

@@ -10,6 +10,7 @@ from contextlib import contextmanager, suppress
 from crc32c import crc32c
 
 from nebula.model import START, GroupID, Position
+from nebula.records.entries import checksummed
 from nebula.storage.background import Background
 from nebula.storage.disk import Disk, is_full
 
@@ -138,7 +139,7 @@ class SyncMarks:
         self._moved.pop(group, None)
         body = _SLOT.pack(0, generation, group, *place)[4:]
         try:
-            self._file.pwritev([crc32c(body).to_bytes(4, "big") + body], group * _SLOT.size)
+            self._file.pwritev([checksummed(body)], group * _SLOT.size)
         except OSError as error:
             if sync or not is_full(error):
                 raise

@@ -18,7 +18,7 @@ from crc32c import crc32c
 from nebula.model import InvalidBatch, NebulaError, Offset, Position, Term
 from nebula.records.batch import BEGINNING, HEADER_SIZE, Header, crc_ok, read_header
 from nebula.records.control import TransactionEnd, ends_transaction, read_end
-from nebula.records.entries import MARKED_EVERY, Entry
+from nebula.records.entries import MARKED_EVERY, Entry, checksummed
 from nebula.storage.disk import File
 
 BLOCK = 256 << 10
@@ -252,7 +252,7 @@ class SparseIndex:
     def encode(self, size: int, last: LastBatch) -> bytes:
         rows = b"".join(_MARK.pack(*mark.place, mark.at, mark.newest_ms) for mark in self.marks)
         body = _HEAD.pack(MAGIC, 0, size, *last)[8:] + rows
-        return MAGIC + crc32c(body).to_bytes(4, "big") + body
+        return MAGIC + checksummed(body)
 
     @classmethod
     def decode(cls, data: bytes, base: Position, size: int, last: LastBatch) -> SparseIndex | None:

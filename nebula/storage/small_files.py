@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from crc32c import crc32c
 
 from nebula.model import START, DecodeError, Position
-from nebula.records.entries import StartRecord
+from nebula.records.entries import StartRecord, checked_body, checksummed
 from nebula.storage.layout import SegmentFiles
 
 # The start file: the start record, and the generation that tells this log's segments from those before a reset.
@@ -24,7 +24,7 @@ MAGIC = b"NEBs"
 
 def encode_start(generation: int, start: StartRecord) -> bytes:
     body = generation.to_bytes(4, "big") + start.encode()
-    return MAGIC + crc32c(body).to_bytes(4, "big") + body
+    return MAGIC + checksummed(body)
 
 
 def decode_start(data: bytes) -> tuple[int, StartRecord]:
@@ -76,16 +76,12 @@ class Cleaning:
 
     def encode(self) -> bytes:
         """CRC-32C, then JSON."""
-        body = json.dumps([self.generation, self.clean, self.running]).encode()
-        return crc32c(body).to_bytes(4, "big") + body
+        return checksummed(json.dumps([self.generation, self.clean, self.running]).encode())
 
     @classmethod
     def decode(cls, data: bytes) -> Cleaning:
         """Decode the file's content. :raises DecodeError: it is damaged."""
-        body = data[4:]
-        if len(data) < 4 or int.from_bytes(data[:4], "big") != crc32c(body):
-            raise DecodeError("a cleaning file whose checksum does not fit")
-        generation, clean, running = json.loads(body)
+        generation, clean, running = json.loads(checked_body(data, "a cleaning file"))
         return cls(generation, Position(*clean), running)
 
 

@@ -13,6 +13,7 @@ from collections.abc import Callable
 from crc32c import crc32c
 
 from nebula.model import Offset, Position
+from nebula.records.entries import checksummed
 from nebula.storage.disk import Disk, write_cache
 from nebula.storage.layout import LogLayout
 
@@ -53,7 +54,7 @@ class Snapshots:
                 self._saves = 0 if synced else FIRM_EVERY
         self._saves += 1
         body = _HEAD.pack(0, *place)[4:] + state
-        write_cache(self._disk, self._paths[number], crc32c(body).to_bytes(4, "big") + body)
+        write_cache(self._disk, self._paths[number], checksummed(body))
         self._places[number] = place
 
     def _sync(self, path: str) -> bool:
