@@ -7,6 +7,7 @@ elsewhere from hints that their nodes send when leadership changes. A hint that 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from functools import partial
 
 from twisted.internet.defer import Deferred, fail, succeed
 from twisted.python.failure import Failure
@@ -15,7 +16,7 @@ from nebula.broker.control.cluster_listener import ClusterListener
 from nebula.broker.control.controller import Controller, ControllerUnreachable
 from nebula.broker.control.links import Links
 from nebula.broker.process.clock import Clock
-from nebula.broker.process.turns import at_turn_end
+from nebula.broker.process.turns import Once, WaitList, at_turn_end
 from nebula.broker.replicas.environment import CONTROLLER
 from nebula.broker.replicas.presence import Presence
 from nebula.broker.replicas.replica import Replica, ReplicaListener
@@ -387,27 +388,25 @@ class PeerCheck:
         """Names the node that leads the controller's group. No other has applied more of its log."""
         self.decided: Offset = 0
         """The furthest end of the controller's log that a peer has answered with."""
-        self._asked: list[Deferred[None]] = []
+        self._asked = WaitList[None]()
         """They wait for the next round."""
         self._going = False
 
     def wait(self) -> Deferred[None]:
         """Fires when all peers have answered or are gone, at the latest after two rounds' time; it never fails."""
-        done: Deferred[None] = Deferred()
-        self._asked.append(done)
+        done = self._asked.add()
         if not self._going:
             self._round()
         return done
 
     def _round(self) -> None:
-        asked, self._asked, self._going = self._asked, [], True
+        asked, self._asked, self._going = self._asked, WaitList(), True
 
         def over() -> None:
             self._going = False
             if self._asked:
                 self._round()
-            for done in asked:
-                done.callback(None)
+            asked.fire(None)
 
         PeerCheckRound(self, over).begin()
 
@@ -458,7 +457,7 @@ class BoundedWaits:
     def __init__(self, reactor: Clock) -> None:
         self._reactor = reactor
         self._waits: dict[Deferred[None], Callable[[], bool]] = {}
-        self._looking = False
+        self._look_soon = Once(partial(at_turn_end, reactor), self._look)
 
     def wait(self, check: Callable[[], bool], seconds: float) -> Deferred[None]:
         """Fires when `check` is true after a change, or when `seconds` are over; it never fails."""
@@ -478,12 +477,10 @@ class BoundedWaits:
 
     def changed(self) -> None:
         """Something changed: look once, at the end of the turn."""
-        if self._waits and not self._looking:
-            self._looking = True
-            at_turn_end(self._reactor, self._look)
+        if self._waits:
+            self._look_soon()
 
     def _look(self) -> None:
-        self._looking = False
         for done in [done for done, check in self._waits.items() if check()]:
             self._end(done)
 

@@ -55,7 +55,7 @@ class TransactionShard(Shard):
 
     def __init__(self, index: int, replica: Replica, clock: DatedClock) -> None:
         super().__init__(index, replica, clock.wall_ms)
-        self._clock, self._now = clock, clock.seconds
+        self._clock = clock
         self._unwritten: list[KeyedRow] = []
         """Records of complete transactions. They go in front of the next record."""
         self.rows: dict[str, Transaction] = {}
@@ -90,7 +90,7 @@ class TransactionShard(Shard):
             self.rows[name] = row
             self.nbytes += _size(name, row)
             if row.status is TransactionStatus.ONGOING:
-                self.ongoing[name] = until if until is not None else self._now() + self._left_ms(row) / 1000
+                self.ongoing[name] = until if until is not None else self._clock.seconds() + self._left_ms(row) / 1000
             elif row.status.ending:
                 self.ending.add(name)
 
