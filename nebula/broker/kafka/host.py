@@ -187,7 +187,7 @@ class ServiceHost:
             quorum,
             FetchApi(cluster, replicas, partitions, rights, quotas, self.follower_reads, sessions, self.turns),
             LogApi(cluster, replicas, partitions, self.settings, reactor, self.turns),
-            MetadataApi(cluster, replicas, partitions, rights, topics, self.identity, self.settings, self.topic_metadata, self.turns),
+            MetadataApi(cluster, replicas, partitions, rights, topics, self.identity, self.topic_metadata, self.turns),
             TopicApi(cluster, rights, quotas, topics, self.settings),
             ConfigApi(cluster, rights, groups, listeners, self.settings, report, order),
             ClusterApi(cluster, partitions, rights, self.identity, self.level, awaited),

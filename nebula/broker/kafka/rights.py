@@ -234,7 +234,7 @@ class Authorizer:
 
     def __init__(self, cluster: ClusterView, settings: NodeSettings, identity: Identity, audit: Audit) -> None:
         self.cluster, self.audit = cluster, audit
-        self._login, self._identity = settings.login, identity
+        self._login, self._settings, self._identity = settings.login, settings, identity
         self.super_users = frozenset(principals(settings.super_users))
         self.needed: set[Rule] = set()
         """Rules that decided a question since this node started."""
@@ -245,6 +245,11 @@ class Authorizer:
     def guarded(self) -> bool:
         """Must clients log in, and are their rights checked?"""
         return self._login == "on" or (self._login == "auto" and self._identity.guarded)
+
+    @property
+    def auto_create(self) -> bool:
+        """Does using a topic create it? Not in a guarded cluster, unless a setting says so: there topics are made on purpose."""
+        return self._settings.auto_create and (not self.guarded or "auto_create" in self._settings.given)
 
     def fresh(self) -> Acls:
         """The rules of now. What was concluded from others is forgotten."""

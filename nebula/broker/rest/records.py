@@ -180,10 +180,9 @@ class HttpRecords:
         waiting: Aside,
         schemas: SchemaRegistry,
         topics: TopicCreation,
-        auto_create: Callable[[], bool],
     ) -> None:
         """:param aside: computes on another thread. :param waiting: waits there for another process."""
-        self._waiting, self._topics, self._auto_create = waiting, topics, auto_create
+        self._waiting, self._topics = waiting, topics
         self.tables: set[TaskProcess] = set()
         self._cluster, self._rights, self._dispatch, self._peers = cluster, rights, dispatch, peers
         self._clock, self._caller, self._aside, self._schemas = clock, caller, aside, schemas
@@ -291,7 +290,7 @@ class HttpRecords:
     def _may_create(self, name: str, caller: Caller) -> bool:
         """Does publishing create the topic, as it would for another client?"""
         places = (Resource.CLUSTER, CLUSTER_NAME), (Resource.TOPIC, name)
-        return self._auto_create() and any(self._rights.may(caller, Operation.CREATE, *each) for each in places)
+        return self._rights.auto_create and any(self._rights.may(caller, Operation.CREATE, *each) for each in places)
 
     # ── publishing ──────────────────────────────────────────────────────────────────────────────────────────────────
 

@@ -55,7 +55,6 @@ class RestService:
         self._records = HttpRecords(
             cluster, rights, calls.dispatch, peers, clock, serve, caller, partial(_aside, jobs(), True),
             partial(_aside, jobs(), False), self.registry, topics,
-            lambda: settings.auto_create and (not rights.guarded or "auto_create" in settings.given),
         )  # fmt: skip
 
     async def answer(self, call: HttpCall) -> HttpReply:

@@ -23,7 +23,6 @@ from nebula.broker.kafka.rights import NOT_ASKED, Authorizer
 from nebula.broker.kafka.rows import MAX_BYTES
 from nebula.broker.process.turns import Pace, Turns
 from nebula.broker.replicas.replicas import Replicas
-from nebula.broker.settings import NodeSettings
 from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
 from nebula.cluster.topics import INTERNAL, BadTopicName, Topic, validate_name
 from nebula.model import Buffer, GroupID, TopicPartition
@@ -195,7 +194,7 @@ class _Answer:
     @property
     def _creates(self) -> bool:
         """Are topics created that are asked for and not there?"""
-        return bool(self._body.get("allow_auto_topic_creation", True)) and self._api.auto_create
+        return bool(self._body.get("allow_auto_topic_creation", True)) and self._api.rights.auto_create
 
     async def _create(self, wants: list[WantedTopic]) -> bool:
         """Have those created that are not there; is one being created?"""
@@ -256,14 +255,8 @@ class MetadataApi:
     rights: Authorizer
     topics: TopicCreation
     identity: Identity
-    settings: NodeSettings
     topic_metadata: TopicMetadataCache
     turns: Turns
-
-    @property
-    def auto_create(self) -> bool:
-        """Does using a topic create it? Not in a guarded cluster, unless a setting says so: there topics are made on purpose."""
-        return self.settings.auto_create and (not self.rights.guarded or "auto_create" in self.settings.given)
 
     def metadata(
         self, body: bodies.MetadataRequest, version: int, caller: Caller
