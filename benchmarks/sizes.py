@@ -128,9 +128,7 @@ def topic(gigabytes: int) -> None:
                     assert offset in dict(wire.fetch("long", 0, offset)["values"])
             with step(cluster, "100 offsets by time"):
                 for number in range(middle, middle + 100):
-                    rows = [{"name": "long", "partitions": [{"partition_index": 0, "timestamp": first_ms + number}]}]
-                    answer = wire.call(2, 1, {"replica_id": -1, "topics": rows})
-                    assert answer["topics"][0]["partitions"][0]["offset"] == number * RECORDS
+                    assert wire.offset_at("long", 0, first_ms + number) == number * RECORDS
         with step(cluster, "a new replica catches up"):
             client.move_replicas({place: [first, next(node.id for node in client.nodes() if node.id != first)]})
             eventually("it is moved", lambda: time.sleep(0.5) or not client.moving(), PATIENCE_S)

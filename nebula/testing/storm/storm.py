@@ -344,11 +344,8 @@ def read_all(world: World, topic: str, partition: int, low: int, high: int) -> t
         with WireClient(world.cluster.client_address(leader)) as client:
             while at < high:
                 row = client.fetch(topic, partition, at)
-                if (
-                    row["error_code"] == errors.OFFSET_OUT_OF_RANGE
-                    and (first := client.offset_at(topic, partition, -2)) > at
-                ):
-                    low = at = first
+                if row["error_code"] == errors.OFFSET_OUT_OF_RANGE and row["log_start_offset"] > at:
+                    low = at = row["log_start_offset"]
                     found.clear()
                 elif row["error_code"]:
                     return False
