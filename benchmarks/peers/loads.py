@@ -71,9 +71,11 @@ class LoadShape(NamedTuple):
 
     @classmethod
     def parse(cls, text: str) -> Self:
-        """Of "50x5", "100kB:4x4", "50x5@2000", "fetch:1MB:4x1", "busy:2x5@6000", "transactions:50", "idle" or "producer".
+        """The load that `text` names.
 
-        :raises ValueError: it is none of these.
+        Its forms: "50x5", "100kB:4x4", "50x5@2000", "fetch:1MB:4x1", "busy:2x5@6000", "transactions:50", "idle" and "producer".
+
+        :raises ValueError: it has none of these forms.
         """
         if text in (PRODUCER, IDLE):
             return cls(text, RECORD)

@@ -136,7 +136,7 @@ class LimitServers(PeerSystem):
 
 
 class GrowingLimitServers(LimitServers):
-    """The same, but it keeps what it has written: the first one writes 64 MB round and round, and never needs a new page."""
+    """The C limit with a log that grows. `LimitServers` writes 64 MB round and round, and never needs a new page."""
 
     name, grows = "growing", True
 

@@ -327,7 +327,7 @@ def _covers(excuse: Excuse, finding: Finding) -> bool:
 
 
 class Tally:
-    """What was explained, and what was not compared for that reason; by the rows of the table."""
+    """Counts for each row of the table: the differences that it explained, and the programs and steps that it cut off."""
 
     def __init__(self) -> None:
         self.explained, self.programs_cut, self.steps_cut = Counter[str](), Counter[str](), Counter[str]()

@@ -18,7 +18,7 @@ from nebula.levels import NEWEST, Level
 from nebula.model import DecodeError, GroupID, NodeName
 
 ReplicaAssignment = tuple[GroupID, tuple[NodeName, ...]]
-"""One partition: its Raft group (0 until `ClusterState.apply` numbers it) and its replicas, preferred leader first."""
+"""One partition: its Raft group (0 until `ClusterState.carry_out` numbers it) and its replicas, preferred leader first."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -104,7 +104,7 @@ def _node_row(info: NodeInfo) -> list[Any]:
 
 
 class ClusterState:
-    """The controller's state machine. `apply` is the only way to change it."""
+    """The controller's state machine. Only `carry_out` changes it; `apply` decodes a command first."""
 
     def __init__(self, cluster_id: str = "") -> None:
         self.cluster_id = cluster_id
@@ -383,7 +383,7 @@ class ClusterState:
             return
         access = state.pop("access")  # the first key; thousands of users are a part of their own
         before, key, behind = _json(state).rpartition(b'"topics":[')  # only the version follows it
-        yield from (b"{", b'"access":')
+        yield from (b"{", b'"access":')  # two parts, so that the users are encoded in a turn of their own
         yield _json(access) + b"," + before[1:] + key
         pieces = _topic_pieces(topics)
         while part := b"".join(islice(pieces, PARTITIONS_A_PART)):

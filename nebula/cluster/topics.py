@@ -102,7 +102,7 @@ _VERSIONS = count(1)
 
 
 class TopicManager:
-    """Topics by name and by id. Changed only by `ClusterState.apply`."""
+    """Topics by name and by id. Changed only by `ClusterState.carry_out`."""
 
     def __init__(self, topics: Iterable[Topic] = ()) -> None:
         self.topics: dict[str, Topic] = {}

@@ -118,7 +118,7 @@ class Controller:
         return self.replica.serving and self.applied >= self.replica.high_watermark
 
     def submit(self, command: Command) -> Deferred[Result]:
-        """Fires with what `ClusterState.apply` returned, here or at the leader.
+        """Fires with what `ClusterState.carry_out` returned, here or at the leader.
 
         :raises ControllerUnreachable: (as failure) no leader, or it went away; whether the command took effect is unknown.
         """

@@ -208,7 +208,7 @@ class PublishAnswer(AnswerSlot):
     def appended(
         self, layout: Layout, serial: int, index: int, replica: Replica, offset: Offset, error: Exception | None
     ) -> None:
-        """The same for the short way, whose only batch has its offset now."""
+        """Encode the answer of the short way, whose only batch has its offset now, and settle that batch."""
         self.chunks = [layout.encode(serial, index, offset, replica.log_start)]
         self.settled(0, offset, error)
 

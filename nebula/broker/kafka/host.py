@@ -134,7 +134,7 @@ class ServiceHost:
         serve("publish", self.publisher.publish_here, (str, int, str))
 
     def _guard(self, trust: NodeTrust | None, jobs: Callable[[], JobRunner]) -> None:
-        """Who clients are, what they may do, and how much."""
+        """Set up logins, rights, quotas and the audit log."""
         cluster, settings, reactor = self.cluster, self.settings, self.reactor
         self.audit = Audit(settings.audit_log, settings.node)
         self.rights = Authorizer(cluster, settings, self.identity, self.audit)

@@ -82,7 +82,7 @@ class Repairs:
 
 
 class DamageReports:
-    """What is said, and done, when a replica's records turn out to be damaged or lost."""
+    """Logs damage and loss of a replica's records, and stops the replica if it cannot go on."""
 
     log = Logger()
 

@@ -460,7 +460,7 @@ class TopicMetadataCache(ClusterListener):
             self.restored()
 
     def look(self, topic: Topic) -> CachedTopic:
-        """What is known of the topic."""
+        """The topic's entry in the cache; a new one if the topic has changed."""
         found = self._topics.get(topic.name)
         if found is not None and found.topic is topic:
             return found

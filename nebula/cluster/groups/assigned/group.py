@@ -92,7 +92,7 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyPlace]):
 
     @abstractmethod
     def _member_body(self, member: AnyMember, current: bool) -> dict[str, Any]:
-        """What is special to the kind of group in a member's record: in that of what it has now, or of what it says of itself."""
+        """This kind of group's own fields in a member's record: of its assignment if `current`, else of its subscription."""
 
     @abstractmethod
     def _goal_body(self, goal: frozenset[AnyPlace]) -> dict[str, Any]: ...
