@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import gc
 import os
 import resource
 import threading
@@ -132,6 +133,7 @@ class DescriptorTests(SynchronousTestCase):
         group = GroupCommit(CalledReactor(), sync=lambda fd: synced.append(os.fstat(fd).st_ino), duplicates=2)
         self.addCleanup(group.stop)
         files, results = [self.open(number) for number in range(5)], list[BaseException | None]()
+        gc.collect()  # what earlier tests have left open must not be closed in between
         before = len(os.listdir("/proc/self/fd"))
         group._busy = True  # another round is under way
         group.request(files, 1, results.append)
@@ -239,6 +241,7 @@ class DescriptorTests(SynchronousTestCase):
 
     def use_up(self) -> None:
         """Open files until this process may open no more."""
+        gc.collect()  # or a later collection makes room
         soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
         self.addCleanup(resource.setrlimit, resource.RLIMIT_NOFILE, (soft, hard))
         resource.setrlimit(resource.RLIMIT_NOFILE, (max(map(int, os.listdir("/proc/self/fd"))) + 1, hard))

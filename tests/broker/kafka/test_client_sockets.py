@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import gc
+import os
 import socket
 import tempfile
 import time
@@ -175,8 +177,9 @@ class ClientSocketsTests(SynchronousTestCase):
 
     def test_the_next_client_with_its_descriptor(self) -> None:
         """If this failed, an answer to a client that has left would reach the next one that connects."""
+        gc.collect()  # what earlier tests have left open must not be closed in between
         leaving, staying = self.connect(2)
-        number = self.reactor_side(leaving).fileno()
+        own, number = leaving.socket.fileno(), self.reactor_side(leaving).fileno()
         for _ in range(2):
             self.commit()
             for client in (leaving, staying):
@@ -186,6 +189,7 @@ class ClientSocketsTests(SynchronousTestCase):
         self.reactor_side(leaving).abortConnection()
         leaving.socket.close()
         self.turn(3)
+        self.leave_free(own, number)
         (coming,) = self.connect(1)
         self.assertEqual(self.reactor_side(coming).fileno(), number)
         self.commit()
@@ -194,6 +198,17 @@ class ClientSocketsTests(SynchronousTestCase):
         self.turn()
         self.commit()
         self.assertEqual(coming.answers(), coming.asked)
+
+    def leave_free(self, *numbers: int) -> None:
+        """Have the next sockets get these descriptors, by using all lower ones."""
+        held = [os.open(os.devnull, os.O_RDONLY)]
+        while held[-1] < max(numbers):
+            held.append(os.open(os.devnull, os.O_RDONLY))
+        for number in held:
+            if number in numbers:
+                os.close(number)
+            else:
+                self.addCleanup(os.close, number)
 
     def reactor_side(self, client: Client) -> GatherTransport:
         """The node's end of a connection."""
