@@ -2,6 +2,7 @@
 
     python benchmarks/sizes.py topic --size 30            a partition of so many GB, on two of three nodes: it needs twice that of disk
     python benchmarks/sizes.py names --size 10000         so many topics, groups and users
+    python benchmarks/sizes.py partitions --size 10000    one topic at one node, and a consumer of all of it
     python benchmarks/sizes.py members --size 1000        one group with group.protocol=consumer, and as many partitions
     python benchmarks/sizes.py connections --size 5000
 
@@ -249,6 +250,42 @@ def names(count: int) -> None:
         long_turns(other)
 
 
+def partitions(count: int) -> None:
+    def ask(call: int, version: int, body: dict, listed: str, field: str) -> list:
+        rows = wire.call(call, version, body)[listed][0]["partitions"]
+        return [row[field] for row in rows if not row["error_code"]]
+
+    everything = list(range(count))
+    wanted = [{"partition": index, "fetch_offset": 0, "partition_max_bytes": 1 << 20} for index in everything]
+    fetch = {"replica_id": -1, "max_wait_ms": 500, "min_bytes": 1, "topics": [{"topic": "t", "partitions": wanted}]}
+    offsets = [{"partition_index": index, "committed_offset": 1} for index in everything]
+    committing = commit(0) | {"topics": [{"name": "t", "partitions": offsets}]}
+    with ProcessCluster(1, settings={"RETENTION_CHECK": "5"}) as cluster, NebulaClient(cluster.bootstrap) as client:
+        with step(cluster, f"{count} partitions are created"):
+            client.create_topic("t", count, 1, timeout=PATIENCE_S)
+            eventually("all are led", lambda: time.sleep(1) or {*client.offsets("t").values()} == {(0, 0)}, PATIENCE_S)
+        with WireClient(cluster.client_address("n1"), 60) as wire:
+            with step(cluster, "a fetch of all waits in vain"):
+                assert ask(1, 11, fetch, "responses", "high_watermark") == [0] * count
+            with step(cluster, "each gets a record"):
+                for index in everything:
+                    assert not wire.produce("t", index, [(None, b"x")])["error_code"]
+            with step(cluster, "a fetch of all begins a session"):
+                assert ask(1, 11, fetch | {"session_epoch": 0}, "responses", "high_watermark") == [1] * count
+            eventually("a coordinator", lambda: not wire.call(10, 1, {"key": "g0", "key_type": 0})["error_code"], 60)
+            with step(cluster, "one commit has all offsets"):
+                eventually("it is taken", lambda: ask(8, 7, committing, "topics", "partition_index") == everything, 60)
+            with step(cluster, "they are asked for"):
+                assert ask(9, 7, {"group_id": "g0", "topics": None}, "topics", "committed_offset") == [1] * count
+        for path in ("/metrics", "/api/cluster", "/api/topics/t", "/api/groups", "/api/groups/g0"):
+            with step(cluster, f"GET {path}"):
+                page(cluster, "n1", path)
+        with step(cluster, "the topic is deleted"):
+            client.delete_topic("t", timeout=PATIENCE_S)
+            time.sleep(10)
+        long_turns(cluster)
+
+
 def beat(cluster: ProcessCluster, group: list[dict]) -> bool:
     """Each member sends a heartbeat, and takes what it is given. True if all agree, and each has its own partition."""
     with cluster.any_client() as wire:
@@ -325,6 +362,7 @@ if __name__ == "__main__":
     SIZES = {
         "topic": (topic, 30),
         "names": (names, 10_000),
+        "partitions": (partitions, 10_000),
         "members": (members, 1000),
         "connections": (connections, 5000),
     }

@@ -314,21 +314,23 @@ class GroupShard(Shard):
         self.states.begin(group, rows).addCallback(then)
 
     def commit(
-        self, group: AnyGroup, offsets: dict[PartitionKey, Committed], producer: ProducerEpoch | None = None
+        self,
+        group: AnyGroup,
+        offsets: dict[PartitionKey, Committed],
+        producer: ProducerEpoch | None = None,
+        rows: Sequence[KeyedRow] = (),
     ) -> Deferred[None]:
         """Commit offsets of a group. They can be read once they are committed.
 
         `producer`: they belong to its transaction, and can be read when that is committed too.
+        `rows`: the `offset_row` of each, if these are made already.
 
         :raises GroupError: (as failure) they are not committed.
         """
         more = group.offsets.growth(offsets)
         if more > 0 and not self.has_room(more):
             return fail(GroupError(errors.INVALID_COMMIT_OFFSET_SIZE))
-        rows: list[KeyedRow] = [
-            (formats.offset_key(group.name, *place), formats.offset_value(committed))
-            for place, committed in offsets.items()
-        ]
+        rows = rows or [offset_row(group.name, *each) for each in offsets.items()]
         group.offsets.flying.update(offsets.keys())
 
         def committed(_none: None) -> None:
@@ -404,6 +406,11 @@ class GroupShard(Shard):
         return self._written([(key, None) for key in (*keys, *self._keys(group))]).addBoth(over)
 
 
+def offset_row(group: str, place: PartitionKey, committed: Committed) -> KeyedRow:
+    """An offset as the log has it."""
+    return formats.offset_key(group, *place), formats.offset_value(committed)
+
+
 REBALANCES = 5
 """A description has so many of the latest."""
 
@@ -414,6 +421,7 @@ class Coordinators(CoordinatedTopic[GroupShard]):
     def __init__(self, shards: GroupShards, cluster: ClusterView, replicas: Replicas) -> None:
         super().__init__(TOPIC, GroupError, shards, cluster, replicas)
         self._shards = shards
+        self.settings = shards.settings
 
     def shard(self, group: str, nameless: bool = False) -> GroupShard:
         """The loaded shard of a consumer group. `nameless`: a simple consumer's group may be called "", as in Kafka.
@@ -598,7 +606,7 @@ UNITS = 1_000
 WRITE = 15
 """Units of a batch; and one more for each of its records, or for twenty offsets looked at."""
 EXPIRED_MAX = 1_000
-"""Offsets that expire in one batch: some milliseconds to write."""
+"""Offsets that a sweep deletes in one batch: some milliseconds to write."""
 
 
 class DeletedTopics(NamedTuple):
@@ -653,12 +661,22 @@ def _forget(shard: GroupShard, deleted: DeletedTopics) -> Iterator[int]:
         if group is None or not shard.alive:
             continue
         yield 1 + len(group.offsets) // 20
-        gone = [place for place, row in group.offsets.items() if deleted.had(place[0], row)]
-        if gone:
-            shard.forget(group, gone).addErrback(_passed)  # else they expire
-            yield WRITE + len(gone)
+        places = [place for place, row in group.offsets.items() if deleted.had(place[0], row)]
+        for first in range(0, len(places), EXPIRED_MAX):
+            if (now := shard.groups.get(name)) is not None and shard.alive:
+                gone = [each for each in places[first : first + EXPIRED_MAX] if _is_gone(shard, now, each, deleted)]
+                shard.forget(now, gone).addErrback(_passed)  # else they expire
+                yield WRITE + len(gone)
         if isinstance(group, ShareGroup):
             yield WRITE * shard.end_deleted(group, deleted.ids)
+
+
+def _is_gone(shard: GroupShard, group: AnyGroup, place: PartitionKey, deleted: DeletedTopics) -> bool:
+    """Is the offset still that of a deleted topic? An offset for a later topic of the same name may be there, or on its way."""
+    row, topic = group.offsets.get(place), place[0]
+    if row is None or not deleted.had(topic, row):
+        return False
+    return not group.offsets.in_use(place) or shard.topic(topic) is None
 
 
 def _sweep(shard: GroupShard) -> Iterator[int]:

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from typing import NamedTuple, Protocol
 
 from cryptography import x509
@@ -109,6 +110,20 @@ class KafkaConnection(Protocol):
 
     def end(self) -> None:
         """Close the connection once all answers have left."""
+
+
+@contextmanager
+def requests_paused(connection: KafkaConnection) -> Iterator[None]:
+    """For a request that takes several turns, and must not be overtaken. It goes on if the connection ends."""
+
+    def leave() -> None:
+        """Nothing waits that would have to be given up."""
+
+    connection.pause_requests(leave)
+    try:
+        yield
+    finally:
+        connection.resume_requests(leave)
 
 
 # What a connection's idempotent producers were refused lately, so that the batches behind are refused alike.

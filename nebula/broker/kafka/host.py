@@ -197,7 +197,7 @@ class ServiceHost:
             UserApi(cluster, self.turns),
             TokenApi(cluster, rights, self.tokens, self.wall_ms),
             GroupApi(rights, groups),
-            OffsetApi(cluster, partitions, rights, groups, self.transactions, self.wall_ms),
+            OffsetApi(cluster, partitions, rights, groups, self.transactions, self.wall_ms, self.turns),
             AssignedGroupApi(cluster, rights, topics, groups, self.shares, patterns, internal_topics),
             ShareApi(cluster, partitions, rights, quotas, self.shares, self.share_sessions, self.turns),
             ShareOffsetApi(cluster, replicas, rights, topics, groups, self.shares, self.peers),

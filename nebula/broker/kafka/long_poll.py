@@ -2,6 +2,8 @@
 
 It watches partitions. When one of them has moved, the request is tried again, once a turn of the reactor, however many moved in it. When
 the time is over it is answered with what there is. A client that goes away leaves nothing behind.
+
+An attempt may take several turns. Only one is under way at a time, and another follows if a partition has moved meanwhile.
 """
 
 from __future__ import annotations
@@ -10,6 +12,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, Generic, Protocol, TypeVar
 
 from twisted.internet.defer import Deferred
+from twisted.python.failure import Failure
 
 from nebula.broker.kafka.connection import KafkaConnection
 from nebula.broker.process.clock import Timer
@@ -33,7 +36,7 @@ class LongPoll(Generic[A]):
         self,
         turns: Turns,
         connection: KafkaConnection,
-        attempt: Callable[[bool], tuple[A, bool]],
+        attempt: Callable[[bool], tuple[A, bool] | Deferred[tuple[A, bool]]],
         finish: Callable[[A], A | Deferred[A]],
     ) -> None:
         """:param attempt: makes the answer as of now, and says whether it is enough. It is told whether this is the last attempt.
@@ -42,37 +45,70 @@ class LongPoll(Generic[A]):
         self._connection = connection
         self._attempt = attempt
         self._finish = finish
-        self._watched: Sequence[WatchedPartition] = ()
+        self._watched: list[WatchedPartition] = []
         self._timer: Timer | None = None
-        """None: it is answered, or was given up."""
+        """None: the time is over."""
+        self._waits = False
+        """It is neither answered nor given up."""
+        self._trying = False
+        """An attempt is under way."""
         self._due = False
+        """A partition has moved since the latest attempt began."""
         self._done: Deferred[A] = Deferred(self._cancelled)
 
-    def wait(self, watched: Sequence[WatchedPartition], max_wait_ms: int) -> Deferred[A]:
-        """Wait for these partitions. Fires with the answer; never, if the client has gone."""
-        self._watched = watched
-        for partition in watched:
-            partition.watch(self._wake)
+    def wait(
+        self, watched: Sequence[WatchedPartition], max_wait_ms: int, first: Deferred[tuple[A, bool]] | None = None
+    ) -> Deferred[A]:
+        """Wait for these partitions. Fires with the answer; never, if the client has gone. `first`: an attempt that is under way."""
+        self._waits = True
+        self.watch(watched)
         self._connection.at_close.add(self._left)
-        self._timer = self._turns.clock.callLater(min(max_wait_ms, MOST_WAIT_MS) / 1000, self._expire)
+        self._timer = self._turns.clock.callLater(max(0, min(max_wait_ms, MOST_WAIT_MS)) / 1000, self._expire)
+        if first is not None:
+            self._follow(first, last=False)
         return self._done
+
+    def watch(self, partitions: Sequence[WatchedPartition]) -> None:
+        """Wait for these too. The first attempt names them in the turn in which it has looked at them."""
+        if self._waits:
+            self._watched += partitions
+            for partition in partitions:
+                partition.watch(self._wake)
 
     def _wake(self) -> None:
         if not self._due:
             self._due = True
             self._turns.soon(self._look)
 
-    def _look(self) -> None:
-        self._due = False
-        if self._timer is None:
-            return
-        answer, enough = self._attempt(False)
-        if enough:
-            self._give(answer)
-
     def _expire(self) -> None:
         self._timer = None
-        self._give(self._attempt(True)[0])
+        self._look()
+
+    def _look(self) -> None:
+        last = self._timer is None
+        if self._waits and not self._trying and (self._due or last):
+            self._due = False
+            outcome = self._attempt(last)
+            if isinstance(outcome, Deferred):
+                self._follow(outcome, last)
+            elif outcome[1] or last:
+                self._give(outcome[0])
+
+    def _follow(self, attempt: Deferred[tuple[A, bool]], last: bool) -> None:
+        def tried(outcome: tuple[A, bool]) -> None:
+            self._trying = False
+            if self._waits and (outcome[1] or last):
+                self._give(outcome[0])
+            else:
+                self._look()
+
+        def failed(failure: Failure) -> None:
+            self._release()
+            if not self._done.called:
+                self._done.errback(failure)
+
+        self._trying = True
+        attempt.addCallback(tried).addErrback(failed)
 
     def _give(self, answer: A) -> None:
         self._release()
@@ -96,6 +132,7 @@ class LongPoll(Generic[A]):
 
     def _release(self) -> None:
         """Wait for nothing any more."""
+        self._waits = False
         for partition in self._watched:
             partition.unwatch(self._wake)
         if self._timer is not None:

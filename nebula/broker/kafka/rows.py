@@ -5,7 +5,7 @@ learns what was changed, and `Rows.each` carries the rows out.
 
 In slices, ten thousand rows are answered a few at a time, and others get their turn in between. Each slice's rows become bytes at once, so
 that neither encoding takes a long turn nor all rows are in memory as objects. Calls that compare their rows with each other, or that are
-one thing (a commit of offsets, a fetch), are not taken apart.
+one thing (a commit of offsets, a fetch), are not taken apart here: they pause by themselves.
 """
 
 from __future__ import annotations

@@ -83,7 +83,7 @@ class ClientProtocol(FramedProtocol):
         self._appetite = FIRST_ANSWER
         self.high_water = min(HIGH_WATER, 2 * FIRST_ANSWER)
         self._held = 0
-        """Batches of the latest publish that wait for room in their partitions (`apis/produce.py`)."""
+        """Batches of the latest publish that wait for room in their partitions (`apis/produce.py`), or a request that takes turns."""
         self._large = False
         """The latest large request counts in the node's `RequestMemory`."""
         self._waits = False
@@ -400,7 +400,7 @@ class ClientProtocol(FramedProtocol):
             self.pause()
 
     def pause_requests(self, leave: Callable[[], None]) -> None:
-        """A batch waits for room: look at no further request until `resume_requests`. `leave` is called if the connection ends."""
+        """Look at no further request until `resume_requests`. `leave` is called if the connection ends."""
         self._held += 1
         self.at_close.add(leave)
         self._hold()

@@ -147,7 +147,8 @@ class GroupOffsets(dict[PartitionKey, Committed]):
         """Forget offsets that were deleted from the log."""
         for place in places:
             self._grown(-size_of(self.pop(place, None)))
-            self._change_waiting(partial(self.waiting.forget, place))
+            if place in self.waiting:
+                self._change_waiting(partial(self.waiting.forget, place))
 
     def in_use(self, place: PartitionKey) -> bool:
         """Is it being committed or deleted right now, or may an open transaction replace it?"""
@@ -155,10 +156,9 @@ class GroupOffsets(dict[PartitionKey, Committed]):
 
     def land(self, places: Collection[PartitionKey]) -> None:
         """These are no longer in flight: the log has them, or never will."""
-        self.flying.subtract(places)
         for place in places:
-            if self.flying[place] <= 0:
-                del self.flying[place]
+            if (left := self.flying.pop(place, 0) - 1) > 0:
+                self.flying[place] = left
 
 
 class OffsetsOwner(ABC):

@@ -18,6 +18,7 @@ from nebula.broker.replicas.appends import ReplicasLost
 from nebula.broker.replicas.replica import Replica
 from nebula.cluster.groups import Cause, Committed, Group, GroupError, GroupSettings, JoinAnswer, JoinRequest, Rebalance
 from nebula.cluster.groups import records as formats
+from nebula.cluster.groups.assigned import ConsumedTopic
 from nebula.cluster.groups.consumer import ConsumerGroup, ConsumerHeartbeat
 from nebula.model import NotLeading
 from nebula.raft import Overloaded
@@ -371,6 +372,27 @@ class DeletionTests(ShardTestCase):
                 self.shards.tick()
                 self.node.run()
             self.assertEqual(list(shard.group("g").offsets), left)
+
+    def test_a_deleted_topic_with_many_offsets(self) -> None:
+        """If this failed, their deletion would hold the node up, or take those of a new topic of the same name along."""
+        self.patch(consumer_groups, "EXPIRED_MAX", 2)
+        self.patch(consumer_groups, "UNITS", 10)
+        shard = self.loaded()
+        group, (old, new) = shard.group("g"), (Committed(7, -1, "", self.wall, bytes([n]) * 16) for n in (1, 2))
+        shard.commit(group, {("t", n): old for n in range(6)})
+        self.node.run()
+        self.shards.sweeps.topic_deleted("t", old.topic_id, self.wall)
+        self.shards.tick()
+        self.node.run()
+        self.assertEqual([n for _t, n in group.offsets], [2, 3, 4, 5])
+        self.patch(shard, "topic", lambda _name: ConsumedTopic(new.topic_id, 6))
+        shard.commit(group, {("t", 5): new})
+        self.node.run()
+        shard.commit(group, {("t", 2): new})  # it is on its way at the next tick
+        for _ in range(3):
+            self.shards.tick()
+            self.node.run()
+        self.assertEqual(group.offsets, {("t", 2): new, ("t", 5): new})
 
     def test_not_all_at_once(self) -> None:
         """Broken: ten thousand groups that run out at once hold the node up while their deletions are written."""

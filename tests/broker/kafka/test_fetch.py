@@ -11,6 +11,7 @@ from typing import Any
 from twisted.internet.defer import Deferred, fail, succeed
 from twisted.trial.unittest import SynchronousTestCase
 
+from nebula.broker.kafka.apis import fetch
 from nebula.broker.kafka.apis.produce import _refuse, _row
 from nebula.broker.kafka.long_poll import MOST_WAIT_MS
 from nebula.broker.kafka.refusals import CallRefused
@@ -76,7 +77,7 @@ class FakePartition:
             watcher()
 
 
-class PollTests(SynchronousTestCase):
+class FetchTestCase(SynchronousTestCase):
     """A topic of four partitions at a node of nothing else."""
 
     def setUp(self) -> None:
@@ -101,6 +102,95 @@ class PollTests(SynchronousTestCase):
         self.assertEqual(answer["error_code"], 0)
         return {row["partition_index"]: row for topic in answer["responses"] for row in topic["partitions"]}
 
+
+class SlicedTests(FetchTestCase):
+    """A turn has time for one partition."""
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.patch(fetch, "SLICE", 1)
+
+    def turns(self, count: int) -> list[int]:
+        """How many partitions are read in each of the next turns, in which no time passes."""
+        found = []
+        for _ in range(count):
+            before = sum(part.reads for part in self.parts)
+            for call in [call for call in self.clock.calls if call.time <= self.clock.seconds()]:
+                self.clock.calls.remove(call)
+                call.called = 1
+                call.func(*call.args)
+            self.node.run()
+            found.append(sum(part.reads for part in self.parts) - before)
+        return found
+
+    def records(self, outcome: Any) -> list[int]:
+        return [len(row["records"]) for row in self.rows(outcome).values()]
+
+    def test_others_have_their_turns(self) -> None:
+        """If this failed, a consumer of thousands of partitions would stop its node, or its requests would overtake each other."""
+        for wait_ms in (500, 0, -1):
+            for part in self.parts:
+                part.high = 1
+            outcome = self.ask(dict.fromkeys(range(4), 0), max_wait_ms=wait_ms)
+            self.assertTrue(self.connection.paused)
+            self.assertEqual(self.turns(5), [1, 1, 1, 0, 0])
+            self.assertEqual(self.records(outcome), [1] * 4)
+            self.assertEqual((self.connection.paused, self.connection.at_close, self.clock.calls), (False, set(), []))
+
+    def test_a_record_between_two_turns(self) -> None:
+        """If this failed, a record would wait until the time is over, because its partition had been looked at already."""
+        for number in range(4):
+            for turns in range(7):
+                outcome = self.ask({n: part.high for n, part in enumerate(self.parts)})
+                self.turns(turns)
+                self.parts[number].publish()
+                self.assertLessEqual(max(self.turns(12)), 2)
+                self.assertEqual(self.records(outcome), [int(n == number) for n in range(4)])
+                self.assertEqual([part.watchers for part in self.parts], [[]] * 4)
+
+    def test_the_time_is_over_meanwhile(self) -> None:
+        """If this failed, a request whose time ends in the middle of an attempt would never be answered."""
+        outcome = self.ask(dict.fromkeys(range(4), 0), min_bytes=1000)
+        self.turns(5)
+        self.parts[0].publish()
+        self.turns(2)
+        self.clock.rightNow += 0.5
+        self.turns(12)
+        self.assertEqual(self.records(outcome), [1, 0, 0, 0])
+
+    def test_the_client_leaves_meanwhile(self) -> None:
+        """If this failed, partitions would keep the requests of clients that have gone."""
+        outcome = self.ask(dict.fromkeys(range(4), 0))
+        self.turns(1)
+        for close in list(self.connection.at_close):
+            close()
+        self.turns(5)
+        self.assertNoResult(outcome)
+        self.assertEqual(([part.watchers for part in self.parts], self.clock.calls), ([[]] * 4, []))
+
+    def test_the_session_changes_meanwhile(self) -> None:
+        """If this failed, a client that sends its next request early would lose its connection."""
+        first = self.ask({0: 0, 1: 0}, max_wait_ms=0, session_epoch=0)
+        self.turns(3)
+        session = self.successResultOf(first)["session_id"]
+        waiting = self.ask({}, session_id=session, session_epoch=1)
+        self.turns(3)
+        self.parts[1].publish()
+        self.turns(1)
+        self.ask({2: 0}, session_id=session, session_epoch=2)
+        self.turns(12)
+        self.assertEqual(self.records(waiting), [1])
+
+    def test_a_bug_in_a_later_turn(self) -> None:
+        """If this failed, the connection would stay paused for ever."""
+        self.parts[2].error = ZeroDivisionError()
+        outcome = self.ask(dict.fromkeys(range(4), 0))
+        self.turns(4)
+        self.failureResultOf(outcome, ZeroDivisionError)
+        self.assertEqual((self.connection.paused, self.parts[0].watchers), (False, []))
+
+
+class PollTests(FetchTestCase):
     def test_many_commits_of_one_turn(self) -> None:
         """Broken: a consumer of n partitions costs n * n reads when all of them are written to."""
         waiting = self.ask(dict.fromkeys(range(4), 0), min_bytes=1000)

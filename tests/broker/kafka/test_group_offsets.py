@@ -6,6 +6,8 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from nebula import wire
+from nebula.broker.process.turns import Pace
 from nebula.cluster.topics import PartitionPlacement, Topic
 from nebula.wire import errors
 from tests.simulator.broker import BrokerInHand
@@ -42,6 +44,27 @@ class GroupOffsetsTests(SynchronousTestCase):
         self.make("t", 2)
         self.assertEqual(self.fetch(), -1)
         self.assertEqual((self.commit(1), self.fetch()), (0, 1))
+
+    def test_a_long_commit_is_not_overtaken(self) -> None:
+        """If this failed, a commit of thousands of offsets would stop its node, or undo the one that the client has sent after it."""
+        self.patch(Pace, "SLICE", 10)
+        self.node.create("many", 20)
+        for offset, count in ((1, 20), (2, 1)):
+            parts = [{"partition_index": n, "committed_offset": offset} for n in range(count)]
+            body = {
+                "group_id": "g",
+                "generation_id_or_member_epoch": -1,
+                "topics": [{"name": "many", "partitions": parts}],
+            }
+            self.node.client.frame_received(memoryview(b"".join(wire.encode_request(8, 7, offset, "c", body)))[4:])
+        turns = 0
+        while len(self.node.client.answers) < 2 and turns < 100:
+            self.node.clock.turn()
+            self.node.run()
+            turns += 1
+        self.assertEqual(turns, 10)
+        offsets = self.node.groups.shard("g").groups["g"].offsets
+        self.assertEqual([offsets["many", n].offset for n in range(20)], [2] + [1] * 19)
 
     def test_the_id_is_stored(self) -> None:
         """If this failed, the next coordinator would take an old topic's offset for the new one's."""

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from typing import NamedTuple
 
 from twisted.internet.defer import Deferred
 
 from nebula.broker.control.view import ClusterView
-from nebula.broker.kafka.connection import Caller
+from nebula.broker.kafka.connection import Caller, requests_paused
 from nebula.broker.kafka.long_poll import LongPoll
 from nebula.broker.kafka.partition_servers import NOBODY, FollowerReads, PartitionServers, confirm_leadership, epoch_end
 from nebula.broker.kafka.quotas import ClientQuotas
@@ -33,10 +33,16 @@ READ_COMMITTED = 1
 ENDPOINTS = 16
 """First version whose answers name the nodes that lead instead."""
 MOVED = (errors.NOT_LEADER_OR_FOLLOWER, errors.FENCED_LEADER_EPOCH)
+SLICE, QUIET, LOOK, READ = 10_000, 1, 10, 40
+"""Microseconds of an attempt in one turn, about. Of these a partition takes: with no news in its session; else; and more with records."""
 NONE: bodies.FetchAnswerPartitions = {
     "partition_index": 0, "error_code": 0, "high_watermark": -1, "last_stable_offset": -1, "log_start_offset": -1,
     "aborted_transactions": None, "preferred_read_replica": -1, "records": b"",
 }  # fmt: skip
+
+
+Outcome = tuple["bodies.FetchAnswer", bool]
+"""The answer as of now, and whether it may be given at once."""
 
 
 class RememberedRow(NamedTuple):
@@ -67,6 +73,7 @@ class FetchAttempts:
         self._session = session
         self._incremental = incremental and session is not None
         self._watched: list[Replica] = []
+        """Those that the latest attempt has looked at."""
         self._expired = False
         """This is the last attempt."""
         self._rack = body.get("rack_id", "")
@@ -80,15 +87,37 @@ class FetchAttempts:
         self._most = int(min(MAX_ANSWER, api.quotas.fetch_bytes(caller)))
 
     def start(self) -> bodies.FetchAnswer | Deferred[bodies.FetchAnswer]:
-        answer, enough = self._attempt()
-        if enough or self._body["max_wait_ms"] <= 0 or not self._watched:
-            return self._checked(answer)
+        steps, wait_ms = self._attempt(), self._body["max_wait_ms"]
+        outcome = next(steps)
+        if outcome is not None and outcome[1]:
+            return self._checked(outcome[0])
         poll = LongPoll(self._api.turns, self._caller.connection, self._again, self._checked)
-        return poll.wait(self._watched, self._body["max_wait_ms"])
+        if outcome is not None:
+            return poll.wait(self._watched, wait_ms)
+        return poll.wait(self._watched, wait_ms, Deferred.fromCoroutine(self._first_in_turns(steps, poll)))
 
-    def _again(self, last: bool) -> tuple[bodies.FetchAnswer, bool]:
+    async def _first_in_turns(self, steps: Iterator[Outcome | None], poll: LongPoll[bodies.FetchAnswer]) -> Outcome:
+        """The rest of a long first attempt. Requests behind it wait: what is read for an answer counts only once that is given."""
+        outcome = None
+        with requests_paused(self._caller.connection):
+            while outcome is None:
+                watched = len(self._watched)
+                await self._api.turns.next()
+                outcome = next(steps)
+                poll.watch(self._watched[watched:])
+        return outcome
+
+    def _again(self, last: bool) -> Outcome | Deferred[Outcome]:
         self._expired = last
-        return self._attempt()
+        steps = self._attempt()
+        return next(steps) or Deferred.fromCoroutine(self._in_turns(steps))
+
+    async def _in_turns(self, steps: Iterator[Outcome | None]) -> Outcome:
+        outcome = None
+        while outcome is None:
+            await self._api.turns.next()
+            outcome = next(steps)
+        return outcome
 
     def _checked(self, answer: bodies.FetchAnswer) -> bodies.FetchAnswer | Deferred[bodies.FetchAnswer]:
         return Deferred.fromCoroutine(self._confirmed(answer)) if self._bad_news else self._remember(answer)
@@ -122,14 +151,14 @@ class FetchAttempts:
                 parts = map(FetchedPartition, wanted["partitions"])
                 yield "", wanted.get("topic", ""), wanted.get("topic_id", b""), parts
         else:
-            for key, topic in self._session.topics.items():
-                yield key, topic.name, topic.topic_id, topic.partitions.values()
+            for key, topic in [*self._session.topics.items()]:  # the next request may change them between two turns
+                yield key, topic.name, topic.topic_id, [*topic.partitions.values()]
 
-    def _attempt(self) -> tuple[bodies.FetchAnswer, bool]:
-        """The answer as of now, and whether it may be given at once."""
-        self._bad_news = []
+    def _attempt(self) -> Iterator[Outcome | None]:
+        """Look at all partitions. Yields None whenever it is the others' turn, and then the outcome."""
+        self._bad_news, self._watched = [], []
         left, self._more = min(self._body["max_bytes"], self._most, self._caller.connection.answer_limit()), False
-        total, urgent, moved, watched = 0, False, False, []
+        total, urgent, moved, watched, work, long = 0, False, False, self._watched, 0, False
         responses: list[bodies.FetchAnswerResponses] = []
         told, session, incremental, guarded = [], self._session, self._incremental, self._api.rights.guarded
         for key, name, topic_id, parts in self._topics():
@@ -137,6 +166,10 @@ class FetchAttempts:
             rows: list[bodies.FetchAnswerPartitions] = []
             refused = guarded and not self._readable(topic.name if topic is not None else name)
             for part in parts:
+                if work >= SLICE:
+                    yield None
+                    topic, work, long = self._api.cluster.topic(name, topic_id), 0, True
+                work += QUIET
                 if incremental and not refused:
                     quiet = self._quiet(part)
                     if quiet is not None:
@@ -147,6 +180,7 @@ class FetchAttempts:
                 else:
                     row, size, replica = self._partition(topic, part.asked, left - total, total == 0)
                 total += size
+                work += LOOK + READ if size else LOOK
                 if row["error_code"]:
                     urgent, moved = True, moved or row["error_code"] in MOVED
                 elif "diverging_epoch" in row:
@@ -159,13 +193,13 @@ class FetchAttempts:
                         told.append(RememberedRow(key, part, row, replica))
             if rows or not incremental:
                 responses.append({"topic": name, "topic_id": topic_id, "partitions": rows})
-        if not self._watched:
-            self._watched = watched
         self._told = told
         answer: bodies.FetchAnswer = {"throttle_time_ms": 0, "error_code": 0, "session_id": 0, "responses": responses}
         if moved and self._version >= ENDPOINTS:
             answer["node_endpoints"] = self._api.partitions.brokers(self._caller)
-        return answer, urgent or self._more or total >= self._wants
+        if long:  # to remember and encode it takes a turn too
+            yield None
+        yield answer, urgent or self._more or total >= self._wants or self._body["max_wait_ms"] <= 0 or not watched
 
     def _readable(self, name: str) -> bool:
         """May the caller read the topic now? Asked each time: the right may be taken away while a session lasts or a request waits.

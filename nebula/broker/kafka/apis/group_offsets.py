@@ -7,19 +7,21 @@ topic has is answered with UNKNOWN_TOPIC_ID for its partitions; the rest of the 
 from __future__ import annotations
 
 from collections.abc import Callable, Container, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from itertools import groupby
 from operator import itemgetter
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from nebula.broker.control.view import ClusterView
-from nebula.broker.coordinators.consumer_groups import AnyGroup, Coordinators, GroupShard
+from nebula.broker.coordinators.consumer_groups import AnyGroup, Coordinators, GroupShard, offset_row
+from nebula.broker.coordinators.shard import KeyedRow
 from nebula.broker.coordinators.transaction_coordinators import TransactionCoordinators
-from nebula.broker.kafka.connection import Caller
+from nebula.broker.kafka.connection import Caller, requests_paused
 from nebula.broker.kafka.partition_servers import NO_ID, PartitionServers
 from nebula.broker.kafka.refusals import code_of, known_code
 from nebula.broker.kafka.rights import Authorizer
 from nebula.broker.kafka.rows import each_row, parts, same
+from nebula.broker.process.turns import Pace, Turns
 from nebula.cluster.access.acls import Operation, Resource
 from nebula.cluster.groups import Committed, Group, GroupError
 from nebula.cluster.groups.assigned import AssignedGroup
@@ -44,6 +46,21 @@ ADDS_SINCE = 5
 """First version whose clients leave it to the coordinator to add the offsets to the transaction (KIP-890)."""
 BEFORE_IDS = 8
 """The version of OffsetCommit whose answer has the same codes."""
+OFFSET_UNITS = 5
+"""What checking and encoding one offset takes of a `Pace`."""
+
+
+@dataclass(slots=True)
+class CheckedOffsets:
+    """The offsets of a commit, before its group is asked."""
+
+    topics: list[bodies.OffsetCommitAnswerTopics]
+    """The answer, with the errors of single partitions."""
+    offsets: dict[tuple[str, int], Committed] = field(default_factory=dict)
+    rows: dict[tuple[str, int], KeyedRow] = field(default_factory=dict)
+    """The same offsets as the log has them."""
+    any_known: bool = False
+    """One of the partitions exists."""
 
 
 @dataclass(eq=False, repr=False)
@@ -56,21 +73,47 @@ class OffsetApi:
     groups: Coordinators
     transactions: TransactionCoordinators
     wall_ms: Callable[[], int]
+    turns: Turns
 
     async def offset_commit(
         self, body: bodies.OffsetCommitRequest, version: int, caller: Caller
     ) -> bodies.OffsetCommitAnswer:
         """OffsetCommit; answered when the offsets are committed by a majority."""
         if version < BY_ID:
-            return {"topics": await self._commit(body, version)}
+            return {"topics": await self._commit(body, version, await self._checked(body, caller))}
         known, strange = self._named(body["topics"])
-        rows = await self._commit({**body, "topics": known}, version)
+        body = {**body, "topics": known}
+        rows = await self._commit(body, version, await self._checked(body, caller))
         return {"topics": self._identified(rows) + [parts()(topic, errors.UNKNOWN_TOPIC_ID, None) for topic in strange]}
 
+    async def _checked(self, body: bodies.OffsetCommitRequest, caller: Caller) -> CheckedOffsets:
+        """All that can be done without the group, in slices. Topics are given by name."""
+        found, pace, now_ms = CheckedOffsets(refused_rows(body, 0)), Pace(self.turns), self.wall_ms()
+        for wanted, answered in zip(body["topics"], found.topics, strict=True):
+            topic = self.cluster.topic(wanted["name"])
+            for part, row in zip(wanted["partitions"], answered["partitions"], strict=True):
+                place, metadata = (wanted["name"], part["partition_index"]), part["committed_metadata"] or ""
+                row["error_code"] = self._unknown(topic, part["partition_index"])
+                found.any_known |= not row["error_code"]
+                if not row["error_code"] and len(metadata) > self.groups.settings.metadata_max:
+                    row["error_code"] = errors.OFFSET_METADATA_TOO_LARGE
+                if topic is not None and not row["error_code"]:
+                    epoch, topic_id = part.get("committed_leader_epoch", -1), bytes.fromhex(topic.topic_id)
+                    found.offsets[place] = Committed(part["committed_offset"], epoch, metadata, now_ms, topic_id)
+                    found.rows[place] = offset_row(body["group_id"], place, found.offsets[place])
+                if pace.spend(OFFSET_UNITS):
+                    with requests_paused(caller.connection):  # or a later commit would be the earlier one in the log
+                        await pace.rest()
+        return found
+
     async def _commit(
-        self, body: bodies.OffsetCommitRequest, version: int, producer: ProducerEpoch | None = None
+        self,
+        body: bodies.OffsetCommitRequest,
+        version: int,
+        checked: CheckedOffsets,
+        producer: ProducerEpoch | None = None,
     ) -> list[bodies.OffsetCommitAnswerTopics]:
-        """Commit offsets of topics that are given by name. `producer`: they belong to its transaction."""
+        """Commit the offsets as one batch, in the turn in which the group allows it. `producer`: they belong to its transaction."""
         try:
             shard = self.groups.shard(body["group_id"], nameless=True)
             group, member = _committing(shard, body, version, self.groups.now(), in_transaction=producer is not None)
@@ -84,24 +127,13 @@ class OffsetApi:
             )
             if not all(may_commit(member, place, body["generation_id_or_member_epoch"]) for place in places):
                 return self._refused(body, _stale(in_transaction=producer is not None))
-        topics = refused_rows(body, 0)
-        offsets: dict[tuple[str, int], Committed] = {}
-        for wanted, answered in zip(body["topics"], topics, strict=True):
-            topic = self.cluster.topic(wanted["name"])
-            for part, row in zip(wanted["partitions"], answered["partitions"], strict=True):
-                row["error_code"] = self._refusal(topic, part, shard.settings.metadata_max)
-                if topic is not None and not row["error_code"]:
-                    offsets[wanted["name"], part["partition_index"]] = Committed(
-                        part["committed_offset"], part.get("committed_leader_epoch", -1),
-                        part["committed_metadata"] or "", self.wall_ms(),
-                        bytes.fromhex(topic.topic_id),
-                    )  # fmt: skip
-                group.offsets.wanted |= not self._unknown(topic, part["partition_index"])
-        if not offsets:
+        topics = checked.topics
+        group.offsets.wanted |= checked.any_known
+        if not checked.offsets:
             shard.tidy(group)
             return topics
         try:
-            await shard.commit(group, offsets, producer)
+            await shard.commit(group, checked.offsets, producer, [*checked.rows.values()])
         except GroupError as refused:
             for row in (row for topic in topics for row in topic["partitions"]):
                 row["error_code"] = row["error_code"] or code_of(refused)
@@ -114,10 +146,6 @@ class OffsetApi:
             for row in topic["partitions"]:
                 row["error_code"] = self._unknown(self.cluster.topic(topic["name"]), row["partition_index"]) or code
         return rows
-
-    def _refusal(self, topic: Topic | None, part: bodies.OffsetCommitRequestPartitions, metadata_max: int) -> int:
-        too_large = len(part["committed_metadata"] or "") > metadata_max
-        return self._unknown(topic, part["partition_index"]) or (errors.OFFSET_METADATA_TOO_LARGE if too_large else 0)
 
     def _unknown(self, topic: Topic | None, index: int) -> int:
         known = topic is not None and 0 <= index < len(topic.partitions)
@@ -269,6 +297,7 @@ class OffsetApi:
         rows = self._refused(named, 0)
         if all(row["error_code"] for topic in rows for row in topic["partitions"]):
             return {"topics": rows}  # nothing joins the transaction
+        checked = await self._checked(named, caller)  # no turn may pass between the coordinator's consent and the batch
         try:
             shard = self.groups.shard(name)
             place = TopicPartition(GROUPS_TOPIC, shard.index)
@@ -280,7 +309,7 @@ class OffsetApi:
             if code == errors.PRODUCER_FENCED:  # clients do not know it here
                 code = errors.INVALID_PRODUCER_EPOCH
             return {"topics": self._refused(named, known_code("TxnOffsetCommit", version, code))}
-        return {"topics": await self._commit(named, BEFORE_IDS, producer)}
+        return {"topics": await self._commit(named, BEFORE_IDS, checked, producer)}
 
 
 def _committing(
