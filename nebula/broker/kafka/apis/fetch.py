@@ -41,7 +41,7 @@ NONE: bodies.FetchAnswerPartitions = {
 }  # fmt: skip
 
 
-Outcome = tuple["bodies.FetchAnswer", bool]
+AttemptResult = tuple["bodies.FetchAnswer", bool]
 """The answer as of now, and whether it may be given at once."""
 
 
@@ -96,7 +96,7 @@ class FetchAttempts:
             return poll.wait(self._watched, wait_ms)
         return poll.wait(self._watched, wait_ms, Deferred.fromCoroutine(self._first_in_turns(steps, poll)))
 
-    async def _first_in_turns(self, steps: Iterator[Outcome | None], poll: LongPoll[bodies.FetchAnswer]) -> Outcome:
+    async def _first_in_turns(self, steps: Iterator[AttemptResult | None], poll: LongPoll[bodies.FetchAnswer]) -> AttemptResult:
         """The rest of a long first attempt. Requests behind it wait: what is read for an answer counts only once that is given."""
         outcome = None
         with requests_paused(self._caller.connection):
@@ -107,12 +107,12 @@ class FetchAttempts:
                 poll.watch(self._watched[watched:])
         return outcome
 
-    def _again(self, last: bool) -> Outcome | Deferred[Outcome]:
+    def _again(self, last: bool) -> AttemptResult | Deferred[AttemptResult]:
         self._expired = last
         steps = self._attempt()
         return next(steps) or Deferred.fromCoroutine(self._in_turns(steps))
 
-    async def _in_turns(self, steps: Iterator[Outcome | None]) -> Outcome:
+    async def _in_turns(self, steps: Iterator[AttemptResult | None]) -> AttemptResult:
         outcome = None
         while outcome is None:
             await self._api.turns.next()
@@ -154,7 +154,7 @@ class FetchAttempts:
             for key, topic in [*self._session.topics.items()]:  # the next request may change them between two turns
                 yield key, topic.name, topic.topic_id, [*topic.partitions.values()]
 
-    def _attempt(self) -> Iterator[Outcome | None]:
+    def _attempt(self) -> Iterator[AttemptResult | None]:
         """Look at all partitions. Yields None whenever it is the others' turn, and then the outcome."""
         self._bad_news, self._watched = [], []
         left, self._more = min(self._body["max_bytes"], self._most, self._caller.connection.answer_limit()), False
