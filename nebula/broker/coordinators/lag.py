@@ -191,12 +191,12 @@ class LagWatch:
                     found.setdefault(leader, []).append(place)
         for shard in self._coordinators.shards():
             for group in list(shard.groups.values()):
-                if pace.spend(1 if count >= MAX_PLACES else 2 * len(group.offsets)):
+                if pace.spend(1):
                     await pace.rest()
                 if count >= MAX_PLACES:  # counted only: looking is what takes long
                     count += len(group.offsets)
                     continue
-                for (name, index), committed in list(group.offsets.items()):
+                async for (name, index), committed in pace.through(group.offsets.items(), 4):
                     topic = cluster.topic(name)
                     if topic is None or index >= len(topic.partitions) or not cluster.still_meant(name, committed):
                         continue
