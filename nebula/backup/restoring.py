@@ -93,8 +93,12 @@ class Restoring:
     def _are_full(self, wishes: list[Wish]) -> bool:
         """Do the cluster's topics reach as far as those of the backup?"""
         for wish in wishes:
-            have, wanted = self._client.offsets(wish.into), self._catalog.topics[wish.name].partitions
-            if any(have.get(number, (0, -1))[1] < end for number, (_first, end) in enumerate(wanted)):
+            wanted = self._catalog.topics[wish.name].partitions
+            if len(self._client.offsets(wish.into)) < len(wanted):
+                return False
+            places = [TopicPartition(wish.into, number) for number in range(len(wanted))]
+            have = self._cluster.offsets(places)  # it waits for leaders
+            if any(have[place][1] < end for place, (_first, end) in zip(places, wanted, strict=True)):
                 return False
         return True
 

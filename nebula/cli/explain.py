@@ -66,8 +66,8 @@ def _topic(client: Any, topic: str, called: _Names) -> Iterator[str]:
         which = f"{well} of {len(partitions)} partitions of {topic} are" if ill else f"{topic} is"
         how = "whole" if _waits_for_restore(client, topic) else "well"
         yield f"{which} {how}: every partition has a leader, and every replica is in step."
-    if not ill:
-        held = sum(max(0, each.high - each.low) for each in partitions)
+    if not ill and all(min(each.low, each.high) >= 0 for each in partitions):
+        held = sum(each.high - each.low for each in partitions)
         yield f"It holds {counted(held, 'record')} in {counted(well, 'partition')}. `nebula explain {topic}-0` tells more of one."
     late = {frozenset(each.replicas) - set(each.in_step) for each in ill}
     if len(ill) > 1 and len(late) == 1 and all(each.leader >= 0 for each in ill):

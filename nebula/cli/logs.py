@@ -303,7 +303,8 @@ def _states(files: PartitionFiles) -> Counter[str]:
 
 def _row(held: dict[str, dict[int, tuple[int, int]]], topic: str, partition: int, count: int) -> dict[str, Any]:
     first, end = held.get(topic, {}).get(partition, (0, 0))
-    return {"topic": topic, "partition": partition, "records": count, "in_the_cluster_already": end - first}
+    already = end - first if min(first, end) >= 0 else "unknown"
+    return {"topic": topic, "partition": partition, "records": count, "in_the_cluster_already": already}
 
 
 def _some(files: PartitionFiles, wanted: tuple[str, ...]) -> Iterator[list[Any]]:

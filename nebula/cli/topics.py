@@ -219,7 +219,10 @@ def trim(name: str, partition: str, before: str | None, yes: bool, brokers: Any,
             )
         if not yes:
             count = max(0, (high if goal < 0 else goal) - low)
-            click.echo(f"would delete {counted(count, 'record')} of {name}-{index}; add --yes to do it", err=True)
+            many = (
+                counted(count, "record") if min(low, high) >= 0 else "an unknown number of records (no leader answers)"
+            )
+            click.echo(f"would delete {many} of {name}-{index}; add --yes to do it", err=True)
             return
         low = client.delete_records(name, index, goal)
     show_one({"topic": name, "partition": index, "start": low, "end": high}, output)

@@ -152,7 +152,10 @@ class Administration:
 
     @call
     async def offsets(self, topic: str, *, timeout: float | None = None) -> dict[int, tuple[int, int]]:
-        """For each partition: its first offset, and its end: the offset that the next record gets."""
+        """For each partition: its first offset, and its end: the offset that the next record gets.
+
+        An offset is -1 if no leader tells it within some seconds.
+        """
 
         async def ends(deadline: float) -> dict[int, tuple[int, int]]:
             info = await self._core.admin.describe(topic, deadline, True)

@@ -20,6 +20,7 @@ from nebula.backup.places import PART, BackupDirectory, BackupFile, place_at
 from nebula.backup.restoring import Restoring, Wish
 from nebula.client import NebulaClient
 from nebula.client.core.acls import Acl
+from nebula.client.core.admin import TopicCalls
 from nebula.errors import ClientError
 from nebula.errors.client import OutOfOrderSequence
 from nebula.model import DecodeError, TopicPartition
@@ -289,7 +290,8 @@ class BackupTests(SynchronousTestCase):
         real = Restoring.open
         with mock.patch.object(Restoring, "open", lambda restoring, wishes: real(restoring, wishes[:1])):
             put_back(self.other, self.place)
-        put_back(self.other, self.place)
+        with mock.patch.object(TopicCalls, "ends", mock.AsyncMock(return_value=({}, {}))):  # as during an election
+            put_back(self.other, self.place)
         self.other.publish("b", "k", "open")
         self.assertIn("already", str(self.assertRaises(BackupFailed, put_back, self.other, self.place)))
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from unittest import mock
 
 import click
 from twisted.internet.threads import deferToThread
@@ -10,6 +11,7 @@ from twisted.internet.threads import deferToThread
 from nebula.cli import names
 from nebula.cli.main import root
 from nebula.client import NebulaClient
+from nebula.client.core.admin import TopicCalls
 from nebula.ports import Ports
 from nebula.testing.wireclient import WireClient
 from tests.cli.live import Live
@@ -130,6 +132,13 @@ class TopicTests(Live):
             pass
         self.assertLess(ago, 60)
         self.assertRegex((await self.good("topic", "list")).out, r"LAST RECORD[^\n]*\nlate .* seconds? ago")
+
+    async def test_ends_that_nobody_tells(self) -> None:
+        """Broken: during an election a partition is said to be empty, to somebody who is about to delete its records."""
+        await self.good("topic", "produce", "untold", "-m", "x")
+        with mock.patch.object(TopicCalls, "ends", mock.AsyncMock(return_value=({}, {}))):
+            self.assertIn("an unknown number of", (await self.good("topic", "trim", "untold", "0", "end")).err)
+            self.assertNotIn("0 records", (await self.good("explain", "untold")).out)
 
     async def test_units_and_places(self) -> None:
         """Broken: three days are typed as 259200000, and configs that somebody set are hidden."""

@@ -96,7 +96,9 @@ class FetchAttempts:
             return poll.wait(self._watched, wait_ms)
         return poll.wait(self._watched, wait_ms, Deferred.fromCoroutine(self._first_in_turns(steps, poll)))
 
-    async def _first_in_turns(self, steps: Iterator[AttemptResult | None], poll: LongPoll[bodies.FetchAnswer]) -> AttemptResult:
+    async def _first_in_turns(
+        self, steps: Iterator[AttemptResult | None], poll: LongPoll[bodies.FetchAnswer]
+    ) -> AttemptResult:
         """The rest of a long first attempt. Requests behind it wait: what is read for an answer counts only once that is given."""
         outcome = None
         with requests_paused(self._caller.connection):
