@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterator, Mapping
+from contextlib import suppress
 from heapq import nlargest
 from typing import TypedDict
 
@@ -92,6 +93,11 @@ class GroupAnswers:
         """All about a group. :raises BadQuestion: there is none of this name."""
         coordinator = next((node for node, row in self._all() if row["group"] == name), None)
         found = await self._ask(coordinator, name) if coordinator is not None else None
+        others = sorted(self._snapshot.heard - {coordinator}, reverse=True)
+        while found is None and others:  # the group, or its coordinator, may be newer than the snapshot
+            coordinator = others.pop()
+            with suppress(NebulaError, TimeoutError):
+                found = await self._ask(coordinator, name)
         if coordinator is None or found is None:
             known = (row["group"] for _name, row in self._all())
             raise BadQuestion(f"There is no group {name!r}.", near(name, known), 404)

@@ -203,6 +203,16 @@ class ConsoleTests(ConsoleCase):
         )
         self.assertEqual(lags, (1, 1, 1, 1))
 
+    def test_a_group_that_is_newer_than_the_snapshot(self) -> None:
+        """Broken: a program that commits offsets, and asks for its group at once, hears that there is none."""
+        self.assertEqual(self.get("groups")["rows"], [])
+        topics = [
+            {"name": "orders", "partitions": [{"partition_index": 0, "committed_offset": 0, "committed_metadata": ""}]}
+        ]
+        body = {"group_id": "new", "member_id": "", "generation_id_or_member_epoch": -1, "topics": topics}
+        self.wait(self.node.ask("OffsetCommit", 7, body))
+        self.assertEqual((self.get("groups")["rows"], self.get("groups", "new")["coordinator"]), ([], "n1"))
+
     def test_many_groups(self) -> None:
         """Broken: for seconds the list has some of the groups, or none, and looks as if it were whole."""
         for number in range(5):
