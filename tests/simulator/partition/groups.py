@@ -22,6 +22,7 @@ from nebula.broker.kafka.apis.group_offsets import OffsetApi
 from nebula.broker.kafka.apis.groups import GroupApi
 from nebula.broker.kafka.calls import bound
 from nebula.broker.kafka.connection import Caller, KafkaConnection
+from nebula.broker.process.turns import Turns
 from nebula.broker.replicas.replica import Replica
 from nebula.cluster.commands import CreateTopic, RegisterNode, encode
 from nebula.cluster.groups import GroupSettings
@@ -76,7 +77,8 @@ class CoordinatingNode:
         shards = GroupShards(SETTINGS, clock, lambda: f"{world.rng.getrandbits(64):x}")
         self.groups = Coordinators(shards, self.cluster, node.host.replicas)
         me: Any = self  # the rights; it also stands for the parts that no call here uses
-        self._owners = GroupApi(me, self.groups), OffsetApi(self.cluster, me, me, self.groups, me, clock.wall_ms)
+        offsets = OffsetApi(self.cluster, me, me, self.groups, me, clock.wall_ms, Turns(clock))
+        self._owners = GroupApi(me, self.groups), offsets
 
     def call(self, method: Any, body: dict[str, Any], version: int, caller: Caller) -> Any:
         return bound(method, self._owners)(body, version, caller)
