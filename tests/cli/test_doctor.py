@@ -128,6 +128,7 @@ class DoctorTests(Live):
         self.assertEqual(ran.code, 0)
         await self.settled(lambda rows: all(row["status"] in ("ok", "unknown") for row in rows), "doctor")
         await self.cluster.nodes.pop("n1").stopService()
+        await self.until("Do: start n1.", "doctor")  # only a dial that is refused shows that its process has ended
         ran = await self.until("One more failure stops publishing", "doctor")
         self.assertEqual(ran.code, 10)
         self.assertRegex(

@@ -21,6 +21,7 @@ class CutTests(SynchronousTestCase):
         """If this failed, a node could stay cut off after its fault is healed, and the storm would blame the cluster."""
         directory = self.mktemp()
         os.makedirs(directory)
+        self.patch(machines.fork_server, "fork_from_here", lambda _prepare: None)  # later tests need theirs
         cluster = machines.Machines(3, directory, {}, Rights(), False)
         told: list[str] = []
         self.patch(machines.subprocess, "run", lambda _command, input, **_given: told.append(input))
