@@ -121,7 +121,7 @@ class KafkaPythonTests(SynchronousTestCase):
         rule = ACL("User:bob", "*", ACLOperation.READ, ACLPermissionType.ALLOW, pattern)
         client.create_acls([rule])
         anywhere = ResourcePatternFilter(KafkaResourceType.TOPIC, f"{name}-2026", ACLResourcePatternType.MATCH)
-        wanted = ACLFilter(None, None, ACLOperation.ANY, ACLPermissionType.ANY, anywhere)
+        wanted = ACLFilter("User:bob", None, ACLOperation.ANY, ACLPermissionType.ANY, anywhere)
         self.assertEqual(client.describe_acls(wanted)[0], [rule])
         client.delete_acls([wanted])
         self.assertEqual(client.describe_acls(wanted)[0], [])

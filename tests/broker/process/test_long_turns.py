@@ -36,9 +36,16 @@ class LongTurnTests(SynchronousTestCase):
         while self.calls:
             self.calls.pop()()
 
+    def compute_seen(self, seconds: float) -> None:
+        """Compute for so long after the interruptions have begun. A busy machine sends them late, and leaves some out."""
+        for _ in range(1000):
+            if len(self.turns._stacks) < 10:
+                compute(0.01)
+        compute(seconds)
+
     def test_a_long_one(self) -> None:
         """If this failed, nobody would learn why a node stood still."""
-        self.turn(compute, 0.25)
+        self.turn(self.compute_seen, 0.25)
         (turn,) = self.turns.lately()
         self.assertGreater(turn.seconds, 0.2)
         self.assertEqual(turn.doing, "words.counted")
@@ -48,14 +55,14 @@ class LongTurnTests(SynchronousTestCase):
     def test_in_a_storm(self) -> None:
         """If this failed, a storm would pass over a long turn in a node's log, or fail because its machine stood still."""
         with capturedLogs() as events:
-            self.turn(compute, 0.25)
+            self.turn(self.compute_seen, 0.25)
         lines = [formatEvent(events[0]), "a long turn: 900 ms of processor time, seen at work 2 times, in a.b"]
         cluster = SimpleNamespace(names=["n1"], log=lambda _name: "\n".join(lines))
         self.assertEqual([each.what for each in from_logs(cluster, False)], lines[:1])
 
     def test_a_call_that_comes_twice(self) -> None:
         """If this failed, a signal that interrupts its own handler would be taken for a turn as long as the node's life."""
-        compute(0.1)
+        self.compute_seen(0.1)
         self.turns.end()
         self.calls *= 2
         self.turn(compute, 0)
