@@ -73,7 +73,7 @@ class FetchAttempts:
         self._session = session
         self._incremental = incremental and session is not None
         self._watched: list[Replica] = []
-        """Those that the latest attempt has looked at."""
+        """The replicas that the latest attempt has looked at."""
         self._expired = False
         """This is the last attempt."""
         self._rack = body.get("rack_id", "")
@@ -100,25 +100,25 @@ class FetchAttempts:
         self, steps: Iterator[AttemptResult | None], poll: LongPoll[bodies.FetchAnswer]
     ) -> AttemptResult:
         """The rest of a long first attempt. Requests behind it wait: what is read for an answer counts only once that is given."""
-        outcome = None
         with requests_paused(self._caller.connection):
-            while outcome is None:
-                watched = len(self._watched)
-                await self._api.turns.next()
-                outcome = next(steps)
-                poll.watch(self._watched[watched:])
-        return outcome
+            return await self._in_turns(steps, poll)
 
     def _again(self, last: bool) -> AttemptResult | Deferred[AttemptResult]:
         self._expired = last
         steps = self._attempt()
         return next(steps) or Deferred.fromCoroutine(self._in_turns(steps))
 
-    async def _in_turns(self, steps: Iterator[AttemptResult | None]) -> AttemptResult:
+    async def _in_turns(
+        self, steps: Iterator[AttemptResult | None], poll: LongPoll[bodies.FetchAnswer] | None = None
+    ) -> AttemptResult:
+        """The rest of a long attempt. `poll` is told to watch each partition that is looked at."""
         outcome = None
         while outcome is None:
+            watched = len(self._watched)
             await self._api.turns.next()
             outcome = next(steps)
+            if poll is not None:
+                poll.watch(self._watched[watched:])
         return outcome
 
     def _checked(self, answer: bodies.FetchAnswer) -> bodies.FetchAnswer | Deferred[bodies.FetchAnswer]:

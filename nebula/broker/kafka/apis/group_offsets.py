@@ -58,7 +58,7 @@ class CheckedOffsets:
     """The answer, with the errors of single partitions."""
     offsets: dict[tuple[str, int], Committed] = field(default_factory=dict)
     rows: dict[tuple[str, int], KeyedRow] = field(default_factory=dict)
-    """The same offsets as the log has them."""
+    """The key and the value that each offset has in the log."""
     any_known: bool = False
     """One of the partitions exists."""
 
