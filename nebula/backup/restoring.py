@@ -94,7 +94,7 @@ class Restoring:
         """Do the cluster's topics reach as far as those of the backup?"""
         for wish in wishes:
             wanted = self._catalog.topics[wish.name].partitions
-            if len(self._client.offsets(wish.into)) < len(wanted):
+            if len(self._client.describe_topic(wish.into, offsets=False).partitions) < len(wanted):
                 return False
             places = [TopicPartition(wish.into, number) for number in range(len(wanted))]
             have = self._cluster.offsets(places)  # it waits for leaders
