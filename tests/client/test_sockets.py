@@ -56,8 +56,10 @@ class SocketTests(SynchronousTestCase):
     def test_refused(self) -> None:
         """If this failed, the error would not say that nobody listens on the port."""
         server = self.serve()
-        server.close()
-        self.failure(server, ConnectionRefused)
+        with socket.socket() as deaf:  # it keeps its port: one that is free may be given to another test
+            deaf.bind(("127.0.0.1", 0))
+            server.address = deaf.getsockname()
+            self.failure(server, ConnectionRefused)
 
     def test_http(self) -> None:
         """If this failed, the error would not say that this is the HTTP port."""
