@@ -3,7 +3,7 @@ VENV ?= .venv
 PYTHON ?= python3
 BIN = $(VENV)/bin
 
-.PHONY: help check static lint format types imports kernel tests longtests release manual reference pictures
+.PHONY: help check static lint format types imports native tests longtests release manual reference pictures
 
 help:  ## say what there is
 	@sed -nE 's/^([a-z]+):.*## (.*)/make \1\t\2/p' Makefile | expand -t 18
@@ -24,8 +24,8 @@ types: $(VENV)/complete  ## check the types
 imports: $(VENV)/complete  ## check which package may import which
 	$(BIN)/lint-imports
 
-kernel: $(VENV)/complete  ## compile the kernel in C after a change of it
-	$(BIN)/python nebula/kernel/builder.py
+native: $(VENV)/complete  ## compile the C extension after changing its source
+	$(BIN)/python nebula/native/builder.py
 
 tests: $(VENV)/complete  ## run the quick suite
 	$(BIN)/trial -j2 tests

@@ -21,7 +21,7 @@ import confluent_kafka
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from nebula import NebulaClient, kernel
+from nebula import NebulaClient, native
 from nebula.testing.processes import ProcessCluster
 
 TOPIC, PARTITIONS, SIZE = "orders", 3, 100
@@ -91,7 +91,7 @@ def main() -> None:
     given = parser.parse_args()
     if given.one:
         return one(given.one[0], given.one[1], given.records, given.one[2])
-    print(f"{given.records:,} records, kernel in {kernel.LANGUAGE}")
+    print(f"{given.records:,} records, kernel in {native.LANGUAGE}")
     with ProcessCluster(1) as cluster:
         fill(cluster.bootstrap, given.records)
         for values in ("bytes", "json"):

@@ -4,9 +4,9 @@ import re
 import sys
 from pathlib import Path
 
+from nebula.broker.http.console.responses import reference as answers
+from nebula.broker.monitoring import metrics_reference as metrics
 from nebula.errors import reference as errors
-from nebula.http import metrics_reference as metrics
-from nebula.http.answers import reference as answers
 
 project = "Nebula"
 author = "The Nebula authors"

@@ -104,7 +104,7 @@ class Options(usage.Options):  # type: ignore[misc]
         flags["node"] = flags.pop("id")
         try:
             self.settings = self._of_worker(load_settings(flags, os.environ))
-            import_module("nebula.kernel")  # refuses a kernel that is not there
+            import_module("nebula.native")  # refuses a kernel that is not there
         except StartRefused as refused:
             raise usage.UsageError(str(refused)) from refused
         self._pidfile()
@@ -211,7 +211,7 @@ def attach_all(node: Any, reactor: Any) -> None:
     node.attached.append(node.long_turns)
     node.breaker = os.environ.get("NEBULA_CHAOS", "")
     if node.breaker:
-        from nebula.broker.console.injected_faults import InjectedFaults
+        from nebula.broker.http.console.injected_faults import InjectedFaults
 
         node.attached.append(InjectedFaults(node))
     if (server := http_server(node, reactor)) is not None:
@@ -234,7 +234,7 @@ def http_server(node: Any, reactor: Any) -> Any:
         return None
     from twisted.internet.threads import deferToThreadPool
 
-    from nebula.http.server import HttpServer
+    from nebula.broker.http.server import HttpServer
 
     def listen(factory: Any) -> Any:
         if node.listeners.trust is not None:

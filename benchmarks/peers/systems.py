@@ -15,7 +15,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from nebula.kernel.builder import compilers
+from nebula.native.builder import compilers
 from nebula.ports import HostPort
 from nebula.testing.processes import ClusterFailed, ProcessCluster, eventually, free_base
 from nebula.testing.wireclient import WireClient

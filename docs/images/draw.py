@@ -126,12 +126,13 @@ def node() -> Picture:
     columns = (20, 186, 352)
     for x, words, end in zip(columns, ("Kafka clients", "you, monitoring", "other nodes"), (144, 82, 268), strict=True):
         picture.box(x, 14, 146, 34, words, kind="plain")
-        picture.arrow((x + 73, 48), (x + 73, end))
+        middle = x + (138 if end > 200 else 73)  # the longest arrow passes a box
+        picture.arrow((middle, 48), (middle, end))
     picture.text(640, 28, "packages that only think:", "small")
     picture.text(640, 44, "no sockets, threads or clocks", "small")
     rows = (
-        ((186, 146, "console", "the whole cluster"),),
-        ((20, 146, "kafka", "answers clients"), (186, 146, "watch", "health, metrics"), (540, 200, "wire", "Kafka’s messages")),
+        ((186, 146, "http", "console, REST API"), (352, 128, "cluster_secret", "joining, rotation")),
+        ((20, 146, "kafka", "answers clients"), (186, 146, "monitoring", "health, metrics"), (540, 200, "wire", "Kafka’s messages")),
         ((20, 312, "coordinators", "consumer groups"), (540, 200, "cluster", "topics, nodes, groups")),
         ((20, 146, "upkeep", "deletes what is old"), (186, 146, "control", "who does what"), (352, 146, "network", "links, gossip"),
          (540, 200, "gossip", "who is alive")),

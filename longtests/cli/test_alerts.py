@@ -18,10 +18,10 @@ from prometheus_client.parser import text_string_to_metric_families
 from twisted.trial.unittest import SynchronousTestCase
 
 from longtests.tools import need
+from nebula.broker.monitoring.types import TroubleKind
 from nebula.cli.generate import alert_rules
 from nebula.cli.generate.prometheus import ALERTS
 from nebula.client import NebulaClient
-from nebula.http.answers.cluster import TroubleKind
 from nebula.testing.fork_server import FunctionCalls
 from nebula.testing.processes import ProcessCluster, eventually
 from tests.authorities import pem, sign
@@ -43,7 +43,7 @@ MADE_UP = {
 def mislead(folder: str) -> None:
     """In a node's process: files in `folder` set its clock, fill its disk, and make it compute when it is asked whether it lives."""
     from nebula.broker.disk.system import SYSTEM
-    from nebula.broker.watch.health import Health
+    from nebula.broker.monitoring.health import Health
 
     statvfs, alive = os.statvfs, Health.alive
 

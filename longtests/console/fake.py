@@ -18,7 +18,7 @@ from twisted.web.server import NOT_DONE_YET, Request, Site
 
 from longtests.console import rights
 from longtests.console.world import OPEN, Answer, World, listed, reader
-from nebula.http.console import mount
+from nebula.broker.http.console.static import mount
 
 SCENES = ("three", "empty", "many", "dying", "broken", "chaos", "alice")
 

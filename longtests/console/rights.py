@@ -1,4 +1,4 @@
-"""Made-up users and rights for the console's tests: what a node would answer, by the types of `nebula.http.answers`."""
+"""Made-up users and rights for the console's tests: what a node would answer, by the types of `nebula.broker.http.console.responses`."""
 
 from __future__ import annotations
 

@@ -16,8 +16,8 @@ from longtests.console.fake import Api
 from longtests.console.world import NASTY
 from longtests.tools import need
 from nebula.testing.processes import eventually
-from tests.http.answers import TYPES as ANSWERS
-from tests.http.answers import unlike
+from tests.broker.http.responses import TYPES as ANSWERS
+from tests.broker.http.responses import unlike
 
 ROOT = Path(__file__).parents[2]
 TYPES = "--noEmit --checkJs --allowJs --strict --noImplicitAny false --target es2022 --module es2022 --moduleResolution bundler"
@@ -304,7 +304,9 @@ class SourceTests(SynchronousTestCase):
         """Broken: a misspelt field shows as nothing on a page that few look at."""
         need("node")
         command = ["node", str(packages() / ".bin" / "tsc"), *TYPES.split(), "--lib", "es2023,dom,dom.iterable"]
-        done = subprocess.run([*command, "nebula/http/console/app.js"], cwd=ROOT, capture_output=True, text=True)
+        done = subprocess.run(
+            [*command, "nebula/broker/http/console/static/app.js"], cwd=ROOT, capture_output=True, text=True
+        )
         self.assertEqual(done.stdout, "")
 
     def test_the_made_up_answers_are_real_ones(self) -> None:

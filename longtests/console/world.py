@@ -1,4 +1,4 @@
-"""Made-up clusters for the console's tests and pictures: what a node would answer, by the types of `nebula.http.answers`."""
+"""Made-up clusters for the console's tests and pictures: what a node would answer, by the types of `console.responses`."""
 
 from __future__ import annotations
 

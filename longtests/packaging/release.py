@@ -16,7 +16,7 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from nebula import __version__
-from nebula.kernel.builder import TARGETS, ZIG, native_tag
+from nebula.native.builder import TARGETS, ZIG, native_tag
 
 ROOT = Path(__file__).resolve().parent.parent.parent
 PIP = [sys.executable, "-m", "pip", "--disable-pip-version-check"]
@@ -24,7 +24,7 @@ PIP = [sys.executable, "-m", "pip", "--disable-pip-version-check"]
 
 def source(to: Path) -> Path:
     """Pack the source as pip's build backend does."""
-    program = "import sys; sys.path.insert(0, 'nebula/kernel'); import builder; print(builder.build_sdist(sys.argv[1]))"
+    program = "import sys; sys.path.insert(0, 'nebula/native'); import builder; print(builder.build_sdist(sys.argv[1]))"
     done = subprocess.run(
         [sys.executable, "-c", program, str(to)], cwd=ROOT, check=True, capture_output=True, text=True
     )

@@ -33,15 +33,15 @@ class PackageTests(SynchronousTestCase):
                 made.extractall(place / "installed")
             tracked, _ = run(["git", "-C", str(ROOT), "ls-files", "nebula", "twisted"])
             self.assertEqual({name for name in tracked.decode().split() if not name.endswith(".md")} - there, set())
-            program = "from nebula import kernel; print(kernel.__file__, kernel.LANGUAGE)"
+            program = "from nebula import native; print(native.__file__, native.LANGUAGE)"
             environ = os.environ | {"PYTHONPATH": str(place / "installed"), "NEBULA_KERNEL": "c"}
             done = subprocess.run(
                 [sys.executable, "-c", program], cwd=folder, env=environ, capture_output=True, text=True
             )
-            self.assertEqual(done.stdout, f"{place}/installed/nebula/kernel/__init__.py C\n", done.stderr)
+            self.assertEqual(done.stdout, f"{place}/installed/nebula/native/__init__.py C\n", done.stderr)
 
     def test_declarations(self) -> None:
         """If this failed, the kernel in C would call Python in another way than Python's own headers say."""
         options = ["-std=gnu11", "-Wall", "-Wextra", "-Werror", "-fsyntax-only", "-DSOURCE=0", "-DWITH_PYTHON_H"]
         headers = f"-I{sysconfig.get_path('include')}"
-        run(["cc", *options, headers, str(ROOT / "nebula" / "kernel" / "_kernel.c")])
+        run(["cc", *options, headers, str(ROOT / "nebula" / "native" / "_native.c")])

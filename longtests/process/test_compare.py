@@ -14,7 +14,7 @@ from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.kernel.builder import compilers
+from nebula.native.builder import compilers
 
 BENCHMARKS = Path(__file__).resolve().parents[2] / "benchmarks"
 REQUEST = struct.pack(">ihhi", 108, 0, 7, 0) + bytes(100)

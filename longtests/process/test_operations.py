@@ -17,7 +17,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from twisted.trial.unittest import SynchronousTestCase
 
 from longtests.process.world import ThreeNodes
-from nebula.http.metrics import METRICS
+from nebula.broker.monitoring.metrics import METRICS
 from nebula.testing.processes import ProcessCluster, eventually
 from nebula.testing.wireclient import WireClient
 

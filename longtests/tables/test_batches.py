@@ -16,7 +16,6 @@ from crc32c import crc32c
 from pyarrow import csv, parquet
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula import kernel
 from nebula.errors import CorruptRecords, InvalidArgument, OddRecord
 from nebula.model import TopicPartition
 from nebula.records.batch import CONTROL, CRC_FROM, HEADER_SIZE, LOG_APPEND_TIME, stamp
@@ -26,7 +25,7 @@ from nebula.tables.batches import json_lines, raw_rows
 from nebula.tables.shapes import Shape
 from nebula.tables.writing import TableWriter
 from tests.fuzzing.inputs import mutated
-from tests.kernel.test_kernel import kernel_in_c
+from tests.native.test_functions import kernel_in_c
 
 PLACE = TopicPartition("t", 3)
 CELLS = (None, b"", b"k", b'{"a":\n1}', b" {}\r\n", b"{", b"\xff" * 200)
@@ -60,7 +59,7 @@ def some_batches(rng: random.Random) -> bytearray:
 def rows_by(compiled: Any, data: Any) -> Any:
     """What a kernel in C, or Python alone, makes of the offsets 2 to 30: rows, where they end, and their values as lines."""
     functions = {name: getattr(compiled, name, None) for name in ("columns", "json_lines")}
-    with mock.patch.multiple(kernel, **functions):
+    with mock.patch.multiple(native, **functions):
         try:
             found = list(raw_rows(data, PLACE, 2, 30))
         except CorruptRecords:

@@ -23,11 +23,11 @@ import click
 from prometheus_client.parser import text_string_to_metric_families
 
 from nebula import NebulaClient, tap
+from nebula.broker.monitoring.metrics import METRICS
 from nebula.broker.settings import NodeSettings
 from nebula.cli import main, running
 from nebula.cluster.configs import DEFINITIONS
 from nebula.errors import REGISTRY, ClientError
-from nebula.http.metrics import METRICS
 from nebula.testing.processes import ProcessCluster, eventually
 
 Facts = Iterator[tuple[str, Any]]

@@ -10,9 +10,8 @@ The wings
 knows the node. Import contracts in `pyproject.toml` check that.
 
     node            the composition
-    console         the whole cluster, for whoever looks at it    guard    the cluster's secret, while the node runs
-    rest            records and schemas by HTTP
-    kafka           what clients may ask             watch      what a node shows of itself
+    http            the console, the REST API and the schema registry    cluster_secret    joining, and rotating the secret
+    kafka           Kafka's APIs, authentication and authorization       monitoring        metrics, health checks and events
     coordinators    consumer groups, transactions
     control         the cluster's state, followed    network    bytes to and from others    upkeep    logs lose what is old
     replicas        from an accepted batch to its commit
@@ -25,11 +24,11 @@ Each wing's `__init__.py` says what its modules do, and where to begin.
 The way of a publish
 ====================
 
-Nearly all publishes go these steps in the kernel, while Python waits (`replicas/lanes.py`). In Python they are:
+Nearly all publishes go these steps in the kernel, while Python waits (`replicas/fast_path.py`). In Python they are:
 
 1. `kafka/server.py` has the clients' connections.
 2. `kafka/client_sockets.py` takes publishes of one plain batch. All other requests go through the table in
-   `kafka/calls.py`, and publishes among them to `kafka/apis/produce.py`.
+   `kafka/api_table.py`, and publishes among them to `kafka/apis/produce.py`.
 3. `replicas/replica.py` gives each batch its offsets, and gives it to Raft. The publish waits.
 4. At the end of the reactor's turn `replicas/drain.py` sends, writes and syncs what all replicas want. Its order is a contract: read it
    before you change anything there.
@@ -49,10 +48,10 @@ Creating a topic, moving a replica and registering a node are commands. They cha
 Where to look
 =============
 
-    a wrong answer to a client                      the call's method,   by the table in `kafka/calls.py`
+    a wrong answer to a client                      the call's method,   by the table in `kafka/api_table.py`
     a wrong error code                              `kafka/refusals.py`
-    a login that fails                              `kafka/login/logins.py`
-    a right that is missing, or is not asked for    `kafka/rights.py`, and the call's row in `kafka/calls.py`
+    a login that fails                              `kafka/auth/authentication.py`
+    a right that is missing, or is not asked for    `kafka/auth/request_checks.py`, and the call's row in `kafka/api_table.py`
     nodes that do not trust each other              `trust/node_trust.py`
     who leads, as clients hear it                   `control/view.py`
     elections after a node's death                  `replicas/presence.py`, then `replicas/dormancy.py`
@@ -63,7 +62,7 @@ Where to look
     a full or failing disk                          `disk/space.py`, `disk/commit.py`
     damaged files                                   `replicas/repair.py`, `upkeep/upkeep.py`
     a port, a listener, an advertised address       `network/listeners.py`, `nebula.ports`
-    a metric                                        the wing's own samples; `watch/observer.py` joins them
+    a metric                                        the wing's own samples; `monitoring/observer.py` joins them
     a setting of the node                           `settings.py`
 
 To test a part, take `tests.simulator.host.HostInHand`: the production replicas over a simulated disk, with time in the test's hand.

@@ -14,17 +14,9 @@ from twisted.application.service import MultiService
 from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 
-from nebula import kernel
+from nebula import native
 from nebula.addresses import text_of
-from nebula.broker.console.chaos import Chaos
-from nebula.broker.console.console import Console
-from nebula.broker.console.console_users import ConsoleUsers, caller
-from nebula.broker.console.event_archive import EventArchive, led_by
-from nebula.broker.console.group_reports import GroupReports
-from nebula.broker.console.groups import open_here
-from nebula.broker.console.node_report import PRODUCE, Gauges, NodeReporter, about
-from nebula.broker.console.partition_search import PartitionSearcher
-from nebula.broker.console.traffic_history import STEP_S, TrafficHistory
+from nebula.broker.cluster_secret.node_security import NodeSecurity, secure_start
 from nebula.broker.control.cluster_formation import hello
 from nebula.broker.control.identity import Identity
 from nebula.broker.control.membership import ClusterMembership, members
@@ -35,11 +27,24 @@ from nebula.broker.disk.data_directory import DataDirectory, refusing
 from nebula.broker.disk.descriptors import Descriptors
 from nebula.broker.disk.files import RealDisk
 from nebula.broker.disk.system import SYSTEM, StoppableJobRunner, System
-from nebula.broker.guard.node_security import NodeSecurity, secure_start
+from nebula.broker.http.console.chaos import Chaos
+from nebula.broker.http.console.console import Console
+from nebula.broker.http.console.console_users import ConsoleUsers, caller
+from nebula.broker.http.console.event_archive import EventArchive, led_by
+from nebula.broker.http.console.group_reports import GroupReports
+from nebula.broker.http.console.groups import open_here
+from nebula.broker.http.console.node_report import PRODUCE, Gauges, NodeReporter, about
+from nebula.broker.http.console.partition_search import PartitionSearcher
+from nebula.broker.http.console.traffic_history import STEP_S, TrafficHistory
+from nebula.broker.http.rest.service import RestService
+from nebula.broker.kafka.auth.passwords import read_password
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.connection_limits import finish
 from nebula.broker.kafka.host import ServiceHost
-from nebula.broker.kafka.login.passwords import read_password
+from nebula.broker.monitoring.clocks import ClusterClock
+from nebula.broker.monitoring.health import Health, ends
+from nebula.broker.monitoring.health_checks import Troubles
+from nebula.broker.monitoring.observer import Observer
 from nebula.broker.network.duplicate_names import DuplicateNames
 from nebula.broker.network.foreign_peers import ForeignPeers
 from nebula.broker.network.gossip import GossipProtocol, gossip_cluster, gossip_seal
@@ -48,23 +53,18 @@ from nebula.broker.network.peer_calls import PeerCalls
 from nebula.broker.network.peers import Peers, raft_factory
 from nebula.broker.process.attached import Attached
 from nebula.broker.process.counters import Stalls
-from nebula.broker.process.long_turns import LongTurns
 from nebula.broker.process.repeated import Repeated
 from nebula.broker.process.signals import stop
+from nebula.broker.process.stalls import LongTurns
 from nebula.broker.process.turns import at_turn_end
 from nebula.broker.replicas.environment import CONTROLLER, ReplicaEnvironment
+from nebula.broker.replicas.fast_path import Lanes
 from nebula.broker.replicas.host import TICK, ReplicaHost
-from nebula.broker.replicas.lanes import Lanes
 from nebula.broker.replicas.repair import Repairs
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.samples import ReplicaSamples
-from nebula.broker.rest.service import RestService
 from nebula.broker.settings import NodeSettings
 from nebula.broker.upkeep.upkeep import Upkeep
-from nebula.broker.watch.clocks import ClusterClock
-from nebula.broker.watch.health import Health, ends
-from nebula.broker.watch.observer import Observer
-from nebula.broker.watch.troubles import Troubles
 from nebula.model import NebulaError, NodeName, StartRefused
 from nebula.ports import Ports
 from nebula.raft import RaftSettings
@@ -331,7 +331,7 @@ class NebulaNode(MultiService):
             "{node} starts: gossip on {gossip}, other nodes on {raft}, clients on {clients}, console on {pages}; "
             "kernel in {language}: {reason}",
             node=self.identity.node, gossip=gossip, raft=raft, clients=clients, pages=pages,
-            language=kernel.LANGUAGE, reason=kernel.REASON,
+            language=native.LANGUAGE, reason=native.REASON,
         )  # fmt: skip
         for name, (host, port) in self.settings.peers.items():
             self.peers.know(name, host, Ports.of(port).raft)

@@ -310,7 +310,7 @@ def trusted() -> ssl.SSLContext | None:
         return None
     import ssl
 
-    from nebula.certificate_files import UnusableFile, trusting
+    from nebula.broker.trust.certificate_files import UnusableFile, trusting
 
     try:
         return ssl.create_default_context() if name == "system" else trusting(name)

@@ -15,13 +15,13 @@ from typing import Any, NamedTuple, get_args
 import click
 
 from nebula.addresses import text_of
+from nebula.broker.monitoring.types import TroubleKind
 from nebula.cli.cluster import ELECTION_S, brokers_option, connect, contact_error, ignored_http, together, why_silent
 from nebula.cli.output import counted, output_option, show
 from nebula.cli.running import UNHEALTHY
 from nebula.cli.upgrade import behind, upgrade_levels
 from nebula.errors.client import CertificateRefused, ClientError
 from nebula.errors.words import span
-from nebula.http.answers.cluster import TroubleKind
 from nebula.levels import FIRST
 
 SLOW_MS = 500.0

@@ -3,27 +3,32 @@
 from __future__ import annotations
 
 import re
-from bisect import bisect_left
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import suppress
-from dataclasses import replace
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any
 
 import click
 
+from nebula.broker.disk.offline import (
+    ABORTED,
+    UNDECIDED,
+    PartitionFiles,
+    batch_bytes,
+    judged_batches,
+    judged_records,
+    partitions,
+)
 from nebula.cli.cluster import brokers_option, connect
 from nebula.cli.command_groups import LazyGroup
-from nebula.cli.files import PartitionFiles, ReadOnlyFile, partitions
 from nebula.cli.output import counted, output_option, printable, progress, show
 from nebula.cli.record_lines import as_text
 from nebula.cli.running import UNHEALTHY
 from nebula.model import InvalidBatch
-from nebula.storage.segment import FoundBatch
 
 if TYPE_CHECKING:
-    from nebula.records.record import Record
+    pass
 
 AT = "nebula.cli.logs:"
 COMMANDS = {
@@ -41,8 +46,6 @@ def log() -> None:
 
 CONTROLLER = "00000000-"
 """The beginning of the name of the controller's directory."""
-DELETED, ABORTED, UNDECIDED = "deleted", "aborted", "undecided"
-"""Why a record in the files is none for consumers. The last: the files do not have the end of its transaction."""
 DIRECTORY = click.argument("directory", type=click.Path(exists=True, file_okay=False))
 
 
@@ -139,7 +142,7 @@ def _batches(files: PartitionFiles, first: int) -> Iterator[dict[str, Any]]:
         told = {}
         if ends_transaction(header):
             with suppress(InvalidBatch):  # batches are listed unchecked
-                told["transaction"] = "committed" if read_end(_bytes(file, batch)).committed else ABORTED
+                told["transaction"] = "committed" if read_end(batch_bytes(file, batch)).committed else ABORTED
         yield {
             "base_offset": header.base_offset, "end": str(end), "at": at, "bytes": header.size, "records": header.count,
             "kind": "marker" if header.is_marker else "control" if header.is_control else "data",
@@ -158,63 +161,6 @@ def _records(files: PartitionFiles, first: int) -> Iterator[dict[str, Any]]:
             "offset": record.offset, **({"state": state} if state else {}), "time": _time(record.timestamp),
             "key": as_text(record.key), "value": value, "headers": [[k, as_text(v)] for k, v in record.headers] or None,
         }  # fmt: skip
-
-
-def _whole_batches(files: PartitionFiles, first: int) -> Iterator[tuple[ReadOnlyFile, FoundBatch]]:
-    """The whole batches with offsets from `first` on; at last those that a repair has cut off, if it is not over."""
-    yield from (each for each in files.batches(check=True, first=first) if each[1].end.offset > first)
-    kept = files.cut_off()
-    if kept is not None:
-        yield from _whole_batches(kept, max(first, files.end.offset))
-
-
-def judged_batches(files: PartitionFiles, first: int) -> Iterator[tuple[ReadOnlyFile, FoundBatch, str]]:
-    """The batches with records from `first` on, each with what keeps consumers from it: ABORTED, UNDECIDED or nothing."""
-    ends: dict[int, list[tuple[int, bool]]] | None = None
-    for file, batch in _whole_batches(files, first):
-        header, state = batch.header, ""
-        if header.is_control:
-            continue
-        if header.is_transactional:
-            ends = _transaction_ends(replace(files), header.base_offset) if ends is None else ends
-            own = ends.get(header.producer_id, [])
-            after = bisect_left(own, (header.base_offset, False))
-            state = UNDECIDED if after == len(own) else "" if own[after][1] else ABORTED
-        yield file, batch, state
-
-
-def _transaction_ends(files: PartitionFiles, first: int) -> dict[int, list[tuple[int, bool]]]:
-    """By producer, at which offsets its transactions end, and whether each is committed."""
-    from nebula.records.control import ends_transaction, read_end
-
-    ends: dict[int, list[tuple[int, bool]]] = {}
-    for file, batch in _whole_batches(files, first):
-        if ends_transaction(batch.header):
-            committed = read_end(_bytes(file, batch)).committed
-            ends.setdefault(batch.header.producer_id, []).append((batch.header.base_offset, committed))
-    return ends
-
-
-def judged_records(files: PartitionFiles, first: int) -> Iterator[tuple[Record, str]]:
-    """The records from offset `first` on, each with what keeps consumers from it: DELETED, ABORTED, UNDECIDED or nothing."""
-    from nebula.records.record import read_records
-
-    for file, batch, state in judged_batches(files, first):
-        for record in read_records(_bytes(file, batch)):
-            if record.offset >= first:
-                yield record, DELETED if record.offset < files.start.log_start else state
-
-
-def raw_records(files: PartitionFiles, first: int) -> Iterator[Record]:
-    """The records from offset `first` on, whether consumers get them or not."""
-    return (record for record, _state in judged_records(files, first))
-
-
-def _bytes(file: ReadOnlyFile, batch: FoundBatch) -> bytes:
-    data = file.pread(batch.header.size, batch.at)
-    if len(data) < batch.header.size:
-        raise InvalidBatch(f"the batch behind {batch.before} changed while it was read")
-    return data
 
 
 def _time(timestamp_ms: int) -> str | None:

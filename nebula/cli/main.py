@@ -58,9 +58,9 @@ ALIASES = {
 def _version(context: click.Context, _option: click.Parameter, asked: bool) -> None:
     """Print the version, and which kernel runs."""
     if asked:
-        from nebula import __version__, kernel
+        from nebula import __version__, native
 
-        click.echo(f"nebula, version {__version__}\nkernel in {kernel.LANGUAGE}: {kernel.REASON}")
+        click.echo(f"nebula, version {__version__}\nkernel in {native.LANGUAGE}: {native.REASON}")
         context.exit()
 
 

@@ -11,12 +11,12 @@ from urllib.parse import quote, urlencode
 
 import click
 
-from nebula.broker.console.merged_events import Bundle, Bundles
+from nebula.broker.http.console.merged_events import Bundle, Bundles
+from nebula.broker.monitoring.types import Event
 from nebula.cli import names
 from nebula.cli.cluster import brokers_option, connect, ignored_http, place_of
 from nebula.cli.output import cell, output_option, show
 from nebula.errors import ClientError
-from nebula.http.source import Event
 
 PAGE = 500
 

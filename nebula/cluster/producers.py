@@ -20,10 +20,10 @@ from collections.abc import Collection, Iterator
 from itertools import islice
 from typing import NamedTuple
 
-from nebula.kernel import remember
-from nebula.kernel.reference import BATCH, IN_TRANSACTION, OVERHEAD, PRODUCER, SEQUENCES, Producers, note
 from nebula.levels import FIRST, NEWEST, Level
 from nebula.model import Buffer, DecodeError, NebulaError, Offset, Position
+from nebula.native import remember
+from nebula.native.reference import BATCH, IN_TRANSACTION, OVERHEAD, PRODUCER, SEQUENCES, Producers, note
 from nebula.records.batch import Header
 from nebula.records.control import TransactionEnd
 

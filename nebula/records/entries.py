@@ -10,8 +10,8 @@ from typing import Any, NamedTuple
 
 from crc32c import crc32c
 
-from nebula.kernel import follow
 from nebula.model import Buffer, DecodeError, Offset, Position, Term, Voter
+from nebula.native import follow
 
 DATA, MARKER, VOTERS, TRANSACTION_END = 0, 1, 2, 3
 MARKED_EVERY = 16 << 10
@@ -19,7 +19,7 @@ MARKED_EVERY = 16 << 10
 
 
 class Followed(NamedTuple):
-    """What is known of an entry's batches since they were followed (`nebula.kernel`)."""
+    """What is known of an entry's batches since they were followed (`nebula.native`)."""
 
     newest_ms: int
     """Their largest timestamp; -1 if they have none."""

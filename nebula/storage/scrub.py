@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Generator
 from typing import NamedTuple
 
-from nebula.kernel import follow
 from nebula.model import Position
+from nebula.native import follow
 from nebula.storage.disk import Disk
 from nebula.storage.segment import Segment, walk
 

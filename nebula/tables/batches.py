@@ -7,7 +7,7 @@ from typing import Any
 
 import pyarrow as pa
 
-from nebula import kernel
+from nebula import native
 from nebula.errors.client import CorruptRecords
 from nebula.model import Buffer, InvalidBatch, Offset, TopicPartition
 from nebula.records.batch import CODEC_MASK, HEADER, HEADER_SIZE, LENGTH_FROM, Header, crc_ok, read_header, walk
@@ -35,7 +35,7 @@ def raw_rows(
 
     :raises CorruptRecords: a batch is damaged.
     """
-    found = kernel.columns(data, first, end, True) if kernel.columns and hidden is None else None
+    found = native.columns(data, first, end, True) if native.columns and hidden is None else None
     if found is not None:
         if found[0] >= 0:
             yield _of_buffers(place.partition, found[1]), found[0]
@@ -69,7 +69,7 @@ def _decompressed(batch: memoryview, header: Header) -> Buffer:
 
 def _of_plain(plain: bytearray, place: TopicPartition, first: Offset, end: Offset) -> pa.RecordBatch:
     """The records of uncompressed batches. Python reads them where there is no kernel in C, or to say which one is damaged."""
-    found = kernel.columns(plain, first, end, False) if kernel.columns else None
+    found = native.columns(plain, first, end, False) if native.columns else None
     if found is not None:
         return _of_buffers(place.partition, found[1])
     rows: list[Any] = []
@@ -110,9 +110,9 @@ def json_lines(values: pa.Array) -> tuple[bytes, int, int]:
     lines, and a reader that finds as many objects as there are lines has found one in each. Line ends within a value become tabs, which
     JSON allows in the same places.
     """
-    if kernel.json_lines:
+    if native.json_lines:
         _bits, ends, data = values.buffers()
-        return kernel.json_lines(ends.slice(4 * values.offset, 4 * (len(values) + 1)), data or b"")
+        return native.json_lines(ends.slice(4 * values.offset, 4 * (len(values) + 1)), data or b"")
     bare = [(value or b"").strip(b" \t\r\n") for value in values.to_pylist()]
     objects = [
         each.replace(b"\n", b"\t").replace(b"\r", b"\t") if each[:1] + each[-1:] == b"{}" else None for each in bare

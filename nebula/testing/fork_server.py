@@ -24,7 +24,7 @@ from typing import Any
 
 NEEDED = (
     "twisted.scripts.twistd", "nebula.tap", "nebula.broker.node", "nebula.broker.process.epoll", "nebula.broker.process.logs",
-    "nebula.broker.process.supervisor", "nebula.cli.first_start", "nebula.http.server",
+    "nebula.broker.process.supervisor", "nebula.cli.first_start", "nebula.broker.http.server",
 )  # fmt: skip
 """What a node imports, some of it only while it starts."""
 READ_AT_IMPORT = ("NEBULA_KERNEL", "PYTHONPATH")

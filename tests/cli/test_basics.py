@@ -8,7 +8,7 @@ import sys
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula import __version__, kernel
+from nebula import __version__, native
 from nebula.cli.main import COMMANDS, root
 from nebula.cli.output import printable, table
 from nebula.cli.running import run, sentence
@@ -37,7 +37,7 @@ class BasicsTests(SynchronousTestCase):
     def test_version(self) -> None:
         """If this failed, scripts could not read the version, or nobody would learn that a machine runs without compiled code."""
         ran = nebula("--version")
-        self.assertEqual(ran.out, f"nebula, version {__version__}\nkernel in {kernel.LANGUAGE}: {kernel.REASON}\n")
+        self.assertEqual(ran.out, f"nebula, version {__version__}\nkernel in {native.LANGUAGE}: {native.REASON}\n")
 
     def test_every_command_has_help(self) -> None:
         """If this failed, a command in the table would not exist, or not say what it does."""

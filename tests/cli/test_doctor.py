@@ -6,7 +6,7 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula import kernel
+from nebula import native
 from nebula.cli.doctor import Finding, _kernel, _unreached, consistent, lasting, steady, summary
 from nebula.errors.client import CertificateRefused, ConnectionRefused
 from tests.cli.live import Live
@@ -138,7 +138,7 @@ class DoctorTests(Live):
         rows = await self.settled(
             lambda rows: [row["node"] for row in rows if row["status"] == "bad"] == ["n1"], "doctor"
         )
-        ours = f"kernel in {kernel.LANGUAGE}: {kernel.REASON}"
+        ours = f"kernel in {native.LANGUAGE}: {native.REASON}"
         self.assertEqual([row["text"] for row in rows if row["check"] == "kernel"], [ours, ours])
         self.assertIn("BAD", (await self.ran("doctor", "-v")).out)
 

@@ -11,11 +11,11 @@ from click.testing import CliRunner
 from prometheus_client import CollectorRegistry, GCCollector, PlatformCollector, ProcessCollector
 from twisted.trial.unittest import SynchronousTestCase
 
+from nebula.broker.monitoring.metrics import METRICS, exposed
 from nebula.cli.generate import alert_rules, dashboard, scrape_config
 from nebula.cli.generate.command import generate
 from nebula.cli.generate.prometheus import ALERTS
 from nebula.cli.generate.systemd import HOMES
-from nebula.http.metrics import METRICS, exposed
 
 NAME = re.compile(r"\b(?:nebula|process|python)_[a-z0-9_]+\b")
 LABELS = re.compile(r"\bby \(([^)]*)\)")

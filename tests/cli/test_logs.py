@@ -12,7 +12,7 @@ from itertools import islice
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.disk.files import RealDisk
-from nebula.cli.files import PartitionFiles
+from nebula.broker.disk.offline import PartitionFiles
 from nebula.model import START, Position, Voter
 from nebula.records.batch import stamp
 from nebula.records.control import marker

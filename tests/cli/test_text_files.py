@@ -9,7 +9,7 @@ from typing import Any
 import click
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.kafka.login.passwords import read_password
+from nebula.broker.kafka.auth.passwords import read_password
 from nebula.broker.settings import load_settings
 from nebula.cli import contexts, output, users
 from nebula.cli.cluster import login

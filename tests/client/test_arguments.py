@@ -17,10 +17,10 @@ from nebula.client import NebulaClient, Records, Settings, aio, deferred
 from nebula.client.checked_calls import CHECKS, ConsumeArguments, SettingArguments, check_of
 from nebula.client.core.batches import outgoing, outgoing_rows
 from nebula.client.core.building import Message
+from nebula.client.core.field_texts import field_texts
 from nebula.client.core.starts import start_of
 from nebula.client.core.values import flag, seconds, setting_text, text, time_ms, whole
 from nebula.errors.client import InvalidArgument, InvalidRecord
-from nebula.field_texts import field_texts
 
 NOBODY = "127.0.0.1:1"
 NOW = 1_797_811_200_000

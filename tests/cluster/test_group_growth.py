@@ -11,10 +11,10 @@ from types import SimpleNamespace
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.assignors import ASSIGNORS, SERVER_ASSIGNORS, TopicSubscription
-from nebula.broker.console.group_reports import GroupReports
 from nebula.broker.coordinators.consumed_offsets import ConsumedRounds
 from nebula.broker.coordinators.lag import PartitionLag
 from nebula.broker.coordinators.led_share_partitions import Giving, Wanted
+from nebula.broker.http.console.group_reports import GroupReports
 from nebula.cluster.groups import Committed
 from nebula.cluster.groups.consumer import ConsumerGroup, ConsumerGroupSettings, ConsumerHeartbeat
 from nebula.cluster.groups.offsets import GroupOffsets

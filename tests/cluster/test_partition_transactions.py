@@ -14,8 +14,8 @@ from nebula.cluster.producers import (
     SequenceGap,
     TransactionMismatch,
 )
-from nebula.kernel.reference import BATCH, PRODUCER
 from nebula.model import Position
+from nebula.native.reference import BATCH, PRODUCER
 from nebula.records.batch import TRANSACTIONAL, Header, read_header
 from nebula.records.control import TransactionEnd, end_batch, read_end
 from nebula.records.record import build_batch, read_records

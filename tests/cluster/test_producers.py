@@ -13,9 +13,9 @@ from nebula.cluster.producers import (
     ProducerState,
     SequenceGap,
 )
-from nebula.kernel.reference import KEPT
 from nebula.levels import FIRST
 from nebula.model import DecodeError, Position
+from nebula.native.reference import KEPT
 from nebula.records.batch import Header, read_header
 from nebula.records.record import build_batch
 

@@ -14,13 +14,13 @@ from scramp import ScramClient, ScramMechanism
 from twisted.internet.defer import Deferred, maybeDeferred, succeed
 from twisted.python.failure import Failure
 
-from nebula.broker.console.search import asked
-from nebula.broker.console.tables import page_of
-from nebula.broker.kafka.login.bearer import BearerExchange, Verifier
-from nebula.broker.kafka.login.exchange import LoginFailed, Proved, Reply
-from nebula.broker.kafka.login.logins import PlainExchange
-from nebula.broker.kafka.login.passwords import credential
-from nebula.broker.kafka.login.scram import BY_TOKEN, ScramExchange
+from nebula.broker.http.console.search import asked
+from nebula.broker.http.console.tables import page_of
+from nebula.broker.kafka.auth.authentication import PlainExchange
+from nebula.broker.kafka.auth.bearer import BearerExchange, Verifier
+from nebula.broker.kafka.auth.exchange import LoginFailed, Proved, Reply
+from nebula.broker.kafka.auth.passwords import credential
+from nebula.broker.kafka.auth.scram import BY_TOKEN, ScramExchange
 from nebula.cluster.access.users import SetCredential
 from nebula.cluster.groups.classic.member import topics_of
 from nebula.gossip.seal import Seal

@@ -8,10 +8,10 @@ from twisted.internet.error import ConnectionDone
 from twisted.internet.testing import MemoryReactorClock
 from twisted.python.failure import Failure
 
-from nebula.http.server import IDLE_S, HttpServer
+from nebula.broker.http.server import IDLE_S, HttpServer
+from tests.broker.http.test_server import FakeNode, Socket
 from tests.fuzzing.inputs import Parser
 from tests.fuzzing.served import Surprises
-from tests.http.test_server import FakeNode, Socket
 
 ASKED = [
     b"GET /healthz HTTP/1.1\r\nHost: localhost:8001\r\n\r\n",

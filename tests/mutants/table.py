@@ -13,8 +13,8 @@ from nebula.broker.coordinators.shard import Shard
 from nebula.broker.coordinators.transaction_coordinators import MarkerSender, TransactionCoordinators
 from nebula.broker.disk.commit import GroupCommit
 from nebula.broker.kafka.apis.fetch import FetchAttempts, Sessions
+from nebula.broker.kafka.auth.scram import ScramExchange
 from nebula.broker.kafka.client_sockets import PublishAnswer
-from nebula.broker.kafka.login.scram import ScramExchange
 from nebula.broker.kafka.partition_servers import PartitionServers
 from nebula.broker.kafka.server import ClientProtocol
 from nebula.broker.network import duplicate_names
@@ -23,8 +23,8 @@ from nebula.broker.network.transport import FramedProtocol
 from nebula.broker.replicas.appends import ReplicaProducers
 from nebula.broker.replicas.dormancy import Dormancy
 from nebula.broker.replicas.drain import Drain
+from nebula.broker.replicas.fast_path import Lanes
 from nebula.broker.replicas.host import DoubtedLeaders
-from nebula.broker.replicas.lanes import Lanes
 from nebula.broker.replicas.presence import Presence
 from nebula.broker.replicas.replica import Appends, Replica, StraightLane
 from nebula.broker.replicas.replicas import Replicas
@@ -347,7 +347,7 @@ PRODUCERS = (
            (Test(f"{SOCKETS}.test_rights_and_quotas"),)),
     Mutant("nobody syncs what a lane has left to Python",
            Chain.grew, "self._unsynced.wrote(file)", "pass",
-           (Test("simulation.test_lanes.LaneTests.test_slow_disks"),)),
+           (Test("simulation.test_fast_path.LaneTests.test_slow_disks"),)),
     Mutant("producers are remembered by batches that were cut off",
            Replica.carry_out, "if ready.truncate is not None or lost:", "if False:",
            (Test("broker.replicas.test_overtaken.DeposedTests"),)),

@@ -7,8 +7,7 @@ import os
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.disk.files import RealDisk
-from nebula.cli.files import PartitionFiles
-from nebula.cli.logs import raw_records
+from nebula.broker.disk.offline import PartitionFiles, raw_records
 from nebula.records.entries import Entry
 from nebula.storage import NebulaLog
 from tests.storage.world import StoppableDisk, content, create, fill, joined, reopen, settle, start_at

@@ -8,4 +8,5 @@ failed once is final. Nothing is acknowledged after it.
 - `system`: what all of it asks of the operating system, real or simulated.
 - `commit`: one round of syncs for many requests, and the thread for files that nobody waits for.
 - `descriptors`: which files are open. `space`: what happens on a full disk.
+- `offline`: reads the files of a partition without a node, and changes nothing.
 """

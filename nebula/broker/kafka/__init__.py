@@ -1,13 +1,13 @@
 """What a Kafka client may ask of this node, from its connection to the answer.
 
-Begin with `calls`, the table of all calls: method, rights, rows, changes. Each method belongs to a class in `apis`, which has the parts
+Begin with `api_table`, the table of all calls: method, rights, rows, changes. Each method belongs to a class in `apis`, which has the parts
 that it uses, and gets a `Caller` (who asks). It raises what is wrong, and `refusals` alone knows Kafka's code for that.
 
 - `host`: puts this wing and the coordinators together.
 - `server`: client connections and the order of their answers. `connection`: what the others must know of one. `connection_limits`: how many
   there may be, their memory, and when they end. `client_sockets`: everyday publishes, in lanes or in Python, and the answers that a
   connection is owed.
-- `login`: who a client is. `rights`: what it may do, and the gate that asks. `quotas`: how much it has had, and how long it has to wait.
+- `auth`: authentication, authorization and the audit log. `quotas`: how much it has had, and how long it has to wait.
 - `rows`: the lists in requests, each row by itself, and long ones in slices.
 - `reference`: the manual's tables of calls and rights.
 - `partition_servers`: which replica may serve what. `long_poll`: requests that wait for records.

@@ -1,6 +1,6 @@
 """Everyday publishes, and the answers that a connection is owed.
 
-A client that publishes is lent to the lanes (`replicas/lanes.py`). What Python reads of it has a short way if it is one plain
+A client that publishes is lent to the lanes (`replicas/fast_path.py`). What Python reads of it has a short way if it is one plain
 batch (`EverydayPublishes.short_way`).
 
 The kernel takes a client's publishes only to topics that it was *granted*, under the client id and transactional id that it had then.
@@ -16,13 +16,13 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 from nebula import wire
 from nebula.broker.control.view import ClusterView
+from nebula.broker.kafka.auth.authorizer import Authorizer
 from nebula.broker.kafka.connection import Caller, KafkaConnection
 from nebula.broker.kafka.quotas import ClientQuotas
 from nebula.broker.kafka.refusals import code_of, known_code
-from nebula.broker.kafka.rights import Authorizer
 from nebula.broker.process.clock import Clock
 from nebula.broker.process.turns import at_turn_end
-from nebula.broker.replicas.lanes import CLIENT, NEVER, Grants, Lanes, LentConnection, Owed, Released
+from nebula.broker.replicas.fast_path import CLIENT, NEVER, Grants, Lanes, LentConnection, Owed, Released
 from nebula.broker.replicas.replicas import Replicas
 from nebula.cluster.access.acls import Operation, Resource
 from nebula.cluster.admission import PLAIN

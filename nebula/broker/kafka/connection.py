@@ -8,8 +8,8 @@ from typing import NamedTuple, Protocol
 
 from cryptography import x509
 
-from nebula.kernel.reference import SEQUENCES
 from nebula.model import Buffer, InvalidBatch
+from nebula.native.reference import SEQUENCES
 from nebula.records.batch import Header, read_header
 from nebula.wire import bodies, errors
 
@@ -33,7 +33,7 @@ class Caller(NamedTuple):
 
 
 class ConnectionLogin(Protocol):
-    """What others must know of a connection's login (`login/logins.py` has it)."""
+    """What others must know of a connection's login (`auth/authentication.py` has it)."""
 
     @property
     def may_have_tokens(self) -> bool: ...

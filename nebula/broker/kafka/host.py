@@ -26,6 +26,7 @@ from nebula.broker.coordinators.consumer_groups import (
 from nebula.broker.coordinators.led_share_partitions import LedSharePartitions
 from nebula.broker.coordinators.share_states import ShareGroupStates, ShareStates
 from nebula.broker.coordinators.transaction_coordinators import TransactionCoordinators
+from nebula.broker.kafka.api_table import CALLS, Calls
 from nebula.broker.kafka.apis.acls import AclApi, QuotaApi
 from nebula.broker.kafka.apis.assigned_groups import AssignedGroupApi, InternalTopics
 from nebula.broker.kafka.apis.cluster import ClusterApi, CoordinatorApi, QuorumApi
@@ -41,25 +42,24 @@ from nebula.broker.kafka.apis.share_offsets import ShareOffsetApi
 from nebula.broker.kafka.apis.topics import PlacementApi, TopicApi
 from nebula.broker.kafka.apis.transactions import TransactionApi
 from nebula.broker.kafka.apis.users import TokenApi, UserApi
-from nebula.broker.kafka.calls import CALLS, Calls
+from nebula.broker.kafka.auth.audit import Audit
+from nebula.broker.kafka.auth.authentication import Checks, Logins
+from nebula.broker.kafka.auth.authorizer import Authorizer
+from nebula.broker.kafka.auth.tokens import TokenKeys
 from nebula.broker.kafka.client_sockets import EverydayPublishes
 from nebula.broker.kafka.connection_limits import IdleClients
-from nebula.broker.kafka.login.logins import Checks, Logins
-from nebula.broker.kafka.login.tokens import TokenKeys
 from nebula.broker.kafka.partition_servers import FollowerReads, PartitionServers
 from nebula.broker.kafka.pattern_topics import PatternTopics
 from nebula.broker.kafka.publish import DeadLetters, InProcessPublisher
 from nebula.broker.kafka.quotas import ClientQuotas
-from nebula.broker.kafka.rights import Authorizer
 from nebula.broker.kafka.schema_topic import SchemaTopic
 from nebula.broker.kafka.server import NodeServer, client_limits
-from nebula.broker.process.audit import Audit
 from nebula.broker.process.clock import Clock, DatedClock
 from nebula.broker.process.counters import Sample
 from nebula.broker.process.jobs import JobRunner
 from nebula.broker.process.turns import Turns
 from nebula.broker.replicas.environment import ServeCall
-from nebula.broker.replicas.lanes import Lanes
+from nebula.broker.replicas.fast_path import Lanes
 from nebula.broker.replicas.replicas import Replicas
 from nebula.broker.settings import NodeSettings
 from nebula.broker.trust.node_trust import NodeTrust

@@ -6,8 +6,8 @@ import re
 import sys
 from pathlib import Path
 
-from nebula.broker.kafka.calls import CALLS
-from nebula.broker.kafka.rights import EachRow, Right, ShownRows
+from nebula.broker.kafka.api_table import CALLS
+from nebula.broker.kafka.auth.request_checks import EachRow, Right, ShownRows
 from nebula.wire.differences import remarks
 
 HEAD = """# Rights of each call

@@ -32,7 +32,7 @@ from nebula.broker.kafka.refusals import NO_HTTP, CloseConnection
 from nebula.broker.network.transport import HIGH_WATER, FramedProtocol
 from nebula.broker.process.clock import Clock
 from nebula.broker.process.counters import Histogram
-from nebula.broker.replicas.lanes import Lanes
+from nebula.broker.replicas.fast_path import Lanes
 from nebula.model import Buffer, DecodeError
 from nebula.wire import API_VERSIONS, errors
 from nebula.wire.fast_produce import SingleBatchReader

@@ -7,8 +7,6 @@ This wing carries messages and decides nothing about them.
 - `peers`: the links between nodes. `tls`: TLS over a connection.
 - `peer_frames`: the JSON that they carry. `peer_calls`: the table of calls that this node answers to others.
 - `tls_or_plain`: a port that takes connections with TLS, and some without.
-- `changeover`: the nodes of an open cluster were given a secret, and use it step by step.
-- `rekeying`: the cluster's secret is replaced while the node runs.
 - `gossip`: `nebula.gossip` over UDP. `foreign_peers`: peers that belong to another cluster. `duplicate_names`: two that
   have one name.
 """

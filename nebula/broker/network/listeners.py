@@ -30,10 +30,10 @@ from nebula.broker.network.tls import TLSFactory
 from nebula.broker.network.tls_or_plain import TLSOrPlain
 from nebula.broker.network.transport import listen_tcp
 from nebula.broker.settings import NodeSettings
+from nebula.broker.trust.certificate_files import UnusableFile
 from nebula.broker.trust.client_trust import ClientTrust
 from nebula.broker.trust.own_certificates import CertificateFiles, OwnCertificates
 from nebula.broker.trust.secret import Secret
-from nebula.certificate_files import UnusableFile
 from nebula.gossip.member import UNSPECIFIED
 from nebula.model import StartRefused
 from nebula.ports import Ports

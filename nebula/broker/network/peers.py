@@ -34,7 +34,7 @@ from nebula.broker.network.tls import TLSFactory, TLSProtocol, why_no_handshake
 from nebula.broker.network.tls_or_plain import TLSOrPlain
 from nebula.broker.network.transport import FramedProtocol, connect_tcp
 from nebula.broker.replicas.environment import Hello
-from nebula.broker.replicas.lanes import INLET, Lanes
+from nebula.broker.replicas.fast_path import INLET, Lanes
 from nebula.broker.trust.node_trust import NodeTrust
 from nebula.broker.trust.stage import SecurityStage
 from nebula.gossip.member import UNSPECIFIED

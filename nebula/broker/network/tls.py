@@ -11,7 +11,7 @@ from OpenSSL import SSL
 from twisted.protocols.tls import TLSMemoryBIOFactory, TLSMemoryBIOProtocol
 from twisted.python.failure import Failure
 
-from nebula import kernel
+from nebula import native
 
 
 class TLSProtocol(TLSMemoryBIOProtocol):
@@ -50,7 +50,7 @@ def _addresses() -> Callable[[Any], int] | None:
         util = import_module("OpenSSL._util")
         names = "SSL_read", "SSL_write", "SSL_get_error", "BIO_read", "BIO_write", "ERR_clear_error"
         functions = import_module("cryptography.hazmat.bindings._rust")._openssl.lib
-        kernel.IN_C.use_tls(*(int(util.ffi.cast("intptr_t", util.ffi.addressof(functions, name))) for name in names))
+        native.IN_C.use_tls(*(int(util.ffi.cast("intptr_t", util.ffi.addressof(functions, name))) for name in names))
     except (ImportError, AttributeError, TypeError):
         return None
     return lambda pointer: int(util.ffi.cast("intptr_t", pointer))

@@ -82,7 +82,7 @@ class FramedProtocol(Protocol):
     """TCP or TLS, ours or Twisted's: no interface has all that is asked of them."""
 
     take_back: Callable[[], None] | None = None
-    """While the connection is lent to the lanes (`replicas/lanes.py`): what ends that."""
+    """While the connection is lent to the lanes (`replicas/fast_path.py`): what ends that."""
 
     _frames: FrameReader
     _transport: Any = None

@@ -5,7 +5,6 @@ Nothing here knows of streams, replicas or Kafka. Every other wing may use it.
 - `reactor`, `epoll`: Nebula's reactor. `clock`: what most parts need of a reactor.
 - `turns`: work at the end of a turn, and long work in short steps. `jobs`: on threads. `repeated`: what is done again and again.
 - `counters`, `limited_warnings`, `logs`: what is counted, and what is written to the log.
-- `long_turns`: turns of the reactor that took too long, and what they did.
-- `audit`: who did what, for whoever has to find out later.
+- `stalls`: turns of the reactor that took too long, and what they did.
 - `signals`: what stops the process in order. `supervisor`, `attached`: what runs beside the node in it.
 """

@@ -18,7 +18,7 @@ from twisted.internet.interfaces import IReadDescriptor
 from twisted.python import log
 from twisted.python.failure import Failure
 
-from nebula import kernel
+from nebula import native
 
 MAX_PASSES = 8
 """How often hooks registered by hooks still run in the same turn: drain -> responses -> flush takes three."""
@@ -50,7 +50,7 @@ class TurnReactor(EPollReactor):
     @property
     def takes_lanes(self) -> bool:
         """Can the kernel wait in this reactor's place? Of several nodes in one process, it does so for the first."""
-        return hasattr(kernel.IN_C, "wait_for_python") and (self.lanes is None or self.lanes.stopped)
+        return hasattr(native.IN_C, "wait_for_python") and (self.lanes is None or self.lanes.stopped)
 
     def wait_in(self, lanes: WorkingWait) -> None:
         self.lanes = lanes

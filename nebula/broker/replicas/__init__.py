@@ -5,7 +5,7 @@ of all replicas, in an order that must not change.
 
 - `replica`: one replica of one Raft group, and its everyday events. `appends` and `members` are its parts.
 - `replicas`: all replicas of this node, and their files.
-- `drain`: the turn's work. `lanes`: everyday events in the kernel, while Python waits.
+- `drain`: the turn's work. `fast_path`: everyday events in the kernel, while Python waits.
 - `dormancy`: thousands of idle groups that cost nothing, and how they find a new leader. `presence`: which nodes are there.
   `rounds`: looks at all replicas, some at a time.
 - `repair`: damaged replicas come back. `samples`: figures for metrics.

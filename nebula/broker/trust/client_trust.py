@@ -18,10 +18,10 @@ from twisted.internet.ssl import Certificate, CertificateOptions, PrivateCertifi
 from zope.interface import implementer
 
 from nebula.broker.trust.authority import Authority
+from nebula.broker.trust.certificate_files import UnusableFile, read_file
 from nebula.broker.trust.node_trust import RENEWED_AFTER, Now, is_due, utc_now
 from nebula.broker.trust.secret import Secret
 from nebula.broker.trust.watched_files import WatchedFiles
-from nebula.certificate_files import UnusableFile, read_file
 from nebula.model import StartRefused
 
 HTTP = b"http/1.1"

@@ -19,10 +19,10 @@ from twisted.logger import Logger
 from twisted.python.filepath import FilePath
 from zope.interface import implementer
 
+from nebula.broker.trust.certificate_files import Contents, UnusableFile, read_file
 from nebula.broker.trust.client_trust import spoken
 from nebula.broker.trust.node_trust import Now, utc_now
 from nebula.broker.trust.watched_files import WatchedFiles
-from nebula.certificate_files import Contents, UnusableFile, read_file
 from nebula.text_files import first_line, is_public
 
 ENDINGS = (".pem", ".crt", ".cer", ".der", ".key", ".p7b", ".p12", ".pfx")

@@ -7,8 +7,8 @@ from typing import Any, NamedTuple
 
 from nebula.client.core.apis import CREATE_ACLS, DELETE_ACLS, DESCRIBE_ACLS
 from nebula.client.core.cluster import Cluster
+from nebula.client.core.field_texts import fields_in_help
 from nebula.errors.client import ClientError, from_kafka
-from nebula.field_texts import fields_in_help
 
 OPERATIONS = {
     "any": 1, "all": 2, "read": 3, "write": 4, "create": 5, "delete": 6, "alter": 7, "describe": 8, "cluster-action": 9,

@@ -9,11 +9,11 @@ from typing import Any, NamedTuple
 from nebula.client.core import apis
 from nebula.client.core.cluster import Cluster, KnownTopic, NotRetried
 from nebula.client.core.connection import Connection
+from nebula.client.core.field_texts import fields_in_help
 from nebula.client.core.network import Address
 from nebula.client.core.offsets import EARLIEST, LATEST, list_offsets
 from nebula.client.core.values import setting_text
 from nebula.errors.client import ClientError, ConnectionLost, InvalidArgument, TimedOut, from_kafka
-from nebula.field_texts import fields_in_help
 from nebula.model import TopicPartition
 from nebula.wire import errors
 from nebula.wire.scram import HASHES, ITERATIONS, NUMBERS, is_ambiguous, salted
@@ -227,7 +227,8 @@ class TopicCalls:
         return _configs(await cluster.retried(what, ask, deadline))
 
     async def report(self, path: str, deadline: float, node: int | None = None) -> Any:
-        """What `nebula.http.answers` describes below /api, asked over the clients' port. None from other brokers than Nebula's.
+        """What `nebula.broker.http.console.responses` describes below /api, asked over the clients' port.
+        None from other brokers than Nebula's.
 
         :param node: ask this one; None: any.
         """

@@ -7,10 +7,10 @@ from datetime import datetime
 from typing import Any, Protocol, TypedDict
 
 from nebula.client.core.building import Message, PlainRecord, build, encoded, headers_of, size_of
+from nebula.client.core.field_texts import fields_in_help
 from nebula.client.core.loop import Loop, Promise
 from nebula.client.core.values import LAST_TIME, RECENT_SECONDS, KeptTime, text, time_ms, whole
 from nebula.errors.client import ClientError, InvalidArgument, InvalidRecord, RecordTooLarge
-from nebula.field_texts import fields_in_help
 from nebula.model import TopicPartition
 
 

@@ -10,8 +10,8 @@ from datetime import UTC, datetime, timedelta
 from functools import cache
 from typing import Any, ClassVar, NamedTuple, Protocol
 
+from nebula.client.core.field_texts import fields_in_help
 from nebula.errors.client import InvalidRecord
-from nebula.field_texts import fields_in_help
 from nebula.model import TopicPartition
 from nebula.records.batch import CONTROL, TRANSACTIONAL, Header, walk
 from nebula.records.record import HeaderPair, build_batch, read_records, repacked

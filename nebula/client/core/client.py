@@ -15,6 +15,7 @@ from nebula.client.core.classic_group import DEFAULT_ASSIGNORS, ClassicGroupCons
 from nebula.client.core.cluster import Cluster
 from nebula.client.core.consumer import Consumer
 from nebula.client.core.coordinated_group import CoordinatedGroupConsumer, is_pattern
+from nebula.client.core.field_texts import fields_in_help
 from nebula.client.core.group import GroupConsumer, RebalanceListener
 from nebula.client.core.groups import GroupCalls
 from nebula.client.core.loop import Loop
@@ -28,7 +29,6 @@ from nebula.client.core.starts import Start
 from nebula.client.core.transactions import ABORT_S, TransactionPhase
 from nebula.client.core.values import refused
 from nebula.errors.client import ControllerUnavailable, InvalidArgument, NoSuchTopic, TimedOut
-from nebula.field_texts import fields_in_help
 from nebula.model import NebulaError, TopicPartition
 
 NOTICE_S = 1.0

@@ -11,12 +11,12 @@ from nebula.client.core import apis
 from nebula.client.core.cluster import Cluster
 from nebula.client.core.commits import CommittedOffset, CoordinatorForOutsiders, commit, fetch_committed
 from nebula.client.core.coordinated_group import LEAVES
+from nebula.client.core.field_texts import fields_in_help
 from nebula.client.core.offsets import EARLIEST, list_offsets, offsets_at, timestamps
 from nebula.client.core.offsets import ends as list_ends
 from nebula.client.core.rows import unpacked_as
 from nebula.client.core.starts import Start
 from nebula.errors.client import ClientError, GroupNotEmpty, InvalidGroup, NoSuchTopic, UnsupportedByBroker, from_kafka
-from nebula.field_texts import fields_in_help
 from nebula.model import DecodeError, TopicPartition
 
 DEAD = "Dead"

@@ -11,9 +11,9 @@ from typing import Any, NamedTuple
 
 from nebula.client.core import apis
 from nebula.client.core.cluster import Cluster
+from nebula.client.core.field_texts import fields_in_help
 from nebula.client.core.transactions import TransactionalIdCoordinator
 from nebula.errors.client import from_kafka
-from nebula.field_texts import fields_in_help
 from nebula.model import TopicPartition
 from nebula.wire import errors
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
-from nebula.field_texts import fields_in_help
+from nebula.client.core.field_texts import fields_in_help
 
 Span = float
 """Seconds, and more than none."""

@@ -12,7 +12,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from random import Random
 
-from nebula.cli.files import NotALog, PartitionFiles, partitions
+from nebula.broker.disk.offline import NotALog, PartitionFiles, partitions
 from nebula.testing.processes import ClusterFailed, eventually
 from nebula.testing.storm.world import READY_S, World
 

@@ -8,9 +8,8 @@ import time
 from collections.abc import Iterator, Mapping
 from threading import Event, Thread
 
-from nebula.broker.process.long_turns import LONG_S, STEP_S
-from nebula.cli.files import PartitionFiles, partitions
-from nebula.cli.logs import raw_records
+from nebula.broker.disk.offline import PartitionFiles, partitions, raw_records
+from nebula.broker.process.stalls import LONG_S, STEP_S
 from nebula.storage.layout import LogLayout
 from nebula.testing.history.judge import Violation
 from nebula.testing.processes import ProcessCluster

@@ -11,7 +11,7 @@ from nebula.broker.coordinators.lag import ROUND_S, LagWatch
 from nebula.broker.network.peers import PeerGone
 from nebula.cluster.groups import Committed
 from nebula.storage import DamagedLog
-from tests.broker.watch import test_health
+from tests.broker.monitoring import test_health
 
 
 class LagTests(test_health.StandIn):

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.kafka.calls import CALLS, CatchUp
+from nebula.broker.kafka.api_table import CALLS, CatchUp
 from tests.simulator.broker import BrokerInHand
 
 

@@ -10,15 +10,15 @@ from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import wire
-from nebula.broker.kafka.calls import CALLS
+from nebula.broker.kafka.api_table import CALLS
+from nebula.broker.kafka.auth.request_checks import EachRow
 from nebula.broker.kafka.refusals import CallRefused
-from nebula.broker.kafka.rights import EachRow
 from nebula.broker.kafka.rows import AT_ONCE, Rows
 from nebula.cluster.configs import DEFINITIONS
 from nebula.levels import FOURTH, SECOND, THIRD
 from nebula.wire import errors
 from nebula.wire.scram import salted
-from tests.broker.kafka.login.client import LoginClient
+from tests.broker.kafka.auth.client import LoginClient
 from tests.simulator.broker import BrokerInHand
 
 

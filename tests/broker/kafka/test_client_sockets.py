@@ -14,14 +14,14 @@ from typing import Any, cast
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula import kernel, wire
+from nebula import native, wire
 from nebula.broker.disk.commit import GroupCommit
 from nebula.broker.kafka import client_sockets
 from nebula.broker.kafka.client_sockets import ClientSockets
 from nebula.broker.kafka.server import queued
 from nebula.broker.network.transport import GatherTransport, listen_tcp
 from nebula.broker.process.epoll import TurnReactor
-from nebula.broker.replicas.lanes import Lanes
+from nebula.broker.replicas.fast_path import Lanes
 from nebula.broker.replicas.replicas import Replicas
 from nebula.cluster.access.quotas import PRODUCED, TIME, AlterQuotas
 from nebula.cluster.commands import SetConfigs
@@ -31,7 +31,7 @@ from nebula.records.batch import TRANSACTIONAL, read_header
 from nebula.records.record import build_batch
 from nebula.wire import errors
 from tests.broker.replicas.test_hotpath import TOPIC, VOTERS, Leader, batch
-from tests.kernel.test_kernel import kernel_in_c
+from tests.native.test_functions import kernel_in_c
 
 VERSIONS = b"\0\0\0\x0a\0\x12\0\x63\0\0\0\1\xff\xff"
 """A request that is answered at once, with its length."""
@@ -94,7 +94,7 @@ class ClientSocketsTests(SynchronousTestCase):
         self.leader.server.connections.most_each = 1000
         self.reactor = TurnReactor()
         self.addCleanup(self.close)
-        self.patch(kernel, "IN_C", kernel_in_c())
+        self.patch(native, "IN_C", kernel_in_c())
         self.patch(Replicas, "paused_after", 1e12)  # the node's clock is the test's, and the kernel's is the machine's
         vars(self.leader)["outlet"] = lambda _to, _bulk: None  # Python feeds the followers
         syncs, server, links = GroupCommit(self.reactor), self.leader.server, cast(Any, self.leader)

@@ -12,7 +12,7 @@ from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import wire
-from nebula.broker.kafka.calls import CALLS
+from nebula.broker.kafka.api_table import CALLS
 from nebula.broker.kafka.reference import rights_page
 from nebula.broker.kafka.refusals import CloseConnection
 from nebula.cluster.access.acls import AddRules, Filter, Operation, Pattern, RemoveRules, Resource, Rule

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from nebula.broker.console.group_reports import GroupReports
 from nebula.broker.coordinators.lag import LagWatch
+from nebula.broker.http.console.group_reports import GroupReports
 from nebula.cluster.commands import DeleteTopic
 from nebula.levels import SECOND
 from nebula.model import TopicPartition

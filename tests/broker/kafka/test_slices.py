@@ -9,7 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import wire
 from nebula.broker.kafka import rows as slices
-from nebula.broker.kafka.calls import CALLS
+from nebula.broker.kafka.api_table import CALLS
 from nebula.broker.kafka.refusals import CloseConnection
 from nebula.broker.kafka.rows import RowsAnswer
 from nebula.broker.process.turns import Pace, Turns

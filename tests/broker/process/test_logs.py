@@ -48,7 +48,7 @@ class LogTests(SynchronousTestCase):
     def test_a_quiet_start(self) -> None:
         """Broken: a node's log begins with the names of Python's classes and their addresses in memory."""
         for noise in ("_Through starting on 7001", "QuietSite (Bounded) starting on 8001", "(TCP Port 7001 Closed)",
-                      "Starting factory <nebula.http.server.QuietSite object at 0x7f89bf8b1e90>"):  # fmt: skip
+                      "Starting factory <nebula.broker.http.server.QuietSite object at 0x7f89bf8b1e90>"):  # fmt: skip
             self.assertEqual(self.event("json", log_format=noise), "")
 
     def test_text_on_a_terminal(self) -> None:

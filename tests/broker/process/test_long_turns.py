@@ -9,7 +9,7 @@ from types import SimpleNamespace
 from twisted.logger import capturedLogs, formatEvent
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.process.long_turns import LATELY_S, LongTurns, doing
+from nebula.broker.process.stalls import LATELY_S, LongTurns, doing
 from nebula.errors.words import counted
 from nebula.testing.storm.nodes import from_logs
 from tests.simulator.cluster.scene import Scene

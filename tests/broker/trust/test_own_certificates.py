@@ -12,8 +12,8 @@ from twisted.logger import capturedLogs
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.network.listeners import parse_tls_endpoint
+from nebula.broker.trust.certificate_files import UnusableFile
 from nebula.broker.trust.own_certificates import OwnCertificates
-from nebula.certificate_files import UnusableFile
 from tests.authorities import pem, sign
 from tests.broker.trust.handshake import handshake
 

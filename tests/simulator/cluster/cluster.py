@@ -26,7 +26,7 @@ from twisted.logger import LogLevel, globalLogPublisher
 
 from nebula.broker.control.controller import Controller
 from nebula.broker.kafka import client_sockets, connection_limits, quotas, server
-from nebula.broker.process.long_turns import LONG_S, STEP_S, Stack, doing, interrupt, stack_of
+from nebula.broker.process.stalls import LONG_S, STEP_S, Stack, doing, interrupt, stack_of
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.settings import NodeSettings
 from nebula.client.deferred import ReactorHost

@@ -12,9 +12,9 @@ from twisted.internet.defer import Deferred, succeed
 from twisted.internet.interfaces import IReactorPluggableNameResolver, IReactorTCP, IReactorTime, IReactorUDP
 from zope.interface import directlyProvides
 
-from nebula import kernel
+from nebula import native
 from nebula.broker.process.epoll import MAX_PASSES
-from nebula.broker.replicas.lanes import Lanes
+from nebula.broker.replicas.fast_path import Lanes
 from tests.simulator.clock import SimulatedTimer
 from tests.simulator.cluster.network import Connector, Datagrams, End, Listening
 
@@ -43,7 +43,7 @@ class SimulatedReactor:
         self.lanes: Lanes | None = None
         self._readable: dict[End, None] = {}
         self._rng = random.Random(str(process.rng.getstate()[1][:4]))
-        self.takes_lanes = kernel.IN_C is not None and self._rng.random() < WITH_LANES
+        self.takes_lanes = native.IN_C is not None and self._rng.random() < WITH_LANES
         self.unrest = self._rng.choice(UNREST)
 
     # ── time ────────────────────────────────────────────────────────────────────────────────────────────────────────

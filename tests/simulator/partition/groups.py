@@ -18,9 +18,9 @@ from twisted.internet.defer import Deferred
 
 from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.consumer_groups import Coordinators, GroupShard, GroupShards
+from nebula.broker.kafka.api_table import bound
 from nebula.broker.kafka.apis.group_offsets import OffsetApi
 from nebula.broker.kafka.apis.groups import GroupApi
-from nebula.broker.kafka.calls import bound
 from nebula.broker.kafka.connection import Caller, KafkaConnection
 from nebula.broker.process.turns import Turns
 from nebula.broker.replicas.replica import Replica

@@ -11,10 +11,10 @@ from typing import Any, TypeVar
 from nebula.addresses import plain_address, plain_if_address
 from nebula.broker.control.change_refusals import ClusterChangeRefused, judged
 from nebula.broker.control.view import ClusterView
+from nebula.broker.kafka.auth.authorizer import Authorizer
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.quotas import ClientQuotas
 from nebula.broker.kafka.refusals import CallRefused, code_of, refusal
-from nebula.broker.kafka.rights import Authorizer
 from nebula.broker.kafka.rows import Rows, same
 from nebula.cluster.access.acls import (
     ANYWHERE,

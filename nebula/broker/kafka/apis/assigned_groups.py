@@ -16,11 +16,11 @@ from nebula.broker.control.creation import TopicCreation
 from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.consumer_groups import Coordinators, GroupShard
 from nebula.broker.coordinators.led_share_partitions import LedSharePartitions
+from nebula.broker.kafka.auth.authorizer import NOT_ASKED, Authorizer
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.pattern_topics import PatternTopics, compile_pattern
 from nebula.broker.kafka.quotas import ClientQuotas
 from nebula.broker.kafka.refusals import CallRefused, code_of
-from nebula.broker.kafka.rights import NOT_ASKED, Authorizer
 from nebula.broker.process.clock import Clock
 from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
 from nebula.cluster.groups import GroupError

@@ -22,10 +22,10 @@ from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.consumer_groups import Coordinators
 from nebula.broker.coordinators.shard import CoordinatedTopic
 from nebula.broker.coordinators.transaction_coordinators import TransactionCoordinators
+from nebula.broker.kafka.auth.authorizer import NOT_ASKED, Authorizer
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.partition_servers import PartitionServers
 from nebula.broker.kafka.refusals import CallRefused, ErrorFields, refusal
-from nebula.broker.kafka.rights import NOT_ASKED, Authorizer
 from nebula.broker.kafka.rows import Rows, parts
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas

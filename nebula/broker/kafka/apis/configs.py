@@ -19,9 +19,9 @@ from nebula.broker.control.change_refusals import ConfigRefused, NotCaughtUp, Un
 from nebula.broker.control.links import Addresses
 from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.consumer_groups import Coordinators, usual_configs
+from nebula.broker.kafka.auth.authorizer import Authorizer
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.refusals import CallRefused
-from nebula.broker.kafka.rights import Authorizer
 from nebula.broker.kafka.rows import Rows, same
 from nebula.broker.kafka.server import MAX_FRAME
 from nebula.broker.settings import SETTABLE, NodeSettings, meanings

@@ -10,12 +10,12 @@ from typing import NamedTuple
 from twisted.internet.defer import Deferred
 
 from nebula.broker.control.view import ClusterView
+from nebula.broker.kafka.auth.authorizer import Authorizer
 from nebula.broker.kafka.connection import Caller, requests_paused
 from nebula.broker.kafka.long_poll import LongPoll
 from nebula.broker.kafka.partition_servers import NOBODY, FollowerReads, PartitionServers, confirm_leadership, epoch_end
 from nebula.broker.kafka.quotas import ClientQuotas
 from nebula.broker.kafka.refusals import CallRefused, code_of, known_code
-from nebula.broker.kafka.rights import Authorizer
 from nebula.broker.kafka.rows import all_done
 from nebula.broker.process.turns import Turns
 from nebula.broker.replicas.replica import Replica

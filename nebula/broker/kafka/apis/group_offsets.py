@@ -16,10 +16,10 @@ from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.consumer_groups import AnyGroup, Coordinators, GroupShard, offset_row
 from nebula.broker.coordinators.shard import KeyedRow
 from nebula.broker.coordinators.transaction_coordinators import TransactionCoordinators
+from nebula.broker.kafka.auth.authorizer import Authorizer
 from nebula.broker.kafka.connection import Caller, requests_paused
 from nebula.broker.kafka.partition_servers import NO_ID, PartitionServers
 from nebula.broker.kafka.refusals import code_of, known_code
-from nebula.broker.kafka.rights import Authorizer
 from nebula.broker.kafka.rows import each_row, parts, same
 from nebula.broker.process.turns import Pace, Turns
 from nebula.cluster.access.acls import Operation, Resource

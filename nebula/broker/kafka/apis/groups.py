@@ -9,9 +9,9 @@ from typing import Any
 from twisted.internet.defer import Deferred
 
 from nebula.broker.coordinators.consumer_groups import AnyGroup, Coordinators, replied
+from nebula.broker.kafka.auth.authorizer import NOT_ASKED, Authorizer
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.refusals import code_of
-from nebula.broker.kafka.rights import NOT_ASKED, Authorizer
 from nebula.broker.kafka.rows import Rows
 from nebula.cluster.access.acls import Resource
 from nebula.cluster.groups import Group, GroupError, JoinAnswer, JoinRequest

@@ -18,12 +18,12 @@ from nebula.broker.coordinators.led_share_partitions import (
     give,
     waiting_bytes,
 )
+from nebula.broker.kafka.auth.authorizer import Authorizer
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.long_poll import MOST_WAIT_MS, LongPoll
 from nebula.broker.kafka.partition_servers import PartitionServers
 from nebula.broker.kafka.quotas import ClientQuotas
 from nebula.broker.kafka.refusals import CallRefused, code_of
-from nebula.broker.kafka.rights import Authorizer
 from nebula.broker.process.clock import pause
 from nebula.broker.process.turns import Turns
 from nebula.cluster.access.acls import Operation, Resource

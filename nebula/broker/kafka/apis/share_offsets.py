@@ -13,10 +13,10 @@ from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.consumer_groups import Coordinators, GroupShard, replied
 from nebula.broker.coordinators.led_share_partitions import LedSharePartitions
 from nebula.broker.kafka.apis.assigned_groups import known_group
+from nebula.broker.kafka.auth.authorizer import Authorizer
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.partition_servers import NO_ID
 from nebula.broker.kafka.refusals import code_of
-from nebula.broker.kafka.rights import Authorizer
 from nebula.broker.replicas.replicas import Replicas
 from nebula.cluster.access.acls import Operation, Resource
 from nebula.cluster.groups import GroupError

@@ -20,11 +20,11 @@ from nebula.broker.control.creation import MAX_PARTITIONS, TopicCreation, assign
 from nebula.broker.control.links import Links
 from nebula.broker.control.view import ClusterView
 from nebula.broker.kafka.apis.configs import topic_configs
+from nebula.broker.kafka.auth.authorizer import Authorizer
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.partition_servers import NO_ID
 from nebula.broker.kafka.quotas import ClientQuotas
 from nebula.broker.kafka.refusals import CallRefused, code_of
-from nebula.broker.kafka.rights import Authorizer
 from nebula.broker.kafka.rows import Rows, parts, same
 from nebula.broker.replicas.replicas import Replicas
 from nebula.broker.settings import NodeSettings

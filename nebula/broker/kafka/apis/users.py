@@ -18,10 +18,10 @@ from twisted.internet.defer import DeferredList
 from nebula import wire
 from nebula.broker.control.change_refusals import judged
 from nebula.broker.control.view import ClusterView
+from nebula.broker.kafka.auth.authorizer import Authorizer
+from nebula.broker.kafka.auth.tokens import TokenKeys
 from nebula.broker.kafka.connection import Caller
-from nebula.broker.kafka.login.tokens import TokenKeys
 from nebula.broker.kafka.refusals import CallRefused, code_of
-from nebula.broker.kafka.rights import Authorizer
 from nebula.broker.kafka.rows import Rows, each_row
 from nebula.broker.process.turns import Pace, Turns
 from nebula.cluster.access.acls import Operation, Resource
@@ -47,7 +47,7 @@ MOST_RENEWERS, LONGEST = 10, 260
 
 @dataclass(eq=False, repr=False)
 class UserApi:
-    """Users, and their logins (`nebula.broker.kafka.login`)."""
+    """Users, and their logins (`nebula.broker.kafka.auth`)."""
 
     cluster: ClusterView
     turns: Turns

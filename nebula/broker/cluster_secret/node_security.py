@@ -1,0 +1,531 @@
+"""NodeSecurity: keeps a node's secret, and all that follows from it: TLS between nodes, sealed gossip, certificates for clients, the login
+of the administrator."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from hmac import compare_digest
+from time import monotonic
+from typing import Any, NamedTuple
+
+from twisted.logger import Logger
+from twisted.python.failure import Failure
+
+from nebula.broker.cluster_secret.rotation import Rotation, RotationOrder
+from nebula.broker.control.change_refusals import ConfigRefused
+from nebula.broker.control.identity import Identity
+from nebula.broker.control.securing import beyond_loopback, find_secrets, open_to, secret_path
+from nebula.broker.control.view import ClusterView
+from nebula.broker.kafka.auth.audit import Audit
+from nebula.broker.kafka.auth.authentication import Logins
+from nebula.broker.kafka.connection import ANONYMOUS, Caller, KafkaConnection
+from nebula.broker.kafka.server import NodeServer
+from nebula.broker.network.gossip import GossipProtocol
+from nebula.broker.network.listeners import Listeners
+from nebula.broker.network.peers import Peers
+from nebula.broker.process.limited_warnings import LimitedWarnings
+from nebula.broker.replicas.environment import CONTROLLER, CallPeer, ServeCall
+from nebula.broker.settings import NodeSettings
+from nebula.broker.trust.client_trust import ClientTrust, client_authorities
+from nebula.broker.trust.node_trust import NodeTrust
+from nebula.broker.trust.secret import Secret, admin_password, read_secrets
+from nebula.broker.trust.stage import SecurityStage
+from nebula.broker.trust.token import LASTS_S, authority_of, digest_of
+from nebula.model import NebulaError, NodeName, StartRefused
+
+FORMER = "former.pem"
+"""In the data directory: the certificates by which clients that trust a former authority go on to work."""
+log = Logger()
+
+
+class SecuredStart(NamedTuple):
+    """What a node makes of its cluster's secret before it listens. `NodeSecurity` looks after the secret from then on.
+
+    Empty for a node of an open cluster.
+    """
+
+    trust: NodeTrust | None = None
+    """What this node proves to others."""
+    first_password: str = ""
+    """Of the user `admin`, if the cluster has no users yet."""
+
+
+def secure_start(settings: NodeSettings, identity: Identity, listeners: Listeners) -> SecuredStart:
+    """Find the secret, and let the listeners for clients show certificates that follow from it.
+
+    :raises StartRefused: the node would be open to others by surprise, or cannot reach its cluster.
+    """
+    secrets = find_secrets(settings, identity)
+    made = _secured(settings, identity, listeners, secrets) if secrets else SecuredStart()
+    _warn(settings, identity, made.trust)
+    return made
+
+
+def _secured(s: NodeSettings, identity: Identity, listeners: Listeners, secrets: tuple[Secret, ...]) -> SecuredStart:
+    if not identity.born_open:
+        identity.secure()
+    if s.login == "on" or not identity.cluster:
+        identity.guard()
+    stage = SecurityStage.READY if identity.born_open else SecurityStage.CLOSED
+    trust = NodeTrust(s.node, secrets, stage=stage)
+    if s.client_tls == "auto":
+        kept = os.path.join(s.data_dir, FORMER)
+        listeners.secure(secrets, s.host, s.client_ca, plain_too=not identity.guarded, kept=kept)
+    return SecuredStart(trust, admin_password(secrets[0]))
+
+
+def _warn(s: NodeSettings, identity: Identity, trust: NodeTrust | None) -> None:
+    """Say at every start who may do everything."""
+    at = open_to(s, identity)
+    if at and trust is not None:
+        text = "{node} has a secret. Until all nodes of its cluster have it, whoever reaches {at} can do everything: see nebula doctor"
+        log.warn(text, node=s.node, at=at)
+    elif at:
+        text = "{node} is open (--insecure): whoever reaches {at} can read, change and erase everything"
+        log.warn(text, node=s.node, at=at)
+    elif s.login == "on" and trust is None:
+        text = (
+            "clients of {node} log in, and yet everybody on this machine can read, change and erase everything: the port between"
+            " nodes is open. Add --secret-file to close it"
+        )
+        log.warn(text, node=s.node)
+
+
+DIGEST = 64
+"""Letters of a token's digest."""
+
+
+class NodeSecurity:
+    log = Logger()
+
+    def __init__(
+        self,
+        settings: NodeSettings,
+        identity: Identity,
+        listeners: Listeners,
+        trust: NodeTrust | None,
+        peers: Peers,
+        gossip: GossipProtocol,
+        view: ClusterView,
+        logins: Logins,
+        clients: NodeServer,
+        audit: Audit,
+    ) -> None:
+        """:param trust: what this node proves to others; None if its cluster is open, and there is nothing to look after."""
+        self.trust = trust
+        self.tokens = Invitations(monotonic)
+        self._settings = settings
+        self._identity = identity
+        self._listeners = listeners
+        self._peers = peers
+        self._view = view
+        self._clients = clients
+        self._audit = audit
+        self._warnings = LimitedWarnings()
+        """Of strangers, who may try as often as they like."""
+        self._first = FirstLogin(logins, lambda: view.leader(CONTROLLER)[0] == identity.node)
+        self._rekeying: Rekeying | None = None
+        self._rotation: Rotation | None = None
+        self._rotation_order: RotationOrder | None = None
+        self._changeover: Changeover | None = None
+        self._previous_certificate: PreviousCertificate | None = None
+        if trust is not None:
+            path, me = secret_path(settings), identity.node
+            self._rekeying = Rekeying(path, trust, peers, gossip, listeners, self._changed)
+            self._rotation = Rotation(
+                me, path, settings.data_dir, lambda: trust.secrets, self._rekeying.look,
+                lambda: self._others() if view.caught_up else None, peers.call,
+            )  # fmt: skip
+            self._rotation_order = RotationOrder(
+                me, self._rotation, peers.call, peers.up, peers.reactor, lambda: peers.reactor.stop()
+            )
+            self._changeover = Changeover(trust, peers, identity.secure)
+            self._distrust = DistrustCheck(clients, self._is_distrusted, monotonic)
+            if listeners.trust is not None:
+                self._previous_certificate = PreviousCertificate(listeners.trust, peers.hellos, peers.call)
+
+    def serve_peers(self, serve: ServeCall) -> None:
+        """Register what other nodes ask."""
+        if self._rotation_order is not None:
+            self._rotation_order.serve_peers(serve)
+        if self._previous_certificate is not None:
+            self._previous_certificate.serve_peers(serve)
+
+    async def order(self, name: str, value: str, caller: Caller) -> None:
+        """What a person orders with the commands `nebula token` and `nebula secret`. :raises ConfigRefused: it cannot be done."""
+        if self.trust is None:
+            raise ConfigRefused("this cluster is open, and has no secret")
+        what, _, rest = name.partition("/")
+        if what == "invite" and len(value) == DIGEST:
+            if len(self.trust.secrets) > 1:
+                raise ConfigRefused("the secret is being replaced; try again in a minute")
+            self.tokens.add(rest, value)
+        elif what == "revoke":
+            self.tokens.revoke(rest)
+        elif what == "rotate" and self._rotation_order is not None:
+            await self._rotate(self._rotation_order, rest, value, caller)
+        else:
+            raise ConfigRefused(f"this node knows no order {name!r}")
+        self._audit.changed(caller, f"Secret {what}" if what == "rotate" else f"Token {what}", [rest], "")
+
+    async def _rotate(self, replacing: RotationOrder, expelled: str, secret: str, caller: Caller) -> None:
+        """Replace the secret, and expel the node with this id, if one is given."""
+        assert self.trust is not None
+        new, nodes = Secret(secret.encode()), self._view.state.nodes
+        if self.trust.stage is not SecurityStage.CLOSED:
+            raise ConfigRefused("the cluster is being secured; nebula doctor names the next step of that")
+        if not new.number:
+            raise ConfigRefused("this is no secret that the nebula command has made")
+        if caller.connection.certificate is None:
+            raise ConfigRefused(
+                "the new secret would cross the network in clear: connect by TLS, or replace it by hand"
+            )
+        gone = [name for name in self._others() if str(nodes[name].node_id) == expelled]
+        if expelled and not gone:
+            raise ConfigRefused(f"{expelled} is the id of no other node of this cluster")
+        await replacing.run(new, self._others(), gone)
+
+    def invited(self, shown: dict[str, Any]) -> dict[str, Any]:
+        """The answer to a new node with a token: the secret. It is told alike why not, whatever the reason."""
+        if self.trust is None:
+            return {"error": "this node invites nobody"}
+        digest = digest_of(shown["secret"])
+        if len(self.trust.secrets) > 1 or not self.tokens.admits(shown["id"], digest):
+            text = "a node was refused that wants to join with the token {id!r}"
+            self._warnings.warn(self.log, "token", text, id=shown["id"][:8])
+            return {"error": "the token is over, was revoked, or is not known here"}
+        self.log.info("{name!r} joins with the token {id}", name=shown["node"][:64], id=shown["id"])
+        return {"secrets": [secret.reveal() for secret in self.trust.secrets]}
+
+    def look(self) -> None:
+        """Called about once a second."""
+        self._listeners.look()
+        if self._rekeying is not None:
+            self._rekeying.look()
+        if self._changeover is not None and self._view.caught_up:
+            self._changeover.look(self._others())
+        if self._rotation is not None:
+            self._rotation.look()
+            self._distrust.look()
+            self._first.look()
+        if self._previous_certificate is not None:
+            self._previous_certificate.look()
+
+    def _others(self) -> list[str]:
+        """The other registered nodes."""
+        return [name for name in self._view.state.nodes if name != self._identity.node]
+
+    def _changed(self, before: Sequence[Secret], now: Sequence[Secret]) -> None:
+        """The login of who has the secret goes on to work, unless somebody chose another password. Tokens are for the old secret."""
+        self.tokens.clear()
+        self._first.changed(before, now)
+
+    def _is_distrusted(self) -> bool:
+        """Do most other nodes answer without trust, and is there a link to none? A single one may be distrusted itself."""
+        assert self.trust is not None
+        others = {*self._others(), *self._settings.peers}
+        return 2 * len(self.trust.lost & others) > len(others) and not self._peers.hellos()
+
+    def _waits(self) -> dict[str, str]:
+        """Who is not done with a new secret, and why not."""
+        login = {self._identity.node: "the password of admin"} if self._first.pending else {}
+        return login | (self._rotation.waits() if self._rotation is not None else {})
+
+    def security_report(self, asker: Caller) -> dict[str, Any]:
+        """How well this node is secured, for `nebula doctor`, whose own connections do not count."""
+        clients = [each for each in self._clients.connections if each.client_id not in (None, asker.client_id)]
+        told = security_report(
+            self.trust, {name: self._peers.stage_of(name) for name in self._others()}, clients,
+            guarded=self._identity.guarded or self._settings.login == "on", reached_at=beyond_loopback(self._settings),
+        )  # fmt: skip
+        return told | {
+            "port": self._listeners.gossip[1], "tokens": self.tokens.rows(),
+            "waits": self._waits(),
+            "first_login": self.trust is not None and self._first.counts(self.trust.secrets),
+        }  # fmt: skip
+
+
+AFTER_S = 5.0
+"""Seconds without trust: longer than it takes all nodes to read a new secret file."""
+
+
+class DistrustCheck:
+    """A node that the others do not trust any more serves no clients. They would hear old news from it, and stay with it.
+
+    A node that merely cannot reach the others goes on: it is asked most when half of a cluster is down.
+    """
+
+    log = Logger()
+
+    def __init__(self, clients: NodeServer, distrusted: Callable[[], bool], seconds: Callable[[], float]) -> None:
+        """:param distrusted: do others answer, and none of them trust this node?"""
+        self._clients = clients
+        self._distrusted = distrusted
+        self._seconds = seconds
+        self._since: float | None = None
+
+    def look(self) -> None:
+        """Called about once a second."""
+        places = self._clients.connections
+        if not self._distrusted():
+            self._since = None
+            if places.closed:
+                places.closed = ""
+                self.log.info("other nodes trust this one again: it serves clients")
+            return
+        if self._since is None:
+            self._since = self._seconds()
+        if not places.closed and self._seconds() - self._since >= AFTER_S:
+            places.closed = "the other nodes do not trust this one"
+            self._clients.close_all()
+            self.log.critical(
+                "this node serves no clients: the other nodes do not trust it, for the secret was replaced. Give it the present one"
+                " (--secret-file), or an empty --data-dir and a token (--join)"
+            )
+
+
+class FirstLogin:
+    """The password of `admin` is computed from the secret, and changes with it, until somebody chooses another.
+
+    The node that leads the controller replaces the password; the others would do it if that node ended.
+    """
+
+    def __init__(self, logins: Logins, leads: Callable[[], bool]) -> None:
+        self._logins = logins
+        self._leads = leads
+        self._previous_certificate: set[str] = set()
+        """Passwords that must not open the cluster any more."""
+        self._now = ""
+        self._counted = float("-inf"), False
+        """When `counts` was computed last, and what came out."""
+
+    def changed(self, before: Sequence[Secret], now: Sequence[Secret]) -> None:
+        """The node uses other secrets."""
+        self._now = admin_password(now[0])
+        self._previous_certificate = (
+            self._previous_certificate | {admin_password(each) for each in (*before, *now)}
+        ) - {self._now}
+        self.look()
+
+    def look(self) -> None:
+        """Called about once a second, until no former password counts."""
+        if self._previous_certificate:
+            found = self._logins.first_with(self._previous_certificate)
+            if not found:
+                self._previous_certificate.clear()
+            elif self._leads():
+                self._logins.replace_first(found, self._now)
+
+    @property
+    def pending(self) -> bool:
+        """May a former password count still?"""
+        return bool(self._previous_certificate)
+
+    def counts(self, secrets: Sequence[Secret]) -> bool:
+        """Has `admin` a password from one of these secrets? It takes milliseconds, and any client may ask: once a second is enough."""
+        if monotonic() - self._counted[0] >= 1:
+            self._counted = monotonic(), bool(self._logins.first_with(map(admin_password, secrets)))
+        return self._counted[1]
+
+
+MOST = 100
+"""Tokens at a time. For one more, the oldest goes."""
+
+
+class Invitation(NamedTuple):
+    """What is known of one token."""
+
+    digest: str
+    until: float
+
+
+class Invitations:
+    """The invitations that this node honours. They are kept in memory: each node is told of them, and forgets them when it
+    ends.
+    """
+
+    def __init__(self, seconds: Callable[[], float]) -> None:
+        self._seconds = seconds
+        self._known: dict[str, Invitation] = {}
+
+    def add(self, number: str, digest: str) -> None:
+        """Honour the token with this id and digest for an hour."""
+        self._look()
+        if len(self._known) >= MOST:
+            del self._known[next(iter(self._known))]
+        self._known[number] = Invitation(digest, self._seconds() + LASTS_S)
+
+    def revoke(self, number: str) -> bool:
+        """Honour it no more. False: it was not known."""
+        return self._known.pop(number, None) is not None
+
+    def clear(self) -> None:
+        """Honour none."""
+        self._known.clear()
+
+    def admits(self, number: str, digest: str) -> bool:
+        """Is whoever shows this invited?"""
+        self._look()
+        known = self._known.get(number)
+        return known is not None and compare_digest(known.digest.encode(), digest.encode())
+
+    def rows(self) -> list[dict[str, Any]]:
+        """All of them, for people."""
+        self._look()
+        now = self._seconds()
+        return [{"id": number, "left_s": round(each.until - now)} for number, each in self._known.items()]
+
+    def _look(self) -> None:
+        now = self._seconds()
+        self._known = {number: each for number, each in self._known.items() if each.until > now}
+
+
+class PreviousCertificate:
+    """Clients may trust a certificate that the cluster had before its secret was replaced. What proves that they may go
+    on, a node that joined later has not seen: it asks the others.
+    """
+
+    def __init__(self, trust: ClientTrust, connected: Callable[[], Iterable[NodeName]], ask: CallPeer) -> None:
+        self._trust = trust
+        self._connected = connected
+        self._ask = ask
+        self._asked: set[NodeName] = set()
+
+    def serve_peers(self, serve: ServeCall) -> None:
+        """Register what other nodes ask."""
+        serve("former", lambda: self._trust.former, None)
+
+    def look(self) -> None:
+        """Called about once a second: ask each node once, until one has something."""
+        if self._trust.former:
+            return
+        for name in set(self._connected()) - self._asked:
+            self._asked.add(name)
+            self._ask(name, "former", None).addCallback(self._trust.adopt).addErrback(self._failed, name)
+
+    def _failed(self, failure: Failure, name: NodeName) -> None:
+        """Ask it again."""
+        failure.trap(NebulaError)
+        self._asked.discard(name)
+
+
+# Security report: how well a node is secured, as `nebula doctor` asks for it.
+
+SHOWN = 3
+"""Addresses of clients that are named."""
+
+
+def security_report(
+    trust: NodeTrust | None,
+    others: Mapping[NodeName, SecurityStage],
+    clients: Iterable[KafkaConnection],
+    *,
+    guarded: bool,
+    reached_at: str,
+) -> dict[str, Any]:
+    """``{"stage", "secret", "accepts", "number", "certificate", "authority", "without", "guarded", "open_clients", "from", "reached_at"}``.
+
+    :param others: how far the other registered nodes are, as far as they have proved it. :param guarded: do clients have to log in?
+    :param reached_at: an address that other machines may reach; empty if there is none.
+    """
+    bare = [each for each in clients if each.certificate is None or each.principal == ANONYMOUS]
+    return {
+        "stage": trust.stage if trust is not None else SecurityStage.OPEN,
+        "secret": trust.secrets[0].name if trust is not None else None,
+        "accepts": [secret.name for secret in trust.secrets[1:]] if trust is not None else [],
+        "number": max(secret.number for secret in trust.secrets) if trust is not None else 0,
+        "certificate": client_authorities(trust.secrets[:1]).decode() if trust is not None else None,
+        "authority": authority_of(trust.secrets[0]) if trust is not None else None,
+        "without": sorted(name for name, stage in others.items() if stage is SecurityStage.OPEN) if trust is not None else [],
+        "guarded": guarded, "open_clients": len(bare), "from": sorted({each.address for each in bare})[:SHOWN],
+        "reached_at": reached_at,
+    }  # fmt: skip
+
+
+class Changeover:
+    """The nodes of an open cluster get a secret one after the other, and begin to require it when all of them have it.
+
+    `SecurityStage` says what a node does meanwhile. A registered node that is down delays the others, because it may have no secret yet.
+    """
+
+    log = Logger()
+
+    def __init__(self, trust: NodeTrust, peers: Peers, closed: Callable[[], None]) -> None:
+        """`closed` is called when the node takes nothing any more from those without the secret."""
+        self._trust = trust
+        self._peers = peers
+        self._closed = closed
+
+    def look(self, others: Iterable[NodeName]) -> None:
+        """Go on if all other registered nodes have come as far as this one."""
+        trust = self._trust
+        if trust.stage is SecurityStage.CLOSED or any(self._peers.stage_of(name) < trust.stage for name in others):
+            return
+        trust.stage = SecurityStage(trust.stage + 1)
+        if trust.stage is SecurityStage.CLOSED:
+            self._closed()
+            self._peers.judge_again()
+            self.log.info("all nodes have the secret: this one speaks to no other any more")
+        self._peers.greet_again()
+
+
+class Rekeying:
+    """Watches the file with the secrets. When the file changes, every key derived from them is replaced.
+
+    A secret that was removed from the file grants nothing: connections of nodes whose certificate was derived from it are closed at once.
+    """
+
+    log = Logger()
+
+    def __init__(
+        self,
+        path: str,
+        trust: NodeTrust,
+        peers: Peers,
+        gossip: GossipProtocol,
+        listeners: Listeners,
+        changed: Callable[[tuple[Secret, ...], tuple[Secret, ...]], None],
+    ) -> None:
+        """`changed` hears of the secrets before and now, once the node uses these."""
+        self._path = path
+        self._trust = trust
+        self._peers = peers
+        self._gossip = gossip
+        self._listeners = listeners
+        self._changed = changed
+        self._seen = self._state()
+
+    def _state(self) -> tuple[int, int, int]:
+        """What differs after any change of the file."""
+        try:
+            found = os.stat(self._path)
+        except OSError:
+            return 0, 0, 0
+        return found.st_ino, found.st_mtime_ns, found.st_size
+
+    def look(self) -> None:
+        """Take the secrets up if the file has changed. A file that makes no sense changes nothing."""
+        state = self._state()
+        if state == self._seen:
+            return
+        self._seen = state
+        try:
+            secrets = read_secrets(self._path)
+        except StartRefused as refused:
+            self.log.warn("{refused} The node goes on with the secrets that it had.", refused=refused)
+            return
+        if secrets != self._trust.secrets:
+            self._use(secrets)
+
+    def _use(self, secrets: tuple[Secret, ...]) -> None:
+        before = self._trust.secrets
+        self._trust.use(secrets)
+        if self._gossip.seal is not None:
+            self._gossip.seal.use(self._trust.gossip_keys())
+        self._listeners.use(secrets)
+        self._peers.judge_again()
+        names = ", ".join(secret.name for secret in secrets[1:])
+        text = "this node uses the secret {first} now" + (", and accepts {others}" if names else ", and no other")
+        self.log.info(text, first=secrets[0].name, others=names)
+        self._changed(before, secrets)

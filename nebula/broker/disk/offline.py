@@ -1,0 +1,262 @@
+"""Reads a partition's files for `nebula log`, whether the node runs or not. Nothing is changed."""
+
+from __future__ import annotations
+
+import os
+from bisect import bisect_left
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
+
+from nebula.model import START, Buffer, DecodeError, InvalidBatch, NebulaError, Offset, Position
+from nebula.records.batch import HEADER_SIZE, crc_ok, read_header
+from nebula.records.control import ends_transaction, read_end
+from nebula.records.entries import StartRecord
+from nebula.records.record import Record, read_records
+from nebula.storage.checkpoint import Checkpoint
+from nebula.storage.durability import read_mark
+from nebula.storage.layout import LogLayout, NodeLayout, UnsafePath, is_cut, name_file, start_file
+from nebula.storage.segment import FoundBatch, walk
+from nebula.storage.small_files import decode_start
+
+DELETED, ABORTED, UNDECIDED = "deleted", "aborted", "undecided"
+"""Why a record in the files is none for consumers. The last: the files do not have the end of its transaction."""
+
+
+class NotALog(NebulaError):
+    """The directory holds no partition that can be read."""
+
+    code = "NEB-1305"
+
+
+class ReadOnlyFile:
+    """A file opened for reading only, with the methods of `storage.disk.File`. The operating system refuses writes."""
+
+    def __init__(self, path: str) -> None:
+        self._fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+
+    def pread(self, size: int, at: int) -> bytes:
+        return os.pread(self._fd, size, at)
+
+    def pwritev(self, buffers: Sequence[Buffer], at: int) -> int:
+        return os.pwritev(self._fd, buffers, at)
+
+    def truncate(self, size: int) -> None:
+        os.ftruncate(self._fd, size)
+
+    def size(self) -> int:
+        return os.fstat(self._fd).st_size
+
+    def sync(self) -> None:
+        """There is nothing to sync."""
+
+    def prepare(self, size: int) -> None:
+        os.posix_fallocate(self._fd, 0, size)
+
+    def fileno(self) -> int:
+        return self._fd
+
+    def close(self) -> None:
+        os.close(self._fd)
+
+
+@dataclass(slots=True)
+class Damage:
+    """The place where a chain of batches ends although the log went on there."""
+
+    segment: str
+    at: int
+    place: Position
+    why: str
+
+
+@dataclass(slots=True)
+class PartitionFiles:
+    """One partition's directory."""
+
+    directory: str
+    generation: int
+    start: StartRecord
+    bases: list[Position]
+    durable: Position | None
+    """How far the log was once synced, by its checkpoint or the node's marks; None if neither can be read."""
+    quarantined: bool
+    damage: list[Damage] = field(default_factory=list)
+    end: Position = START
+    """Where the last walk ended."""
+
+    @property
+    def name(self) -> str:
+        """The partition's name, also for what was cut off its log (`storage/cut_off_segments.py`)."""
+        above = os.path.dirname(self.directory)
+        directory = above if LogLayout(above).remains == self.directory else self.directory
+        name = os.path.basename(directory)
+        if not is_cut(directory):
+            return name
+        with open(name_file(directory), encoding="ascii") as file:
+            return f"{name.partition('-')[0]}-{file.read()}"
+
+    @classmethod
+    def open(cls, directory: str) -> PartitionFiles:
+        """:raises NotALog: `directory` is not a partition's, or its start file is damaged."""
+        directory = os.path.abspath(directory)
+        try:
+            layout = LogLayout(directory)
+            with open(layout.start, "rb") as file:
+                generation, start = decode_start(file.read())
+        except (FileNotFoundError, NotADirectoryError, UnsafePath) as error:
+            raise NotALog(f"{directory} is no partition's directory: it has no file named start") from error
+        except DecodeError as error:
+            raise NotALog(f"{layout.start} is damaged: {error}") from error
+        found = layout.segments(os.listdir(directory))
+        bases = [base for number, base in found if number == generation]
+        quarantined = os.path.exists(layout.quarantine)
+        return cls(directory, generation, start, bases, _durable(layout, generation), quarantined)
+
+    def cut_off(self) -> PartitionFiles | None:
+        """What a repair has cut off this log, if it is not over."""
+        kept = LogLayout(self.directory).remains
+        return PartitionFiles.open(kept) if os.path.exists(start_file(kept)) else None
+
+    def path(self, base: Position) -> str:
+        return LogLayout(self.directory).segment(self.generation, base)
+
+    def size(self) -> int:
+        """Bytes that its segment files take on disk."""
+        return sum(os.stat(self.path(base)).st_blocks * 512 for base in self.bases)
+
+    def batches(self, *, check: bool, first: Offset = 0) -> Iterator[tuple[ReadOnlyFile, FoundBatch]]:
+        """Every batch, beginning with the segment that holds offset `first`. Afterwards `end` and `damage` are set."""
+        self.end, self.damage = self.start.position, []
+        bases = self._needed(first)
+        for number, base in enumerate(bases):
+            file = ReadOnlyFile(self.path(base))
+            try:
+                following = bases[number + 1] if number + 1 < len(bases) else None
+                found: tuple[int, Position] | None = (0, base)
+                while found is not None:
+                    at, self.end = found
+                    for last in walk(file, at, self.end, file.size(), check=check):
+                        yield file, last
+                        at, self.end = last.at + last.header.size, last.end
+                    found = _behind(file, at) if self._judge(base, following, at) else None
+            finally:
+                file.close()
+
+    def _needed(self, first: Offset) -> list[Position]:
+        later = [number for number, base in enumerate(self.bases) if base.offset <= first]
+        return self.bases[later[-1] if later else 0 :]
+
+    def _judge(self, base: Position, following: Position | None, at: int) -> bool:
+        """Note damage if this segment's chain of batches ends too early, at the byte `at`. Does it?"""
+        goal = following if following is not None else self.durable
+        if goal is None or self.end >= goal:
+            return False
+        why = f"the log went on to {goal}" + (
+            "" if following is not None else ", by the node's notes of what it synced"
+        )
+        self.damage.append(Damage(os.path.basename(self.path(base)), at, self.end, why))
+        return True
+
+
+def _behind(file: ReadOnlyFile, at: int) -> tuple[int, Position] | None:
+    """Where the chain goes on behind the damaged batch at `at`, if that batch still says how long it is."""
+    try:
+        at += read_header(file.pread(HEADER_SIZE, at)).size
+        header = read_header(file.pread(HEADER_SIZE, at))
+    except InvalidBatch:
+        return None
+    if not crc_ok(file.pread(header.size, at)):
+        return None
+    return at, Position(header.leader_epoch - header.is_marker, header.base_offset)
+
+
+def _durable(layout: LogLayout, generation: int) -> Position | None:
+    places = [START]
+    with suppress(FileNotFoundError, DecodeError), open(layout.checkpoint, "rb") as file:
+        checkpoint = Checkpoint.decode(file.read())
+        if checkpoint.generation == generation:
+            places.append(checkpoint.position)
+    group = os.path.basename(layout.directory).partition("-")[0]
+    with suppress(FileNotFoundError):
+        marks = ReadOnlyFile(NodeLayout(os.path.dirname(layout.parent)).marks)
+        try:
+            found = read_mark(marks.pread, int(group)) if group.isdigit() else None
+        finally:
+            marks.close()
+        if found is not None and found[0] == generation:
+            places.append(found[1])
+    return max(places) if len(places) > 1 else None
+
+
+def partitions(directory: str) -> list[PartitionFiles]:
+    """The partitions in a node's data directory; just one if `directory` is a partition's own.
+
+    :raises NotALog: there is none.
+    """
+    if os.path.exists(start_file(directory)):
+        return [PartitionFiles.open(directory)]
+    root = NodeLayout(directory).partitions
+    if not os.path.isdir(root):
+        root = directory
+    try:
+        names = sorted(os.listdir(root))
+    except (FileNotFoundError, NotADirectoryError) as error:
+        raise NotALog(f"{directory} is no directory") from error
+    found = [path for path in (os.path.join(root, name) for name in names) if os.path.exists(start_file(path))]
+    if not found:
+        raise NotALog(f"{directory} is neither a node's data directory nor a partition's")
+    return [PartitionFiles.open(path) for path in found]
+
+
+def _whole_batches(files: PartitionFiles, first: int) -> Iterator[tuple[ReadOnlyFile, FoundBatch]]:
+    """The whole batches with offsets from `first` on; at last those that a repair has cut off, if it is not over."""
+    yield from (each for each in files.batches(check=True, first=first) if each[1].end.offset > first)
+    kept = files.cut_off()
+    if kept is not None:
+        yield from _whole_batches(kept, max(first, files.end.offset))
+
+
+def judged_batches(files: PartitionFiles, first: int) -> Iterator[tuple[ReadOnlyFile, FoundBatch, str]]:
+    """The batches with records from `first` on, each with what keeps consumers from it: ABORTED, UNDECIDED or nothing."""
+    ends: dict[int, list[tuple[int, bool]]] | None = None
+    for file, batch in _whole_batches(files, first):
+        header, state = batch.header, ""
+        if header.is_control:
+            continue
+        if header.is_transactional:
+            ends = _transaction_ends(replace(files), header.base_offset) if ends is None else ends
+            own = ends.get(header.producer_id, [])
+            after = bisect_left(own, (header.base_offset, False))
+            state = UNDECIDED if after == len(own) else "" if own[after][1] else ABORTED
+        yield file, batch, state
+
+
+def _transaction_ends(files: PartitionFiles, first: int) -> dict[int, list[tuple[int, bool]]]:
+    """By producer, at which offsets its transactions end, and whether each is committed."""
+    ends: dict[int, list[tuple[int, bool]]] = {}
+    for file, batch in _whole_batches(files, first):
+        if ends_transaction(batch.header):
+            committed = read_end(batch_bytes(file, batch)).committed
+            ends.setdefault(batch.header.producer_id, []).append((batch.header.base_offset, committed))
+    return ends
+
+
+def judged_records(files: PartitionFiles, first: int) -> Iterator[tuple[Record, str]]:
+    """The records from offset `first` on, each with what keeps consumers from it: DELETED, ABORTED, UNDECIDED or nothing."""
+    for file, batch, state in judged_batches(files, first):
+        for record in read_records(batch_bytes(file, batch)):
+            if record.offset >= first:
+                yield record, DELETED if record.offset < files.start.log_start else state
+
+
+def raw_records(files: PartitionFiles, first: int) -> Iterator[Record]:
+    """The records from offset `first` on, whether consumers get them or not."""
+    return (record for record, _state in judged_records(files, first))
+
+
+def batch_bytes(file: ReadOnlyFile, batch: FoundBatch) -> bytes:
+    data = file.pread(batch.header.size, batch.at)
+    if len(data) < batch.header.size:
+        raise InvalidBatch(f"the batch behind {batch.before} changed while it was read")
+    return data

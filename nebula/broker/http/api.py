@@ -1,0 +1,323 @@
+"""/api: the console's data as JSON, once or as a stream. `console.responses` describes the paths; a `ConsoleSource` answers them."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from typing import IO, Any, Protocol, cast
+from urllib.parse import urlsplit
+
+from twisted.internet.defer import Deferred
+from twisted.internet.interfaces import IPushProducer, IReactorTime
+from twisted.logger import Logger
+from twisted.python.failure import Failure
+from twisted.web.resource import Resource
+from twisted.web.server import NOT_DONE_YET, Request
+from zope.interface import implementer
+
+from nebula.broker.http.console.responses.changes import ActionAnswer
+from nebula.broker.http.console.responses.paths import ApiPages
+from nebula.broker.http.console.responses.records import SearchLine
+from nebula.broker.http.downloads import encoded, form_of
+from nebula.broker.http.events import MAX_STREAMS, Stream, message
+from nebula.broker.http.source import Query, Tell
+from nebula.model import NebulaError
+
+CHALLENGE = b'Basic realm="Nebula", charset="UTF-8"'
+
+
+class ConsoleSource(Protocol):
+    """What HTTP must know of it; `broker.http.console.console.Console` fits by shape. Its failures may have a `status` and a `remedy`."""
+
+    def reader(self, authorization: str, host: str) -> object:
+        """Who asks, by the header of that name and the address. It fails if people must log in."""
+
+    def answer(self, path: list[str], query: Query, reader: Any) -> Awaitable[Mapping[str, object]]:
+        """What a path says."""
+
+    def follow(self, query: Query, after: str, reader: Any) -> Callable[[Tell], Callable[[], None]]:
+        """What begins a stream; and that gives what ends it. `after`: the last place that the reader knows."""
+
+    def records(self, query: Query, reader: Any) -> AsyncIterator[SearchLine]:
+        """The lines of a search."""
+
+    def act(self, name: str, body: object, reader: Any) -> Awaitable[ActionAnswer]:
+        """Change something, or tell what would change."""
+
+
+class Leaf(Resource):
+    """A part of the API that answers with JSON, whatever happens."""
+
+    isLeaf = True
+    log = Logger()
+
+    def __init__(self, console: Callable[[], ConsoleSource]) -> None:
+        super().__init__()
+        self.console = console
+
+    def reader(self, request: Request) -> object:
+        """Who asks."""
+        return self.console().reader(*who(request))
+
+    def reply(self, request: Request, answer: Callable[[object], Awaitable[object]]) -> int:
+        """Send what `answer` gives to the reader when it is known, unless the client has gone."""
+        gone: list[Failure] = []
+        request.notifyFinish().addErrback(gone.append)
+
+        async def outcome() -> None:
+            try:
+                status, body = 200, encoded(await answer(self.reader(request)))
+            except Exception as error:
+                status, body = self.failed(error, request)
+            if not gone:
+                send(request, status, body)
+
+        Deferred.fromCoroutine(outcome())
+        return NOT_DONE_YET
+
+    def failed(self, error: Any, request: Request) -> tuple[int, bytes]:
+        """An error as the API tells of it. What nobody expected is in the node's log, and not in the answer."""
+        status = getattr(error, "status", 500)
+        code = "NEB-0000"
+        text = "This answer failed."
+        todo = "Read the node's log."
+        if status == 500:
+            self.log.failure("{uri} failed", uri=request.path)
+        else:
+            code, text, todo = error.code, str(error), error.remedy
+        if status == 401:
+            request.setHeader(b"www-authenticate", CHALLENGE)
+        return status, encoded({"error": {"code": code, "text": text, "todo": todo or None}})
+
+
+class AnswersLeaf(Leaf):
+    """Everything that is read once."""
+
+    def render_GET(self, request: Request) -> int:
+        path = [part.decode("utf-8", "replace") for part in [*(request.prepath or ())[1:], *(request.postpath or ())]]
+        return self.reply(request, lambda reader: self.console().answer(path, queried(request), reader))
+
+
+class EventsLeaf(Leaf):
+    """/api/events."""
+
+    def __init__(self, console: Callable[[], ConsoleSource], reactor: IReactorTime) -> None:
+        super().__init__(console)
+        self._reactor = reactor
+        self.streams: set[Stream] = set()
+
+    def render_GET(self, request: Request) -> int:
+        if len(self.streams) >= MAX_STREAMS:
+            text = {
+                "code": "NEB-2402",
+                "text": "Too many follow already.",
+                "todo": "Close other consoles of this node.",
+            }
+            send(request, 503, encoded({"error": text}))
+            return NOT_DONE_YET
+        try:
+            after = (request.getHeader(b"last-event-id") or b"").decode("latin-1")
+            begin = self.console().follow(queried(request), after, self.reader(request))
+        except Exception as error:
+            send(request, *self.failed(error, request))
+            return NOT_DONE_YET
+        stream = Stream(request, self._reactor, self.streams.discard)
+        self.streams.add(stream)
+        stream.send(b": events of all nodes\n\n")
+
+        def tell(name: str, place: str, data: Mapping[str, object]) -> None:
+            try:
+                self.reader(request)
+            except NebulaError:  # the user was removed, or has another password
+                stream.abort()
+            else:
+                stream.send(message(data, place, "" if name == "event" else name))
+
+        stream.stop = begin(tell)
+        return NOT_DONE_YET
+
+    def close(self) -> None:
+        for stream in list(self.streams):
+            stream.abort()
+
+
+async def following(lines: AsyncIterator[SearchLine]) -> SearchLine | None:
+    """The next line; None if there is none. `anext` with a default cannot wait for a Deferred."""
+    try:
+        return await anext(lines)
+    except StopAsyncIteration:
+        return None
+
+
+@implementer(IPushProducer)
+class PacedSender:
+    """Knows whether the socket of a request has room, and whether its client has gone."""
+
+    def __init__(self, request: Request) -> None:
+        self._request = request
+        self._room: Deferred[None] | None = None
+        """Fires when the socket has room; None while it has."""
+        self._gone = False
+        request.notifyFinish().addErrback(lambda _gone: self.stopProducing())
+
+    def pauseProducing(self) -> None:
+        if self._room is None and not self._gone:
+            self._room = Deferred()
+
+    def resumeProducing(self) -> None:
+        """There is room again, or nobody who needs it."""
+        room, self._room = self._room, None
+        if room is not None:
+            room.callback(None)
+
+    def stopProducing(self) -> None:
+        self._gone = True
+        self.resumeProducing()
+
+
+class SentLines(PacedSender):
+    """Sends the lines of a search as they come, no quicker than the client reads."""
+
+    def __init__(self, request: Request, lines: AsyncIterator[SearchLine]) -> None:
+        super().__init__(request)
+        self._lines = lines
+
+    async def send(self, first: SearchLine | None, form: Callable[[SearchLine], bytes]) -> None:
+        """Send them all. `form` makes of each line what is sent."""
+        self._request.registerProducer(self, True)
+        line = first
+        while line is not None and not self._gone:
+            if told := form(line):
+                self._request.write(told)
+            if self._room is not None:
+                await self._room
+            line = await following(self._lines)
+        if not self._gone:
+            self._request.unregisterProducer()
+            self._request.finish()
+
+
+class RecordsLeaf(Leaf):
+    """/api/records."""
+
+    def render_GET(self, request: Request) -> int:
+        """Begin a search. Errors that come before its first line have a status."""
+
+        async def search() -> None:
+            query = queried(request)
+            gone: list[Failure] = []
+            request.notifyFinish().addErrback(gone.append)
+            lines = None
+            try:
+                lines = self.console().records(query, self.reader(request))
+                first = await following(lines)
+            except Exception as error:
+                if not gone:
+                    send(request, *self.failed(error, request))
+                return
+            ending, kind, written = form_of(query.get("download", [""])[-1])
+            request.setHeader(b"content-type", kind)
+            request.setHeader(b"cache-control", b"no-store")
+            if ending:
+                name = "".join(char for char in query["topic"][-1] if char.isalnum() or char in "._-")
+                request.setHeader(b"content-disposition", f'attachment; filename="{name}.{ending}"'.encode())
+
+            def form(line: SearchLine) -> bytes:
+                self.reader(request)
+                return written(line)
+
+            try:
+                if not gone:
+                    await SentLines(request, lines).send(first, form)
+            except NebulaError:  # the user was removed, or has another password; or a download would lack records
+                if request.channel is not None:
+                    request.channel.forceAbortClient()
+            await lines.aclose()  # type: ignore[attr-defined]
+
+        Deferred.fromCoroutine(search()).addErrback(lambda failure: self.log.failure("a search failed", failure))
+        return NOT_DONE_YET
+
+
+class ForeignRequest(NebulaError):
+    """A change that did not come from the console's own pages, or from a script that says so."""
+
+    code = "NEB-2405"
+    status = 403
+    remedy = "Send the headers content-type: application/json and x-nebula-console: 1, from a page of this node or from a script."
+
+
+class ActionsLeaf(Leaf):
+    """/api/actions: all changes."""
+
+    def getChild(self, path: bytes, request: Request) -> Resource:
+        """Its last part names the action."""
+        return self
+
+    def render_POST(self, request: Request) -> int:
+        """Carry it out. No foreign web page can send such a request: browsers ask the node before they send these headers."""
+        name = (request.postpath or [b""])[0].decode("utf-8", "replace")
+
+        async def act(reader: object) -> object:
+            kind = (request.getHeader(b"content-type") or b"").partition(b";")[0].strip().lower()
+            origin, host = request.getHeader(b"origin"), request.getHeader(b"host")
+            foreign = origin is not None and urlsplit(origin).netloc != (host or b"")
+            if kind != b"application/json" or request.getHeader(b"x-nebula-console") is None or foreign:
+                raise ForeignRequest("This request does not come from the console.")
+            try:
+                body = json.load(cast(IO[bytes], request.content))
+                # Python reads NaN, endless numbers and halves of characters, which JSON in UTF-8 does not have.
+                json.dumps(body, ensure_ascii=False, allow_nan=False).encode()
+            except (ValueError, RecursionError):
+                body = None
+            return await self.console().act(name, body, reader)
+
+        return self.reply(request, act)
+
+
+class Api(Resource):
+    """Everything below /api."""
+
+    def __init__(self, console: Callable[[], ConsoleSource], reactor: IReactorTime) -> None:
+        super().__init__()
+        self._answers = AnswersLeaf(console)
+        self._follow = EventsLeaf(console, reactor)
+        self.putChild(b"events", self._follow)
+        self.putChild(b"records", RecordsLeaf(console))
+        self.putChild(b"actions", ActionsLeaf(console))
+
+    def getChild(self, path: bytes, request: Request) -> Resource:
+        """All that has no place of its own."""
+        return self._answers if path or request.postpath else self
+
+    def render_GET(self, request: Request) -> int:
+        """/api itself names what is below it."""
+        paths = [f"/api/{name}" for name in (*ApiPages.__annotations__, "records")]
+        send(request, 200, encoded({"paths": paths}))
+        return NOT_DONE_YET
+
+    def close(self) -> None:
+        """End what goes on."""
+        self._follow.close()
+
+
+def send(request: Request, status: int, body: bytes) -> None:
+    request.setResponseCode(status)
+    request.setHeader(b"content-type", b"application/json")
+    request.setHeader(b"cache-control", b"no-store")
+    request.setHeader(b"content-length", b"%d" % len(body))
+    request.write(body if request.method != b"HEAD" else b"")
+    request.finish()
+
+
+def who(request: Request) -> tuple[str, str]:
+    """What somebody says to log in, and from where."""
+    said = (request.getHeader(b"authorization") or b"").decode("latin-1")
+    return said, str(getattr(request.getClientAddress(), "host", ""))
+
+
+def queried(request: Request) -> dict[str, list[str]]:
+    """The parameters in the URL."""
+    return {
+        name.decode("utf-8", "replace"): [value.decode("utf-8", "replace") for value in values]
+        for name, values in (request.args or {}).items()
+    }

@@ -1,0 +1,116 @@
+"""Chaos: nodes of clusters for coding are broken on purpose.
+
+What ends or stops a process is done by whoever started it, who listens on a Unix socket (`nebula.testing.breaking`). All else is done by
+the nodes themselves (`injected_faults.py`).
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import socket
+import time
+from collections.abc import Callable
+from typing import Any
+
+from twisted.internet.defer import Deferred
+from twisted.internet.threads import deferToThread
+
+from nebula.broker.http.console.injected_faults import SLOW_S, InjectedFault, current, note
+from nebula.broker.http.console.responses.changes import ChaosAnswer, FaultRow
+from nebula.broker.http.console.tables import ActionBody, ActionOutcome, BadQuestion, near, text, whole
+from nebula.model import NodeName
+from nebula.ports import short_path
+
+PATIENCE_S = 10.0
+LASTS_S, MOST_S = 60, 3600
+"""Seconds after which a fault ends by itself."""
+PROCESS = ("kill", "freeze", "thaw", "start")
+FAULTS = {
+    "cut": "{node} does not reach {other}", "slow": f"each sync of {{node}} takes {SLOW_S * 1000:.0f} ms longer",
+    "fill": "{node} finds its disk full",
+}  # fmt: skip
+
+
+class Chaos:
+    """The action of that name, and what is wrong now."""
+
+    def __init__(self, path: Callable[[], str], aside: Callable[..., Deferred[Any]] = deferToThread) -> None:
+        """:param path: of the socket; empty where nothing is broken on purpose."""
+        self._path = path
+        self._aside = aside
+
+    @property
+    def there(self) -> bool:
+        """Is this a cluster for coding?"""
+        return bool(self._path())
+
+    def _deeds(self) -> list[str]:
+        path = self._path()
+        return [*(PROCESS if path and os.path.exists(path) else ()), *(FAULTS if path else ()), "heal"]
+
+    def told(self) -> ChaosAnswer:
+        """What can be done, and what is wrong because of it."""
+        rows: list[FaultRow] = [
+            {"do": each.do, "node": each.node, "other": each.other, "until": each.until, "text": _said(each)}
+            for each in (current(self._path()) if self.there else ())
+        ]
+        return {"deeds": self._deeds() if self.there else [], "mishaps": rows}
+
+    async def act(self, body: ActionBody, nodes: list[NodeName], doing: bool) -> ActionOutcome:
+        """Do to a node what somebody asks for. :raises BadQuestion: this is no cluster for coding, or it cannot be done."""
+        if not self.there:
+            raise BadQuestion("These nodes are not broken on purpose.", "`nebula demo --keep` has nodes for that.", 403)
+        do = text(body, "do")
+        if do not in self._deeds():
+            raise BadQuestion(f"Nodes cannot be told to {do!r} here.", near(do, self._deeds()), 404)
+        if do == "heal":
+            return await self._heal(doing)
+        node, other = (str(body.get(name) or "") for name in ("node", "other"))
+        for name in (node, *filter(None, [other])):
+            if name not in nodes:
+                raise BadQuestion(f"There is no node {name!r}.", near(name, nodes), 404)
+        if do in FAULTS:
+            return self._inject(InjectedFault(do, node, other, time.time() + self._lasts(body)), doing)
+        return await self._order(node, do) if doing else ActionOutcome(f"{do} would be done to {node}.")
+
+    def _lasts(self, body: ActionBody) -> int:
+        seconds = whole(body, "seconds", LASTS_S)
+        if not 0 < seconds <= MOST_S:
+            raise BadQuestion(f"seconds is {seconds}.", f"It is from 1 to {MOST_S}.")
+        return seconds
+
+    def _inject(self, fault: InjectedFault, doing: bool) -> ActionOutcome:
+        if doing:
+            others = [each for each in current(self._path()) if each[:3] != fault[:3]]
+            note(self._path(), [*others, fault])
+        return ActionOutcome(f"For {fault.until - time.time():.0f} s, {_said(fault)}.")
+
+    async def _heal(self, doing: bool) -> ActionOutcome:
+        """All that was broken on purpose works again."""
+        if doing:
+            note(self._path(), [])
+            if "start" in self._deeds():
+                await self._order("", "heal")
+        return ActionOutcome("All links, disks and nodes work again." if doing else "All would work again.")
+
+    async def _order(self, node: str, do: str) -> ActionOutcome:
+        told = await self._aside(self._tell, node, do)
+        if "error" in told:
+            raise BadQuestion(told["error"], "", 409)
+        return ActionOutcome(told["text"], told["command"])
+
+    def _tell(self, node: str, do: str) -> dict[str, Any]:
+        """On a thread, for the other side may take a moment."""
+        try:
+            with socket.socket(socket.AF_UNIX) as line, short_path(self._path()) as short:
+                line.settimeout(PATIENCE_S)
+                line.connect(short)
+                line.sendall(json.dumps({"node": node, "do": do}).encode() + b"\n")
+                return json.loads(line.makefile("rb").readline())
+        except (OSError, ValueError) as error:
+            return {"error": f"The demo does not answer: {error}"}
+
+
+def _said(fault: InjectedFault) -> str:
+    return FAULTS[fault.do].format(node=fault.node, other=fault.other or "any other node")

@@ -1,0 +1,317 @@
+"""What /api/cluster, /api/stop and /api/nodes answer."""
+
+from __future__ import annotations
+
+import time
+from collections import Counter
+from collections.abc import Callable, Collection, Iterable, Sequence
+from datetime import UTC, datetime
+from itertools import chain
+from typing import NamedTuple, cast
+
+from nebula.broker.control.links import Links
+from nebula.broker.http.console.cluster_snapshot import ClusterSnapshot, per_s
+from nebula.broker.http.console.node_report import NodeGauges
+from nebula.broker.http.console.partition_health import PartitionHealth, partitions_in_words
+from nebula.broker.http.console.responses.cluster import (
+    ClusterHealth,
+    DifferentSetting,
+    NodeDetails,
+    NodeNumbers,
+    NodeRow,
+    NodesAnswer,
+    NodeState,
+    StopAnswer,
+    Verdict,
+)
+from nebula.broker.http.console.traffic_history import percentile_ms
+from nebula.broker.monitoring.health_checks import filling
+from nebula.broker.monitoring.types import Trouble, VerdictStatus
+from nebula.cluster.topics import INTERNAL
+from nebula.errors.words import counted
+from nebula.levels import FIRST, level_of
+from nebula.model import NodeName
+
+
+class ClusterAnswers:
+    """Answers about the cluster and its nodes, from the snapshot of now."""
+
+    def __init__(self, snapshot: ClusterSnapshot, links: Links, since: Callable[[NodeName], float | None]) -> None:
+        """:param since: when gossip found out that a node is gone."""
+        self._snapshot = snapshot
+        self._links = links
+        self._since = since
+
+    # ── nodes ───────────────────────────────────────────────────────────────────────────────────────────────────────
+
+    def seen(self) -> list[NodeSeen]:
+        """The nodes of the cluster, and whether they are there."""
+        snapshot = self._snapshot  # its news may be of before a node was removed
+        return [self._one(name) for name in snapshot.news if name in snapshot.state.nodes or name == snapshot.me]
+
+    def _one(self, name: NodeName) -> NodeSeen:
+        news = self._snapshot.news[name]
+        if name not in self._snapshot.heard:
+            since = self._since(name)
+            silence = self._links.silence(name)  # its news may be old only because nobody looked
+            # The silence is endless once the process has ended.
+            if since is None and silence is not None and silence < float("inf"):
+                since = round(time.time() - silence, 1)
+            if self._links.up(name):
+                hello = self._links.hellos().get(name)
+                return NodeSeen(name, "silent", since, is_older=hello is not None and level_of(hello) == FIRST)
+            ended = self._links.ended(name)  # what another node said of it a moment ago may be older
+            cut_from = self._snapshot.me if not ended and self._snapshot.reached(name) else None
+            places = [health.place for health in self._snapshot.health.values() if name in health.place.hosts]
+            # One that is drained keeps its vote for the controller until it is removed. Then another node has to take it.
+            empty = not places or (len(self._snapshot.heard) > 2 and all(place.topic is None for place in places))
+            return NodeSeen(name, "away", since, ended=ended, empty=empty, cut_from=cut_from)
+        now = news.now
+        return NodeSeen(name, "up", news.about["started"], _used(now), now["disk_full"])
+
+    def _node(self, seen: NodeSeen) -> NodeRow:
+        name, up = seen.name, seen.state == "up"
+        return {
+            "node": name, "id": self._snapshot.id_of(name), "state": seen.state, "since": seen.since, "age_s": self._snapshot.age(name),
+            "todo": None if up else remedy([seen]), **(self._numbers(seen) if up else UNKNOWN),
+        }  # fmt: skip
+
+    def _numbers(self, seen: NodeSeen) -> NodeNumbers:
+        """What a node that is heard tells of itself."""
+        name, snapshot = seen.name, self._snapshot
+        news, rate = snapshot.news[name], snapshot.rate(node=name)
+        now = news.now
+        turns, longest = now.get("long_turns", (None, None))
+        return {
+            "version": news.about["version"], "kernel": news.about.get("kernel"), "kernel_reason": news.about.get("kernel_reason"),
+            "ready": now["ready"], "leads": snapshot.totals.leads[name],
+            "replicas": len(news.replicas) - len(news.replicas.keys() & snapshot.internal()),
+            "disk_used": seen.disk_used, "disk_free_bytes": now["disk_free"], "disk_full": now["disk_full"],
+            "log_bytes": sum(replica.nbytes for replica in news.replicas.values()),
+            "long_turns": turns, "longest_turn": longest,
+            "sync_ms": percentile_ms(news.histograms.get("sync", [])), "stall_ms": now["stall_ms"], "clients": now["clients"],
+            "published_per_s": per_s(rate, 0), "read_per_s": per_s(rate, 2), "may_stop": not snapshot.totals.needed[name],
+        }  # fmt: skip
+
+    def nodes(self) -> NodesAnswer:
+        rows = []
+        partitions = [info for topic in self._snapshot.state.topics.topics.values() for info in topic.partitions]
+        here = Counter(chain.from_iterable(info.goal for info in partitions))
+        moving = (info for info in partitions if info.target)
+        leaving = Counter(name for info in moving for name in info.replicas if name not in info.target)
+        for seen in self.seen():
+            news = self._snapshot.news[seen.name]
+            about = news.about if seen.state == "up" else None
+            row: NodeDetails = {
+                **self._node(seen), "address": about and about["address"], "client_addresses": about and about["client_addresses"],
+                "python": about and about["python"], "started": about and about["started"], "settings": about and about["settings"],
+                "memory_bytes": news.now["memory"] if about else None, "partitions": here[seen.name], "leaving": leaving[seen.name],
+            }  # fmt: skip
+            rows.append(row)
+        return {"nodes": rows, "differ": self._differ()}
+
+    def _differ(self) -> list[DifferentSetting]:
+        """Settings that should be the same on all nodes, and are not."""
+        known = {name: self._snapshot.news[name].about["all"] for name in sorted(self._snapshot.heard)}
+        names = sorted({setting for settings in known.values() for setting in settings})
+        rows = ((setting, {name: settings.get(setting) for name, settings in known.items()}) for setting in names)
+        return [{"setting": setting, "values": values} for setting, values in rows if len({*values.values()}) > 1]
+
+    # ── the whole ───────────────────────────────────────────────────────────────────────────────────────────────────
+
+    def stop(self, names: list[NodeName]) -> StopAnswer:
+        """May these nodes be stopped?"""
+        return may_stop(names, self.seen(), self._snapshot.health.values())
+
+    def _troubles(self) -> list[Trouble]:
+        """What the nodes have judged, each once, the most urgent first. Those of earlier releases only tell how full their disks are."""
+        found: dict[tuple[str, str, str], Trouble] = {}
+        for name in sorted(self._snapshot.heard):
+            now = self._snapshot.news[name].now
+            for each in now["troubles"] if "troubles" in now else filling(name, now["disk_free"], now["disk_size"]):
+                found.setdefault((each["kind"], each["about"], "" if each["kind"] == "clock" else each["text"]), each)
+        return sorted(found.values(), key=lambda each: (each["status"] != "bad", each["kind"] in ASIDE))
+
+    def cluster(self) -> ClusterHealth:
+        """The overview."""
+        seen, snapshot = self.seen(), self._snapshot
+        totals = snapshot.totals
+        states, troubles = totals.states, self._troubles()
+        rate = snapshot.rate()
+        acks = [news.histograms["ack"] for news in snapshot.news.values() if "ack" in news.histograms]
+        return {
+            "verdict": verdict(seen, [*totals.dead.values()], [*totals.tight.values()], [*totals.few.values()], troubles),
+            "troubles": troubles,
+            "nodes": [self._node(node) for node in seen],
+            "partitions": {
+                "total": sum(len(topic.partitions) for name, topic in snapshot.state.topics.topics.items() if name not in INTERNAL),
+                "leaderless": states["leaderless"], "behind": states["behind"] + states["silent"], "moving": states["moving"],
+            },
+            "rates": {
+                "published_per_s": per_s(rate, 0), "published_bytes_per_s": per_s(rate, 1), "read_per_s": per_s(rate, 2),
+                "read_bytes_per_s": per_s(rate, 3), "ack_ms": percentile_ms([sum(each) for each in zip(*acks, strict=True)]),
+            },
+        }  # fmt: skip
+
+
+UNKNOWN = cast(NodeNumbers, dict.fromkeys(NodeNumbers.__annotations__))
+"""The numbers of a node that is not heard."""
+
+
+def _used(now: NodeGauges) -> float:
+    return round(1 - now["disk_free"] / max(1, now["disk_size"]), 3)
+
+
+# Verdict: is the cluster well, and what is to be done? One cause at a time, the most urgent first, in words for whoever is woken by
+# it.
+
+SHOWN = 3
+ASIDE = ("group", "turn")
+"""Troubles that are shown, and leave the verdict as it is: the cluster does its work, and nothing gets worse by waiting."""
+
+
+class NodeSeen(NamedTuple):
+    """One node, as far as the verdict goes."""
+
+    name: NodeName
+    state: NodeState
+    since: float | None = None
+    disk_used: float | None = None
+    disk_full: bool = False
+    ended: bool = False
+    """It is away because its process does not run. Else the network may be at fault."""
+    empty: bool = False
+    """No partition has a replica there."""
+    is_older: bool = False
+    """It runs the first release, which does not tell how its replicas are."""
+    cut_from: NodeName | None = None
+    """The node that does not reach it, though another one does."""
+
+
+def verdict(
+    nodes: Sequence[NodeSeen],
+    dead: Sequence[PartitionHealth],
+    tight: Sequence[PartitionHealth],
+    few: Sequence[PartitionHealth] = (),
+    troubles: Sequence[Trouble] = (),
+) -> Verdict:
+    """The most urgent cause.
+
+    :param dead: partitions that nobody leads. :param tight: those that one more failure stops.
+    :param few: those that stop with a node, for they have fewer than three replicas. :param troubles: the most urgent first.
+    """
+    older = [node.name for node in nodes if node.is_older]
+    if older:
+        text = f"An upgrade is under way: {' and '.join(older)} still {'run' if len(older) > 1 else 'runs'} the first release of Nebula."
+        return _said("warn", text, "Upgrade the next node once /readyz of the latest answers 200.")
+    missing = [node for node in nodes if node.state != "up"]
+    gone = ", ".join(_absent(node) for node in missing)
+    start = remedy(missing)
+    full = [node.name for node in nodes if node.disk_full]
+    if dead:
+        text = f"Nobody leads {some(dead)}: {'they take' if len(dead) > 1 else 'it takes'} no records."
+        return _said(
+            "bad", f"{text} {gone}." if gone else text, start or "Wait some seconds: a leader is being elected."
+        )
+    if full:
+        rest = (
+            "other nodes lead, where they have replicas"
+            if len(full) < len(nodes) - len(missing)
+            else "no records are taken"
+        )
+        text = f"The disk of {' and '.join(full)} is full: {rest}."
+        return _said("bad", text, "Free space there, or let retention delete more. No restart is needed.")
+    trouble = next((each for each in troubles if each["kind"] not in ASIDE), None)
+    if trouble is not None and (trouble["status"] == "bad" or not missing):
+        works = "Everything works. " if trouble["kind"] == "disk" else ""
+        return _said(trouble["status"], works + trouble["text"], trouble["todo"])
+    if missing:
+        what = "publishing" if any(each.place.topic for each in tight) else "the controller"
+        harm = f"stops {what}" if tight else _stops(few) or "does no harm"
+        text = f"Everything works. One more failure {harm}: {gone}."
+        return _said("warn", text, f"{start} Stop no other node." if tight else start)
+    if tight:
+        text = f"Everything works. Replicas of {some(tight)} are catching up: one more failure stops them."
+        return _said("warn", text, "Wait until they have. Stop no node.")
+    if len(nodes) < 3:
+        return _said("ok", f"Everything works. With {counted(len(nodes), 'node')}, none may fail.", None)
+    if few:
+        return _said("ok", f"Everything works. A node that fails {_stops(few)}.", None)
+    return _said("ok", "Everything works. Any one node may fail.", None)
+
+
+def _stops(few: Sequence[PartitionHealth]) -> str:
+    """What the failure of one node does to topics with few replicas; empty if there are none."""
+    replicas: dict[str, int] = {}
+    for each in few:
+        name = each.place.topic or "the controller"
+        replicas[name] = min(each.voters, replicas.get(name, each.voters))
+    if not replicas:
+        return ""
+    names = [*sorted(replicas)[:SHOWN], *([f"{len(replicas) - SHOWN:,} more topics"] if len(replicas) > SHOWN else [])]
+    listed = f"{', '.join(names[:-1])} or {names[-1]}" if len(names) > 1 else names[0]
+    has, most = "has" if len(replicas) == 1 else "have", max(replicas.values())
+    return f"may stop {listed}, which {has} {'a single replica' if most == 1 else 'fewer than three replicas'}"
+
+
+def _said(status: VerdictStatus, text: str, todo: str | None) -> Verdict:
+    return {"status": status, "text": text, "todo": todo, "command": "nebula doctor"}
+
+
+def _absent(node: NodeSeen) -> str:
+    since = f" since {clock(node.since)}" if node.since else ""
+    return f"{node.name} {'is away' if node.state == 'away' else 'does not answer'}{since}"
+
+
+def remedy(missing: Sequence[NodeSeen]) -> str:
+    """What brings missing nodes back."""
+    silent = [node.name for node in missing if node.state != "away"]
+    cut = [node for node in missing if node.state == "away" and node.cut_from]
+    ended = [node.name for node in missing if node.state == "away" and node.ended and not node.cut_from]
+    unsure = [node.name for node in missing if node.state == "away" and not node.ended and not node.cut_from]
+    parts = [f"Start {' and '.join(ended)}."] if ended else []
+    if unsure:
+        runs = "they run, mend their network" if len(unsure) > 1 else "it runs, mend its network"
+        parts.append(f"Start {' and '.join(unsure)}; if {runs}.")
+    for node in missing:
+        if node.empty:
+            parts.append(f"Or take {node.name} off, for it has no replicas: nebula members remove {node.name}.")
+    parts += [f"Mend the network between {node.cut_from} and {node.name}, which runs." for node in cut]
+    return " ".join([*parts, *([f"Look at the process of {' and '.join(silent)}."] if silent else [])])
+
+
+def clock(moment: float) -> str:
+    """A time of the day, as logs have it."""
+    return f"{datetime.fromtimestamp(moment, UTC):%H:%M:%S} UTC"
+
+
+def some(health: Sequence[PartitionHealth]) -> str:
+    """The names of a few partitions, and how many there are more."""
+    names = ["the controller" if each.place.topic is None else each.place.name for each in health[:SHOWN]]
+    more = len(health) - SHOWN
+    return ", ".join(names) + (f" and {more:,} more" if more > 0 else "")
+
+
+def may_stop(names: Collection[NodeName], nodes: Sequence[NodeSeen], health: Iterable[PartitionHealth]) -> StopAnswer:
+    """May these nodes be stopped now, all together?"""
+    stopped = []
+    for each in health:
+        left = each.in_step.difference(names)
+        if len(left) < each.voters // 2 + 1 and (each.leader is None or left != each.in_step):
+            stopped.append(each)
+    stopped.sort(key=lambda each: each.internal)
+    if not stopped:
+        text = "Yes: every partition keeps its majority."
+        return {"nodes": sorted(names), "ok": True, "text": text, "first": None, "partitions": []}
+    text = f"No: {partitions_in_words([each.place.name for each in stopped])} would have no majority."
+    missing = [node for node in nodes if node.state != "up"]
+    if missing:
+        first = remedy(missing)
+    elif all(each.voters < 3 for each in stopped):
+        first = "Give them three replicas, or accept that they pause."
+    elif any(len(each.in_step) < each.voters for each in stopped):
+        first = "Wait until all replicas have caught up."
+    else:
+        first = "Stop one node at a time."
+    shown = [each.place.name for each in stopped[:100]]
+    return {"nodes": sorted(names), "ok": False, "text": text, "first": first, "partitions": shown}

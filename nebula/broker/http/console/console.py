@@ -1,0 +1,653 @@
+"""Console: one source for the whole cluster, on whichever node somebody looks at.
+
+It keeps a snapshot of the cluster up to date while somebody asks (`report_rounds.py`). Answers are made of what is in memory, and long
+ones in slices.
+"""
+
+from __future__ import annotations
+
+import re
+import time
+from collections import Counter
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Mapping
+from functools import partial
+from inspect import isawaitable
+from typing import Any, NamedTuple, cast
+from urllib.parse import parse_qs, unquote, urlsplit
+
+from twisted.internet.defer import Deferred, gatherResults
+from twisted.logger import Logger
+
+from nebula import __version__
+from nebula.broker.control.identity import Identity
+from nebula.broker.control.links import Links
+from nebula.broker.control.view import ClusterView
+from nebula.broker.http.console.actions import Actions, Granter, NodeRemoval
+from nebula.broker.http.console.chaos import Chaos
+from nebula.broker.http.console.cluster import ClusterAnswers
+from nebula.broker.http.console.cluster_snapshot import ClusterSnapshot
+from nebula.broker.http.console.console_users import ConsoleUsers
+from nebula.broker.http.console.event_archive import ArchivedPeriod
+from nebula.broker.http.console.group_reports import GroupReports
+from nebula.broker.http.console.groups import GroupAnswers, transactions
+from nebula.broker.http.console.internal_calls import FORM as ERRAND
+from nebula.broker.http.console.internal_calls import InternalCalls, patiently
+from nebula.broker.http.console.merged_events import Bundle, MergedEvents, bundled, lately
+from nebula.broker.http.console.node_report import FORM, NodeReporter
+from nebula.broker.http.console.partition_health import DIGITS, LETTERS, NOBODY, SEVERAL, UNHEARD, partitions_in_words
+from nebula.broker.http.console.partition_search import LOOK, SPAN, PartitionSearcher
+from nebula.broker.http.console.permissions import PermissionAnswers, needed
+from nebula.broker.http.console.raft import RaftAnswers
+from nebula.broker.http.console.report_rounds import ReportRounds
+from nebula.broker.http.console.responses.changes import ActionAnswer
+from nebula.broker.http.console.responses.cluster import ClusterAnswer, ConsoleRights, ReaderAnswer, TimelineAnswer
+from nebula.broker.http.console.responses.events import ErrorText, WatchedAnswer
+from nebula.broker.http.console.responses.lists import AnswerMoment
+from nebula.broker.http.console.responses.partitions import HistoryAnswer, MapAnswer, MemoryGap, TopicLetters
+from nebula.broker.http.console.responses.paths import AnswerPage, AnswerThing, ApiPages, ApiThings
+from nebula.broker.http.console.responses.records import SearchLine
+from nebula.broker.http.console.responses.topics import TopicAnswer
+from nebula.broker.http.console.search import Search, asked
+from nebula.broker.http.console.tables import BadQuestion, moment, near, number, one, patch
+from nebula.broker.http.console.topics import TopicAnswers, no_topic
+from nebula.broker.http.console.traffic_history import joined
+from nebula.broker.http.source import Query, Tell
+from nebula.broker.kafka.api_table import Calls
+from nebula.broker.kafka.auth.authorizer import Authorizer
+from nebula.broker.kafka.connection import ANONYMOUS, Caller
+from nebula.broker.kafka.publish import InProcessPublisher
+from nebula.broker.monitoring.types import Event
+from nebula.broker.network.peer_calls import PeerCalls
+from nebula.broker.process.clock import within
+from nebula.broker.process.turns import Pace, Turns
+from nebula.broker.settings import NodeSettings
+from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
+from nebula.cluster.topics import INTERNAL
+from nebula.errors.words import counted
+from nebula.model import GroupID, NebulaError, NodeName, Offset
+
+PATIENCE_S = 2.0
+"""Seconds that one question to another node may take."""
+LONG_S = 5.0
+"""Seconds that a question about the past may take: a node reads its files for it."""
+MOST_SEARCHES = 4
+AskNode = Callable[[NodeName, str, object], Awaitable[Any]]
+"""Makes a call to a node, which may be this one."""
+
+
+class Console:
+    """One node's. It fits `nebula.broker.http`'s `ConsoleSource` by shape. Whoever asks is a `Caller`, which `reader` gives."""
+
+    def __init__(
+        self,
+        reporter: NodeReporter,
+        group_reports: GroupReports,
+        searcher: PartitionSearcher,
+        readers: ConsoleUsers,
+        calls: PeerCalls,
+        links: Links,
+        kafka: Calls,
+        publisher: InProcessPublisher,
+        *,
+        cluster: ClusterView,
+        identity: Identity,
+        settings: NodeSettings,
+        rights: Authorizer,
+        turns: Turns,
+        wall_ms: Callable[[], int],
+        hand_over: Callable[[], object],
+        tell: Callable[[str, str], object],
+        past: Callable[[int, int], Deferred[ArchivedPeriod]],
+        chaos: Chaos,
+    ) -> None:
+        """:param links: those to the other nodes. :param hand_over: gives this node's leaderships away.
+        :param tell: notes an event: its type, and what was done by whom. :param past: what this node remembers of a time."""
+        self._cluster, self._identity, self._settings, self._authorizer = cluster, identity, settings, rights
+        self._links, self._turns, self._clock, self._wall_ms = links, turns, turns.clock, wall_ms
+        self._tell = tell
+        self._chaos = chaos
+        self._calls = calls
+        self._searcher = searcher
+        self._readers = readers
+        self.reader, self.prove = readers.reader, readers.prove
+        calls.serve("account", reporter.account, FORM)
+        calls.serve("group", group_reports.one, str)
+        calls.serve("past", past, (int, int))
+        calls.serve("span", searcher.span, SPAN)
+        calls.serve("look", searcher.look, LOOK)
+        calls.serve("needed", lambda: needed(rights), None)
+        events = MergedEvents()
+        self._snapshot = ClusterSnapshot(cluster.me.node, lambda: cluster.state, self._clock.seconds, cluster.is_there)
+        permissions = PermissionAnswers(
+            self._snapshot, rights, self._clock, lambda node: self._ask_briefly(node, "needed", None)
+        )
+        self._answers = AnswersByPath(
+            self._snapshot, events, links, self._ask_briefly, self._rights, self._me, readers,
+            lambda node, since, until: within(self._clock, LONG_S, self._ask(node, "past", [int(since * 1000), int(until * 1000)])),
+            identity, turns, wall_ms, permissions, chaos,
+        )  # fmt: skip
+        self._followers = LiveStreams(events, self._answer)
+        self._rounds = ReportRounds(
+            self._snapshot, lambda name, params: self._ask(name, "account", params), self._clock, turns, events.add,
+            self._followers.told,
+        )  # fmt: skip
+        self._searches = 0
+        internal_calls = InternalCalls(cluster, self._clock, kafka, self._ask)
+        calls.serve("errand", internal_calls.here, ERRAND)
+        calls.serve("yield", hand_over, None)
+        self._actions = Actions(
+            self._snapshot, internal_calls, publisher, self._span,
+            NodeRemoval(self._snapshot, internal_calls, self._hand_over, readers.check),
+            Granter(self._snapshot, internal_calls, readers.check), readers.check, self._leader, chaos,
+        )  # fmt: skip
+
+    async def _leader(self, group: GroupID) -> NodeName | None:
+        """Who leads a group; one that was made just now is given a moment."""
+        cluster = self._cluster
+        await cluster.wait_until(lambda: cluster.live_leader(group)[0] is not None, PATIENCE_S)
+        return cluster.live_leader(group)[0]
+
+    def _hand_over(self, name: NodeName) -> Awaitable[object]:
+        return patiently(self._clock, lambda: self._ask(name, "yield", None))
+
+    def _span(self, topic: str, index: int, from_ms: int, to_ms: int) -> Awaitable[tuple[Offset, Offset, int]]:
+        """Where the records of a time range are, as the leader of their partition has it."""
+        cluster = self._cluster
+
+        def ask() -> Deferred[tuple[Offset, Offset, int]]:
+            known = cluster.topic(topic)
+            leader = cluster.live_leader(known.partitions[index].group)[0] if known is not None else None
+            return self._ask(leader or cluster.me.node, "span", [topic, index, from_ms, to_ms])
+
+        return patiently(self._clock, ask)
+
+    def _ask(self, name: NodeName, call: str, params: object) -> Deferred[Any]:
+        """Ask a node, which may be this one."""
+        if name == self._cluster.me.node:
+            return self._calls.answer(call, params)
+        return self._links.call(name, call, params)
+
+    def _ask_briefly(self, name: NodeName, call: str, params: object) -> Deferred[Any]:
+        return within(self._clock, PATIENCE_S, self._ask(name, call, params))
+
+    def _rights(self, reader: Caller) -> ConsoleRights:
+        """What the reader may do here."""
+        settings, user = self._settings, reader.principal.removeprefix("User:")
+        return {
+            "writes": settings.console == "write", "values": settings.console_values, "chaos": self._chaos.there,
+            "user": None if reader.principal == ANONYMOUS else user, "open": not self._authorizer.guarded,
+        }  # fmt: skip
+
+    def _me(self, reader: Caller) -> ReaderAnswer:
+        """The same, and how the reader's programs connect."""
+        settings, nodes = self._settings, self._snapshot.news.values()
+        own = settings.listen_clients[0].startswith(("ssl:", "tls:")) if settings.listen_clients else False
+        topics, groups = (self._readers.sees_any(reader, kind) for kind in (Resource.TOPIC, Resource.GROUP))
+        return {
+            **self._rights(reader), "sees_topics": topics, "sees_groups": groups,
+            "tls": own or (self._identity.guarded and settings.client_tls == "auto"),
+            "addresses": [address for node in nodes if node.about for address in node.about["client_addresses"][:1]],
+        }  # fmt: skip
+
+    def admit(self, authorization: str, host: str, whole: bool) -> None:
+        """May whoever sends this header see the pages, or those that tell of the whole cluster?
+
+        :raises BadQuestion: they are no user with the right password, or lack the right.
+        """
+        reader = self.reader(authorization, host)
+        if whole:
+            self._readers.check(reader, Operation.DESCRIBE, Resource.CLUSTER, CLUSTER_NAME)
+
+    async def answer(self, path: list[str], query: Query, reader: Caller) -> AnswerBody:
+        """What a path below /api says.
+
+        :raises BadQuestion: there is no such path or thing, a parameter is not valid, or the reader lacks a right.
+        """
+        await self._rounds.fresh()
+        return await self._answer(path, query, reader)
+
+    async def report(self, path: str, reader: Caller) -> AnswerBody:
+        """The same for a path as it stands in a URL, behind /api/.
+
+        :raises BadQuestion: there is no such path or thing, a parameter is not valid, or the reader lacks a right.
+        """
+        place, _, query = path.partition("?")
+        return await self.answer([unquote(part) for part in place.split("/")], parse_qs(query), reader)
+
+    async def _answer(self, path: list[str], query: Query, reader: Caller) -> AnswerBody:
+        self._readers.check_path(reader, path)
+        with self._readers.without_suggestions(reader):
+            return await self._answers.answer(path, query, reader)
+
+    def follow(self, query: Query, after: str, reader: Caller) -> Callable[[Tell], Callable[[], None]]:
+        """What begins a stream of events, and of the answers that the query watches. It is given whom to tell, and gives what ends it.
+
+        :raises BadQuestion: what is to be watched cannot be.
+        """
+        follower = LiveStream(reader, after or one(query, "after"), query.get("kind", []), query.get("watch", []))
+
+        def begin(tell: Tell) -> Callable[[], None]:
+            def told(name: str, place: str, data: Mapping[str, object]) -> None:
+                if name == "answer" or self._readers.sees(reader, Resource.CLUSTER, CLUSTER_NAME):
+                    tell(name, place, data)  # events tell of all topics and groups
+
+            follower.tell = told
+            self._rounds.fresh().addCallback(lambda _none: self._followers.add(follower))
+            return lambda: self._followers.remove(follower)
+
+        return begin
+
+    def records(self, query: Query, reader: Caller) -> AsyncIterator[SearchLine]:
+        """The lines of a search through a topic's records.
+
+        :raises BadQuestion: there is no such topic, a parameter is not valid, or the reader may not read it.
+        """
+        name = one(query, "topic")
+        self._readers.check(reader, Operation.READ, Resource.TOPIC, name)
+        topic = self._cluster.topic(name)
+        if topic is None:
+            with self._readers.without_suggestions(reader):
+                raise no_topic(name, self._snapshot)
+        wish = asked(query, len(topic.partitions), self._wall_ms())
+        if self._searches >= MOST_SEARCHES:
+            raise BadQuestion(f"{self._searches} searches go on already.", "Wait for one to end, or stop one.", 503)
+
+        def ask(index: int, call: str, params: list[object]) -> Deferred[Any]:
+            self._readers.check(reader, Operation.READ, Resource.TOPIC, name)  # a live search may outlast the right
+            here = self._searcher.has(name, index)
+            leader = None if here else self._cluster.live_leader(topic.partitions[index].group)[0]
+            return self._ask(leader or self._cluster.me.node, call, [name, index, *params])
+
+        return self._counted(Search(ask, self._turns, wish).lines())
+
+    async def _counted(self, lines: AsyncIterator[SearchLine]) -> AsyncIterator[SearchLine]:
+        self._searches += 1
+        try:
+            async for line in lines:
+                yield line
+        finally:
+            self._searches -= 1
+
+    async def act(self, name: str, body: object, reader: Caller) -> ActionAnswer:
+        """Change something, or tell what would change.
+
+        :raises BadQuestion: this node's console changes nothing, the reader may not do that, or it cannot be done.
+        """
+        if self._settings.console != "write":
+            raise BadQuestion(
+                "This node's console changes nothing.", "Start the node with --console write, or use the command.", 403
+            )
+        if not isinstance(body, dict):
+            raise BadQuestion(
+                "The parameters are no JSON object of whole characters and finite numbers.",
+                'Send {"topic": "orders"}, say.',
+            )
+        await self._rounds.fresh()
+        with self._readers.without_suggestions(reader):
+            answer = await self._actions.act(name, body, reader)
+        if answer["done"]:
+            self._rounds.look_again()
+            who = "" if reader.principal == ANONYMOUS else f"{reader.principal.removeprefix('User:')}: "
+            self._tell(name, f"{who}{answer['text']}")
+        return answer
+
+    def stop(self) -> None:
+        """Ask the other nodes no more."""
+        self._rounds.stop()
+
+
+AnswerBody = dict[str, Any]
+"""An answer of one of the types in `console.responses`, with what all have. It becomes JSON."""
+
+
+class AnswersByPath:
+    """Which path of the console's API is answered by what, of those that are read once. `console.responses` has their types."""
+
+    def __init__(
+        self,
+        snapshot: ClusterSnapshot,
+        events: MergedEvents,
+        links: Links,
+        ask: AskNode,
+        rights: Callable[[Caller], ConsoleRights],
+        me: Callable[[Caller], ReaderAnswer],
+        readers: ConsoleUsers,
+        past: ReadArchive,
+        identity: Identity,
+        turns: Turns,
+        wall_ms: Callable[[], int],
+        permissions: PermissionAnswers,
+        chaos: Chaos,
+    ) -> None:
+        """:param rights: what a reader may do. :param me: the same, and how to connect.
+        :param past: asks a node for its past."""
+        self._snapshot = snapshot
+        self._events = events
+        self._rights = rights
+        self._readers = readers
+        self._identity, self._wall_ms = identity, wall_ms
+        self._groups = GroupAnswers(snapshot, lambda node, group: ask(node, "group", group))
+        self._cluster = ClusterAnswers(snapshot, links, events.gone)
+        pace = partial(Pace, turns)
+        self._topics = TopicAnswers(snapshot, lambda: self._groups.readers(pace()))
+        history, raft = HistoryAnswers(snapshot, past, time.time), RaftAnswers(snapshot)
+        self._pages: ApiPages = {
+            "cluster": lambda _query, reader: self._overview(reader),
+            "me": lambda _query, reader: me(reader),
+            "stop": lambda query, _reader: self._cluster.stop(self._nodes(query)),
+            "nodes": lambda _query, _reader: self._cluster.nodes(),
+            "map": lambda query, _reader: raft.map(query, pace()),
+            "raft": lambda query, _reader: raft.rows(query),
+            "topics": lambda query, reader: self._topics.rows(
+                query, lambda name: readers.sees(reader, Resource.TOPIC, name), pace()
+            ),
+            "groups": lambda query, reader: self._groups.rows(
+                query, lambda name: readers.sees(reader, Resource.GROUP, name), pace()
+            ),
+            "transactions": lambda query, reader: transactions(
+                snapshot, lambda node: ask(node, "transactions", None), self._groups.readers(pace()),
+                lambda name: readers.sees(reader, Resource.TRANSACTIONAL_ID, name), query,
+            ),
+            "history": lambda query, _reader: history.history(query, pace()),
+            "timeline": lambda query, _reader: timeline(events.events(), query),
+            "events": lambda query, _reader: {"entries": [each.told for each in events.after(one(query, "after"))]},
+            "rights": lambda query, _reader: permissions.rights(query, pace()),
+            "users": lambda query, reader: permissions.users(query, reader, pace()),
+            "may": lambda query, _reader: permissions.may(query),
+            "chaos": lambda _query, _reader: chaos.told(),
+        }  # fmt: skip
+        self._things: ApiThings = {"topics": self._topic, "groups": lambda name, _reader: self._groups.one(name)}
+
+    async def answer(self, path: list[str], query: Query, reader: Caller) -> AnswerBody:
+        """What a path below /api says of the snapshot as it is.
+
+        :raises BadQuestion: there is no such path or thing, or a parameter is not valid.
+        """
+        self._events.settle()
+        page = cast(AnswerPage[AnswerBody] | None, self._pages.get(path[0]))
+        thing = cast(AnswerThing[AnswerBody] | None, self._things.get(path[0]))
+        if len(path) == 1 and page is not None:
+            outcome = page(query, reader)
+            answer = await outcome if isawaitable(outcome) else outcome
+        elif len(path) == 2 and thing is not None:
+            answer = await thing(path[1], reader)
+        else:
+            hint = near(path[0], self._pages) or "The manual lists the paths of the console's API."
+            raise BadQuestion(f"There is no /api/{'/'.join(path)}.", hint, 404)
+        now: AnswerMoment = {"at": self._wall_ms() / 1000, "last_event": self._events.place}
+        return {**now, **answer}
+
+    async def _topic(self, name: str, reader: Caller) -> TopicAnswer:
+        """A topic, with those of its groups that the reader may know of."""
+        answer = await self._topics.one(name)
+        answer["groups"] = [row for row in answer["groups"] if self._readers.sees(reader, Resource.GROUP, row["group"])]
+        answer["may_publish"] = self._rights(reader)["writes"] and self._readers.writes(reader, name)
+        return answer
+
+    def _overview(self, reader: Caller) -> ClusterAnswer:
+        snapshot = self._snapshot
+        return {
+            "cluster": self._identity.cluster, "seen_from": snapshot.me, "version": __version__, **self._cluster.cluster(),
+            "history": joined(news.beats for news in snapshot.news.values()), "worst_lag": self._groups.worst(),
+            "groups_incomplete": self._groups.incomplete() or self._groups.unmeasured(),
+            "lately": lately(self._events.events()), "console": self._rights(reader),
+        }  # fmt: skip
+
+    def _nodes(self, query: Query) -> list[NodeName]:
+        names = query.get("node", [])
+        unknown = [name for name in names if name not in self._snapshot.news]
+        if unknown or not names:
+            known = ", ".join(self._snapshot.news)
+            raise BadQuestion(f"There is no node {unknown[0]!r}." if unknown else "Name a node.", f"There are {known}.")
+        return names
+
+
+LONGEST_S = 600
+ReadArchive = Callable[[NodeName, float, float], Awaitable[ArchivedPeriod]]
+"""Asks a node what it remembers of a time."""
+
+
+class HistoryAnswers:
+    """What /api/history answers: the cluster at a moment of the past, and what happened from there on, from the memories of all nodes."""
+
+    def __init__(self, snapshot: ClusterSnapshot, ask: ReadArchive, wall_s: Callable[[], float]) -> None:
+        self._snapshot = snapshot
+        self._ask = ask
+        self._wall_s = wall_s
+
+    async def history(self, query: Query, pace: Pace) -> HistoryAnswer:
+        """The cluster at `at`, and the events of the seconds after it."""
+        now = self._wall_s()
+        at = moment(query, "at", now)
+        at = round(now - 60 if at is None else at, 3)
+        until = round(min(now, at + number(query, "seconds", 60, 1, LONGEST_S)), 3)
+        names = list(self._snapshot.news)
+        pasts = dict(zip(names, await gatherResults([self._one(name, at, until) for name in names]), strict=True))
+        kept = [past.kept_from for past in pasts.values() if past.kept_from is not None]
+        events = [event for past in pasts.values() for event in past.events]
+        gaps: list[MemoryGap] = [
+            {"node": name, "from": gap[0], "until": gap[1]} for name, past in pasts.items() for gap in past.gaps
+        ]
+        return {
+            "at": at, "until": until, "kept_from": min(kept, default=None), "map": await self._map(pasts, pace),
+            "events": sorted(events, key=lambda event: event["ts"]), "gaps": gaps,
+        }  # fmt: skip
+
+    def _one(self, name: NodeName, at: float, until: float) -> Deferred[ArchivedPeriod]:
+        """What a node remembers. One that does not answer leaves a gap."""
+
+        async def ask() -> ArchivedPeriod:
+            try:
+                return ArchivedPeriod(*await self._ask(name, at, until))
+            except NebulaError:
+                return ArchivedPeriod(None, [], [(at, until)], None)
+
+        return Deferred.fromCoroutine(ask())
+
+    async def _map(self, pasts: dict[NodeName, ArchivedPeriod], pace: Pace) -> MapAnswer:
+        """Two letters for each partition that there is now, as in /api/map."""
+        whole = all(past.led is not None for past in pasts.values())
+        leaders: dict[tuple[str, int], str] = {}
+        for place, past in enumerate(pasts.values()):
+            for key in ((name, index) for name, indices in (past.led or {}).items() for index in indices):
+                leaders[key] = SEVERAL if key in leaders else DIGITS[place % len(DIGITS)]
+        topics: dict[str, TopicLetters] = {}
+        async for name, topic in pace.through(sorted(self._snapshot.state.topics.topics.items()), 6):
+            if name not in INTERNAL:
+                row = [
+                    leaders.get((name, index), NOBODY if whole else UNHEARD) for index in range(len(topic.partitions))
+                ]
+                states = {NOBODY: LETTERS["leaderless"], UNHEARD: LETTERS["silent"], SEVERAL: LETTERS["disputed"]}
+                topics[name] = {
+                    "leaders": "".join(row),
+                    "states": "".join(states.get(each, LETTERS["ok"]) for each in row),
+                }
+        return {"nodes": list(pasts), "topics": topics}
+
+
+MOST_WATCHED = 8
+AnswerFunction = Callable[[list[str], Query, Caller], Awaitable[AnswerBody]]
+
+
+def split(path: str) -> tuple[list[str], Query]:
+    """The parts of a path below /api, and its parameters. :raises BadQuestion: it is none."""
+    parts = urlsplit(path)
+    words = [unquote(word) for word in parts.path.split("/")]
+    if words[:2] != ["", "api"] or len(words) < 3:
+        raise BadQuestion(f"{path!r} cannot be watched.", "Name a path such as /api/cluster.")
+    return words[2:], parse_qs(parts.query, keep_blank_values=True)
+
+
+class LiveStream:
+    def __init__(self, reader: Caller, place: str, kinds: list[str], watched: list[str]) -> None:
+        """:param reader: who follows, and has no more rights here than anywhere.
+        :param place: where in the events to begin. :param kinds: of events; all if there are none."""
+        if len(watched) > MOST_WATCHED:
+            raise BadQuestion(f"{len(watched)} paths are too many for one stream.", f"Watch up to {MOST_WATCHED}.")
+        self.watched = {path: split(path) for path in watched}
+        self.reader = reader
+        self._place = place
+        self._kinds = frozenset(kinds)
+        self.tell: Tell = lambda _name, _place, _data: None
+        self.ended = False
+        self._known: dict[str, AnswerBody] = {}
+
+    def news(self, events: MergedEvents, answers: dict[tuple[str, str], AnswerBody]) -> None:
+        """Tell what is new. Each answer is told of every time, if only to say at which moment it was still right."""
+        for entry in events.after(self._place):
+            if entry.event is None or not self._kinds or entry.event["kind"] in self._kinds:
+                kind, what = entry.told
+                self.tell(kind, entry.place, cast(Mapping[str, object], what))
+        self._place = events.place
+        for path in self.watched:
+            answer = answers[path, self.reader.principal]
+            if "error" in answer:
+                self._known.pop(path, None)
+                self._answered({"path": path, "error": answer["error"]})
+                continue
+            changes = patch(self._known.get(path, {}), answer)
+            self._known[path] = answer
+            self._answered({"path": path, "patch": changes})
+
+    def _answered(self, answer: WatchedAnswer) -> None:
+        self.tell("answer", "", answer)
+
+
+class LiveStreams:
+    """Streams of events and of answers that change. After each look at the cluster, each follower is told what is new to it.
+
+    An answer that several follow is made once a round.
+    """
+
+    log = Logger()
+
+    def __init__(self, events: MergedEvents, answer: AnswerFunction) -> None:
+        self._events = events
+        self._answer = answer
+        self._all: list[LiveStream] = []
+
+    def add(self, follower: LiveStream) -> None:
+        """Tell it all that is known, and from now on what is new, unless it has ended."""
+        if not follower.ended:
+            self._all.append(follower)
+            Deferred.fromCoroutine(self._news([follower])).addErrback(
+                lambda failure: self.log.failure("the first answers of a stream failed", failure)
+            )
+
+    def remove(self, follower: LiveStream) -> None:
+        follower.ended = True
+        if follower in self._all:
+            self._all.remove(follower)
+
+    async def told(self) -> bool:
+        """There was a look at the cluster. True if anybody follows."""
+        await self._news(list(self._all))
+        return bool(self._all)
+
+    async def _news(self, followers: list[LiveStream]) -> None:
+        self._events.settle()
+        wanted = {
+            (path, each.reader.principal): (*what, each.reader)
+            for each in followers
+            for path, what in each.watched.items()
+        }
+        answers = {key: await self._one(*what) for key, what in wanted.items()}
+        for follower in followers:
+            follower.news(self._events, answers)
+
+    async def _one(self, path: list[str], query: Query, reader: Caller) -> AnswerBody:
+        try:
+            return await self._answer(path, query, reader)
+        except NebulaError as wrong:  # the topic was deleted, or its node is gone: the stream goes on
+            error: ErrorText = {"code": wrong.code, "text": str(wrong), "todo": getattr(wrong, "remedy", None) or None}
+            return {"error": error}
+
+
+# Time lines: what happened in a fail-over or a rebalance, step by step, from the events that the nodes keep.
+
+BEFORE_S = 3.0
+"""A fail-over begins no earlier than so many seconds before it is noticed."""
+SILENT = re.compile(r"(\d+\.\d+) s since ")
+ENDED = re.compile(r"the process of |inf s since ")
+"""Why a partition has no leader any more, as events have it. Nodes of version 0.1.0 say "inf s" of a process that has ended."""
+REBALANCE_S = 600.0
+"""A rebalance begins no earlier than so many seconds before its end."""
+
+
+class TimelineStep(NamedTuple):
+    ts: float
+    text: str
+
+
+def timeline(events: Iterable[Event], query: Query) -> TimelineAnswer:
+    """What led to a row of "lately", and what came of it.
+
+    :raises BadQuestion: no such row is remembered.
+    """
+    known = list(events)
+    bundles = bundled(known)
+    said = moment(query, "ts", 0.0), one(query, "node")
+    found = next((row for row in bundles.rows if (row.began, row.node) == said), None)
+    if found is None:
+        raise BadQuestion("The nodes do not remember this.", "They keep their newest 5,000 events.", 404)
+    steps = sorted(_rebalance(known, found) if found.kind == "group" else _failover(known, found))
+    return {"text": found.told()["text"], "steps": [{"ts": step.ts, "text": step.text} for step in steps]}
+
+
+def _rebalance(events: list[Event], row: Bundle) -> Iterator[TimelineStep]:
+    """From what caused it until all members have their partitions."""
+    over = row.event
+    mine = [
+        event
+        for event in events
+        if event["group"] == over["group"] and event["kind"] == "group" and -REBALANCE_S < event["ts"] - over["ts"] <= 0
+    ]
+    begins = [event for event in mine if event["type"] == "rebalance" and event["term"] == (over["term"] or 0) - 1]
+    for event in begins[:1]:
+        yield TimelineStep(event["ts"], f"{event['cause']}: {event['group']} rebalances, which had {event['from']}")
+    have = "has its" if (over["to"] or "").startswith("1 ") else "have their"
+    yield TimelineStep(over["ts"], f"{over['to']} {have} partitions")
+
+
+def _failover(events: list[Event], row: Bundle) -> Iterator[TimelineStep]:
+    """From the last sign of life until clients can publish again."""
+    since, until, node = row.began - BEFORE_S, row.newest + BEFORE_S, row.node
+    near = [event for event in events if since <= event["ts"] <= until]
+    raft = [event for event in near if event["kind"] == "raft" and event["group"] in row.moved]
+    for event in near:
+        if event["kind"] == "console" and event["ts"] <= row.ended:
+            yield TimelineStep(event["ts"], f"By the console: {event['cause']}")
+        elif event["kind"] == "gossip" and event["to"] == node:
+            yield TimelineStep(event["ts"], f"{event['node']}, by gossip: {node} is {event['type']}")
+    missed = [event for event in raft if event["type"] == "leaderless" and event["from"] == node]
+    ended = [event for event in missed if ENDED.match(event["cause"] or "")]
+    heard = [event["ts"] - float(found[1]) for event in missed if (found := SILENT.match(event["cause"] or ""))]
+    if heard and row.tellers:  # else it lives, and gave the lead away
+        yield TimelineStep(round(max(heard), 3), f"{node} is heard for the last time")
+    if ended:
+        yield TimelineStep(ended[0]["ts"], f"{ended[0]['node']} notices that the process of {node} has ended")
+    elif missed:
+        first = (
+            f"{missed[0]['node']} misses it, the first of the others" if row.tellers else f"{node} gives up the lead"
+        )
+        yield TimelineStep(missed[0]["ts"], first)
+    yield from _votes(raft, row)
+    served = [event for event in near if event["type"] == "publishes" and event["group"] in row.moved]
+    if served:
+        yield TimelineStep(served[0]["ts"], f"The first publish after that is acknowledged: {served[0]['group']}")
+
+
+def _votes(raft: list[Event], row: Bundle) -> Iterator[TimelineStep]:
+    votes = [event for event in raft if event["type"] == "leaderless" and not event["from"]]
+    elected = [event for event in raft if event["type"] == "elected" and event["node"] != row.node]
+    if votes:
+        again = sum(count > 1 for count in Counter((e["group"], e["node"]) for e in votes).values())
+        more = f"; {counted(again, 'replica')} saw more than one" if again else ""
+        yield TimelineStep(votes[0]["ts"], f"The first vote begins{more}")
+    if elected:
+        first, last = elected[0], elected[-1]
+        yield TimelineStep(first["ts"], f"{first['node']} leads {first['group']}")
+        if len(row.moved) > 1:
+            by = Counter(event["node"] for event in {each["group"]: each for each in elected}.values())
+            shares = ", ".join(f"{name} {count:,}" for name, count in sorted(by.items()))
+            yield TimelineStep(last["ts"], f"All {partitions_in_words(row.moved)} are led: {shares}")

@@ -1,0 +1,169 @@
+"""ConsoleUsers: who looks at the console, and what they may. In a cluster whose clients log in, so do people here, and they have their
+rights and no more."""
+
+from __future__ import annotations
+
+import base64
+from collections.abc import Iterator
+from contextlib import contextmanager
+from hashlib import sha256
+from typing import cast
+
+from twisted.internet.defer import Deferred, maybeDeferred
+from twisted.python.failure import Failure
+
+from nebula.broker.http.console.tables import BadQuestion
+from nebula.broker.kafka.auth.authentication import Logins
+from nebula.broker.kafka.auth.authorizer import Authorizer
+from nebula.broker.kafka.auth.exchange import LoginFailed, Proved, Reply
+from nebula.broker.kafka.connection import ANONYMOUS, Caller, KafkaConnection, RefusedBatches
+from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
+
+PLAIN = "PLAIN"
+"""The mechanism that does the same: the client sends its password."""
+HTTP = "HTTP"
+"""How people log in here, for the audit log."""
+MOST_KNOWN = 1000
+"""Logins that are remembered, so that a password is not computed for every page."""
+
+
+class NoConnection:
+    """Stands for a client's connection in calls that come through HTTP."""
+
+    open = True
+    login = None
+
+    def __init__(self) -> None:
+        self.refused = RefusedBatches()
+        self.software = ""
+        self.at_close: set[object] = set()
+
+    def pause_requests(self, leave: object) -> None:
+        """There is no other request."""
+
+    def resume_requests(self, leave: object) -> None:
+        """There is no other request."""
+
+    def answer_limit(self) -> int:
+        """Enough for everything that is asked here."""
+        return 1 << 20
+
+    def abort(self) -> None:
+        """The HTTP connection goes on."""
+
+
+def caller(principal: str, host: str) -> Caller:
+    """Somebody who asks through HTTP, as a client."""
+    return Caller(cast(KafkaConnection, NoConnection()), "console", f"/{host}", principal=principal)
+
+
+def _digest(authorization: str) -> bytes:
+    """A header's digest, which is remembered in its place: nobody is to find passwords in the memory."""
+    return sha256(authorization.encode()).digest()
+
+
+class LoginNeeded(BadQuestion):
+    """Nobody has logged in, or with a wrong password."""
+
+    code = "NEB-2404"
+
+
+class ConsoleUsers:
+    def __init__(self, rights: Authorizer, logins: Logins) -> None:
+        self._rights = rights
+        self._logins = logins
+        self._known: dict[bytes, tuple[Proved, str]] = {}
+        """Digests of what was said, with who that is, and what the password was checked with."""
+
+    def prove(self, authorization: str, host: str) -> Deferred[None] | None:
+        """Check a password that is not known yet, on the thread that checks those of clients. `reader` knows it then. None: there is none.
+
+        Failures count like those of clients.
+        """
+        if not authorization or not self._rights.guarded or self._who(authorization) is not None:
+            return None
+
+        def proved(reply: Reply) -> None:
+            if reply.proved is not None:
+                if len(self._known) >= MOST_KNOWN:
+                    self._known.clear()
+                self._known[_digest(authorization)] = reply.proved, self._logins.key_of(reply.proved, PLAIN)
+                self._logins.succeeded(host, HTTP, reply.proved.user)
+
+        def failed(failure: Failure) -> None:
+            failure.trap(LoginFailed)
+            self._logins.failed(host, HTTP, cast(LoginFailed, failure.value))
+
+        kind, _, said = authorization.partition(" ")
+        if kind.lower() == "bearer":
+            return maybeDeferred(self._logins.by_bearer, said.strip()).addCallbacks(proved, failed)
+        try:
+            user, _, password = base64.b64decode(said, validate=True).decode().partition(":")
+        except ValueError:
+            user = password = ""
+        if kind.lower() != "basic" or not user:
+            return None
+        return maybeDeferred(self._logins.by_password, host, user, password).addCallbacks(proved, failed)
+
+    def _who(self, authorization: str) -> Proved | None:
+        """The user who sends this header, if the password was checked and is still the user's, or the token has not ended."""
+        proved, key = self._known.get(_digest(authorization), (None, ""))
+        if proved is None or (proved.until_ms is not None and proved.until_ms <= self._logins.wall_ms()):
+            return None
+        return proved if self._logins.key_of(proved, PLAIN) == key else None
+
+    def reader(self, authorization: str, host: str) -> Caller:
+        """The user whose name and password are in an HTTP request's `Authorization` header; in an open cluster the anonymous one.
+
+        :raises LoginNeeded: this cluster's clients log in, and it is no user with the right password, or `prove` was not asked.
+        """
+        if not self._rights.guarded:
+            return caller(ANONYMOUS, host)
+        proved = self._who(authorization)
+        if proved is None:
+            raise LoginNeeded(
+                "Log in with a user of this cluster.", "`nebula user` makes users and sets passwords.", 401
+            )
+        return caller(f"User:{proved.user}", host)
+
+    # ── rights ──────────────────────────────────────────────────────────────────────────────────────────────────────
+
+    def sees(self, reader: Caller, resource: Resource, name: str) -> bool:
+        """May the reader know that this is there?"""
+        return self._rights.may(reader, Operation.DESCRIBE, resource, name)
+
+    def sees_any(self, reader: Caller, resource: Resource) -> bool:
+        """May the reader know of anything of this kind, whether it exists or not?"""
+        return self._rights.somewhere(reader, Operation.DESCRIBE, resource)
+
+    def writes(self, reader: Caller, topic: str) -> bool:
+        """May the reader publish to this topic?"""
+        return self._rights.may(reader, Operation.WRITE, Resource.TOPIC, topic)
+
+    def check(self, reader: Caller, operation: Operation, resource: Resource, name: str) -> None:
+        """:raises BadQuestion: the reader has not that right."""
+        if not self._rights.may(reader, operation, resource, name):
+            raise BadQuestion(self._rights.denied(reader, operation, resource, name), "", 403)
+
+    @contextmanager
+    def without_suggestions(self, reader: Caller) -> Iterator[None]:
+        """Name nothing like what was misspelt to somebody who may not see everything."""
+        try:
+            yield
+        except BadQuestion as wrong:
+            if wrong.status == 404 and not self.sees(reader, Resource.CLUSTER, CLUSTER_NAME):
+                wrong.remedy = ""
+            raise
+
+    def check_path(self, reader: Caller, path: list[str]) -> None:
+        """May the reader see this path? The whole cluster is for those who may describe it; a topic or a group for those who may describe
+        that. Everybody may ask about themselves, and for lists, which have only what they may see.
+
+        :raises BadQuestion: the right is missing.
+        """
+        if len(path) == 2 and path[0] == "topics":
+            self.check(reader, Operation.DESCRIBE, Resource.TOPIC, path[1])
+        elif len(path) == 2 and path[0] == "groups":
+            self.check(reader, Operation.DESCRIBE, Resource.GROUP, path[1])
+        elif path[0] not in ("topics", "groups", "me"):
+            self.check(reader, Operation.DESCRIBE, Resource.CLUSTER, CLUSTER_NAME)

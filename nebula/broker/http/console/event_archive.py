@@ -1,0 +1,203 @@
+"""EventArchive: the node's events on disk, with a note each minute of what it leads. So they outlive the process, and the past can be
+looked at.
+
+Two files take turns and hold 8 MB together. Each line has a time, a letter and JSON: `b` the process begins, `e` an event, `s` what the
+node leads at that moment. The files are never synced, because the last seconds before a power cut are not worth a sync.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Callable, Generator, Iterable, Mapping
+from contextlib import suppress
+from typing import NamedTuple
+
+from twisted.internet.defer import Deferred
+
+from nebula.broker.monitoring.observer import EVENTS, EventLog
+from nebula.broker.monitoring.types import Event
+from nebula.broker.process.jobs import JobRunner
+from nebula.broker.replicas.replicas import Replicas
+from nebula.model import NebulaError
+from nebula.storage.background import Background
+
+HALF = 4 << 20
+"""Bytes of one of the two files."""
+RESTORED = 256 << 10
+"""Bytes that are read at a start: more than the events take that are kept in memory."""
+SNAPSHOT_S = 60.0
+MOST_EVENTS = 5_000
+"""Events in one answer about the past."""
+SLICE = 500
+"""Lines that are read before the reactor has its turn."""
+LedPartitions = dict[str, list[int]]
+"""The partitions that a node leads, by topic."""
+
+
+class ArchivedPeriod(NamedTuple):
+    """What one node remembers of a time."""
+
+    led: LedPartitions | None
+    """What it led at the beginning; None if it does not know."""
+    events: list[Event]
+    gaps: list[tuple[float, float]]
+    kept_from: float | None
+
+
+class EventArchive:
+    """One node's. `flush` is to be called every second, and `stop` at the end."""
+
+    def __init__(
+        self,
+        path: str,
+        events: EventLog,
+        background: Background,
+        jobs: JobRunner,
+        led: Callable[[], LedPartitions],
+        wall_s: Callable[[], float],
+    ) -> None:
+        """:param led: what this node leads now."""
+        self._path, self._old = path, f"{path}.old"
+        self._background = background
+        self._jobs = jobs
+        self._led = led
+        self._wall_s = wall_s
+        self._waiting: list[str] = []
+        self._noted_at = 0.0
+        events.restore(last_events(self._read(RESTORED).decode("utf-8", "replace").splitlines()))
+        self._note("b", {})
+        events.listen(lambda event: self._note("e", event))
+
+    def _note(self, kind: str, what: Mapping[str, object]) -> None:
+        self._waiting.append(f"{self._wall_s():.3f} {kind} {json.dumps(what, ensure_ascii=False)}\n")
+
+    def flush(self) -> None:
+        """Write what has come since the last call."""
+        now = self._wall_s()
+        if now - self._noted_at >= SNAPSHOT_S:
+            self._noted_at = now
+            self._note("s", self._led())
+        if self._waiting:
+            lines, self._waiting = self._waiting, []
+            self._background.submit(lambda: self._write(lines), lambda _error: None)
+
+    def _write(self, lines: list[str]) -> None:
+        """On the thread for files that nobody waits for. A full disk loses events, and nothing else."""
+        with suppress(OSError):
+            descriptor = os.open(self._path, os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600)
+            with open(descriptor, "ab") as file:
+                file.write("".join(lines).encode())
+                size = file.tell()
+            if size > HALF:
+                os.replace(self._path, self._old)
+
+    def _read(self, most: int = 2 * HALF) -> bytes:
+        """The newest bytes of both files, at most so many."""
+        data = b""
+        for path in (self._path, self._old):
+            with suppress(OSError), open(path, "rb") as file:
+                file.seek(max(0, file.seek(0, os.SEEK_END) - (most - len(data))))
+                data = file.read() + data
+        return data
+
+    def stop(self) -> None:
+        """Write the rest, in place: the thread has ended."""
+        self._write(self._waiting)
+        self._waiting = []
+
+    def past(self, since_ms: int, until_ms: int) -> Deferred[ArchivedPeriod]:
+        """What is known of a time. Peers ask for it by the call "past"."""
+        done: Deferred[ArchivedPeriod] = Deferred()
+
+        def read() -> Generator[None, None, ArchivedPeriod]:
+            lines = self._read().decode("utf-8", "replace").splitlines()
+            yield
+            return (yield from past(lines + waiting, since_ms / 1000, until_ms / 1000))
+
+        def over(found: ArchivedPeriod | None, error: BaseException | None) -> None:
+            if found is not None:
+                done.callback(found)
+            else:
+                done.errback(error or NebulaError("the node ends"))
+
+        waiting = list(self._waiting)
+        self._jobs.run(read(), over)
+        return done
+
+
+def led_by(replicas: Replicas) -> LedPartitions:
+    """The partitions that a node leads."""
+    found: LedPartitions = {}
+    for _group, (topic, index) in sorted(replicas.leading.items()):
+        found.setdefault(topic, []).append(index)
+    return found
+
+
+def parsed(line: str) -> tuple[float, str, str] | None:
+    """The time, the letter and the JSON of a line; None if it was torn."""
+    parts = line.split(" ", 2)
+    try:
+        return (float(parts[0]), parts[1], parts[2]) if len(parts) == 3 and line.rstrip().endswith("}") else None
+    except ValueError:
+        return None
+
+
+def last_events(lines: Iterable[str]) -> list[Event]:
+    """The newest events among some lines."""
+    rows = [row for row in map(parsed, lines) if row is not None and row[1] == "e"]
+    found = []
+    for _at, _kind, text in rows[-EVENTS:]:
+        with suppress(ValueError):
+            found.append(json.loads(text))
+    return found
+
+
+def past(lines: list[str], since: float, until: float) -> Generator[None, None, ArchivedPeriod]:
+    """What the lines say of a time."""
+    led: dict[tuple[str, int], None] | None = None
+    events: list[Event] = []
+    gaps: list[tuple[float, float]] = []
+    first = before = None
+    known = -1
+    for number, line in enumerate(lines):  # what was noted before the last snapshot need not be understood
+        if " s {" in line[:24] and float(line.partition(" ")[0]) <= since:
+            known = number
+    for number, line in enumerate(lines):
+        if number % SLICE == 0:
+            yield
+        row = parsed(line)
+        if row is None:
+            continue
+        at, kind, text = row
+        first = at if first is None else first
+        if kind == "b" and before is not None and before < until and at > since:
+            gaps.append((before, at))
+        before = at
+        if at > until or number < known:
+            continue
+        if at > since and kind == "e" and len(events) < MOST_EVENTS:
+            events.append(json.loads(text))
+        elif at <= since and kind == "s":
+            led = {(topic, index): None for topic, indices in json.loads(text).items() for index in indices}
+        elif at <= since and kind == "b":
+            led = {}
+        elif at <= since and kind == "e" and led is not None:
+            _follow(led, json.loads(text))
+    if gaps and gaps[0][0] <= since:
+        led = None
+    found: LedPartitions | None = None if led is None else {}
+    for topic, index in led or ():
+        assert found is not None
+        found.setdefault(topic, []).append(index)
+    return ArchivedPeriod(found, events, gaps, first)
+
+
+def _follow(led: dict[tuple[str, int], None], event: Event) -> None:
+    """Change what is led as an event says."""
+    topic, _, index = (event["group"] or "").rpartition("-")
+    if event["kind"] == "raft" and topic and index.isdecimal():
+        if event["type"] == "elected":
+            led[topic, int(index)] = None
+        else:
+            led.pop((topic, int(index)), None)

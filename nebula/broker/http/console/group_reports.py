@@ -1,0 +1,250 @@
+"""GroupReports: the consumer groups that this node coordinates, as the console shows them: members, lag with its trend, rebalances,
+trouble."""
+
+from __future__ import annotations
+
+import time
+from collections import Counter, deque
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any
+
+from nebula.broker.coordinators.consumer_groups import AnyGroup, Coordinators
+from nebula.broker.coordinators.lag import ROUND_S, LagWatch, PartitionLag
+from nebula.broker.http.console.node_report import GroupNumbers, GroupPortrait, GroupReport
+from nebula.broker.http.console.responses.groups import GroupPartition, LagForecast, LagSeries, MemberReads, MemberRow
+from nebula.broker.monitoring.health_checks import unread
+from nebula.broker.process.turns import Pace
+from nebula.cluster.groups.assigned import AssignedGroup
+from nebula.cluster.groups.classic.member import reads_of
+from nebula.cluster.groups.description import awaited, awaited_members
+from nebula.cluster.groups.share import ShareGroup
+
+POINTS = 360
+"""Of a group's lag: an hour, one every ten seconds while somebody looks."""
+KEPT_S = 3600.0
+FINE_S, SHORT_S = 15, 900.0
+"""A short history has a value for each quarter of a minute: the lag is measured a little less often than each ten seconds."""
+TREND_S = 180.0
+"""The trend is that of the last minutes."""
+LEAST_TREND_S = 20.0
+QUIET_S = 10.0
+"""Seconds after which a member's silence is told of. Clients send a heartbeat every three."""
+PATIENCE_S = 0.2
+"""Seconds to wait for the lag of now. A leader that hangs must not hold up what else this node has to tell."""
+OLD_S = 2 * ROUND_S
+"""Seconds after which a lag is not of now any more."""
+UNITS, PART_UNITS = 20, 3
+"""Work of one group's row, and of each of its partitions, in microseconds."""
+Point = tuple[float, int]
+"""Seconds since 1970, and the lag in records."""
+
+
+class GroupReports:
+    """Reads them off the coordinators."""
+
+    def __init__(self, coordinators: Coordinators, lag: LagWatch, wall_ms: Callable[[], int]) -> None:
+        self._wall_ms = wall_ms
+        self._coordinators = coordinators
+        self._lag = lag
+        self._rows: list[PartitionLag] = []
+        self._by_group: dict[str, list[PartitionLag]] = {}
+        self._history: dict[str, deque[Point]] = {}
+        self._idle: dict[str, tuple[object, GroupReport]] = {}
+        """The rows of groups without members, and what they were made of. Of thousands of groups most are such, and stay as they are."""
+
+    async def rows(self, pace: Pace) -> dict[str, GroupReport]:
+        await self._lag.settled(PATIENCE_S)
+        self.look()
+        found: dict[str, GroupReport] = {}
+        idle: dict[str, tuple[object, GroupReport]] = {}
+        measured = self._rows
+        for shard in self._coordinators.shards():
+            for name, group in list(shard.groups.items()):
+                parts, known = self._parts(group), self._idle.get(name)
+                mark = group.state, group.generation, len(group.offsets), parts
+                if not group.members and known is not None and known[0] == mark:
+                    found[name], units = known[1], PART_UNITS
+                else:
+                    found[name] = {**self._numbers(group), "members": len(group.members), "partitions": len(parts)}
+                    units = UNITS
+                if not group.members:
+                    idle[name] = mark, found[name]
+                if pace.spend(units + PART_UNITS * len(parts)):
+                    await pace.rest()
+        self._idle = idle if measured is self._rows else {}
+        return found
+
+    def look(self) -> None:
+        """Remember the lag of now, if it was measured since the last call."""
+        if self._coordinators.now() - self._lag.measured_at >= OLD_S:
+            self._by_group = {}
+            return
+        rows = self._lag.rows()
+        if rows is self._rows:
+            return
+        self._rows, self._by_group, self._idle, now = rows, {}, {}, round(time.time(), 1)
+        for row in rows:
+            self._by_group.setdefault(row.group, []).append(row)
+        self._history = {name: points for name, points in self._history.items() if now - points[-1][0] < KEPT_S}
+        for name, parts in self._by_group.items():
+            self._history.setdefault(name, deque(maxlen=POINTS)).append((now, sum(part.records for part in parts)))
+
+    def _parts(self, group: AnyGroup) -> list[PartitionLag]:
+        """Its lag by partition. What it has committed since the lag was measured counts."""
+        if isinstance(group, ShareGroup):
+            places = group.places
+            return [part for part in self._by_group.get(group.name, ()) if (part.topic, part.partition) in places]
+        found = []
+        for part in self._by_group.get(group.name, ()):
+            committed = group.offsets.get((part.topic, part.partition))
+            if committed is not None:  # else the group has forgotten it
+                found.append(part if committed.offset == part.committed else _newer(part, committed.offset))
+        return found
+
+    def _numbers(self, group: AnyGroup) -> GroupNumbers:
+        parts = self._parts(group)
+        read = Counter(topic for topic, _ in (group.places if isinstance(group, ShareGroup) else group.offsets))
+        by_topic: dict[str, list[PartitionLag]] = {topic: [] for topic in sorted({*read, *(group.subscribed() or ())})}
+        for part in parts:
+            by_topic[part.topic].append(part)
+        # Where parts are missing, some leader has not said how far its partition is.
+        lags = {topic: _lag(some) if len(some) >= read[topic] else None for topic, some in by_topic.items()}
+        lag, seconds = _lag(parts) if parts and len(parts) >= read.total() else (None, None)
+        history = self._history.get(group.name, ())
+        return {
+            "group": group.name, "state": group.state, "topics": lags, "lag": lag, "seconds": seconds,
+            "protocol": group.protocol_type if isinstance(group, AssignedGroup) else "classic",
+            "generation": group.generation, **trend(history), "trouble": self._trouble(group, parts),
+        }  # fmt: skip
+
+    def _trouble(self, group: AnyGroup, parts: list[PartitionLag]) -> str | None:
+        """What somebody should know of the group, in a sentence."""
+        if not group.members and any(part.seconds for part in parts):
+            return unread(group, parts, self._wall_ms())
+        now = self._coordinators.now()
+        if isinstance(group, AssignedGroup):
+            return _late(group, now)
+        missing = awaited(group)
+        if missing:
+            until = min(group.patience, max(member.expires_at for member in missing))
+            names = ", ".join(member.client_id or member.member_id for member in missing[:3])
+            more = f" and {len(missing) - 3} more" if len(missing) > 3 else ""
+            return f"a rebalance waits for {names}{more}, {max(0.0, until - now):.0f} s at most"
+        silent = [member for member in group.members.values() if not member.waiting and now - member.heard_at > QUIET_S]
+        if silent:
+            worst = min(silent, key=lambda member: member.expires_at)
+            name, left = worst.client_id or worst.member_id, max(0.0, worst.expires_at - now)
+            return f"{name} has been silent for {now - worst.heard_at:.0f} s and is given up in {left:.0f} s"
+        return None
+
+    # ── one group ───────────────────────────────────────────────────────────────────────────────────────────────────
+
+    def one(self, name: str) -> GroupPortrait | None:
+        """Everything about a group; None if it is not coordinated here. Peers ask for it by the call "group"."""
+        group = next((shard.groups[name] for shard in self._coordinators.shards() if name in shard.groups), None)
+        if group is None:
+            return None
+        self.look()
+        reads = _reads(group)
+        readers = {(topic, index): who for who, places in reads.items() for topic in places for index in places[topic]}
+        parts = self._parts(group)
+        lags = {(part.topic, part.partition): part for part in parts}
+        committed: dict[tuple[str, int], int] = {place: row.offset for place, row in group.offsets.items()}
+        own = lags
+        if isinstance(group, ShareGroup):  # its members share each partition, and nobody is behind alone
+            committed, readers, own = {place: lag.committed for place, lag in lags.items()}, {}, {}
+        places = sorted({*committed, *readers})
+        told = self._coordinators.portrait(name) or {}
+        return {
+            **self._numbers(group), "members": [_member(row, reads[row["member"]], own) for row in told["members"]],
+            "partitions": [
+                _partition(place, committed.get(place), lags.get(place), readers.get(place)) for place in places
+            ],
+            "rebalances": told["rebalances"], "waits_for": told["waits_for"], "waits_s": told["waits_s"],
+            "history": series(self._history.get(name, ())),
+        }  # fmt: skip
+
+
+def _reads(group: AnyGroup) -> dict[str, dict[str, list[int]]]:
+    """The partitions that each member reads, by its id and their topic."""
+    if isinstance(group, AssignedGroup):
+        return {member.member_id: group.reads(member) for member in group.roster}
+    return {member.member_id: reads_of(member.assignment) or {} for member in group.members.values()}
+
+
+def _late(group: AssignedGroup[Any, Any, Any], now: float) -> str | None:
+    """What is to be said of a group whose coordinator assigns."""
+    missing = awaited_members(group)
+    if missing:
+        names = ", ".join(member.client_id or member.member_id for member in missing[:3])
+        left = max(0.0, min(member.revoke_until for member in missing) - now)
+        return f"others wait for partitions of {names}, {left:.0f} s at most"
+    silent = [member for member in group.roster if now - member.heard_at > 2 * QUIET_S]
+    if silent:
+        worst = min(silent, key=group.ends_at)
+        name, left = worst.client_id or worst.member_id, max(0.0, group.ends_at(worst) - now)
+        return f"{name} has been silent for {now - worst.heard_at:.0f} s and is given up in {left:.0f} s"
+    return None
+
+
+def _lag(parts: Iterable[PartitionLag]) -> tuple[int, float]:
+    """All records, and the age of the oldest."""
+    rows = list(parts)
+    return sum(row.records for row in rows), round(max((row.seconds for row in rows), default=0.0), 1)
+
+
+def _newer(lag: PartitionLag, committed: int) -> PartitionLag:
+    """The lag with a newer commit, which may lie behind the end that was measured. At the end nothing is late."""
+    return lag._replace(
+        committed=committed, end=max(lag.end, committed), seconds=lag.seconds if committed < lag.end else 0.0
+    )
+
+
+def _member(
+    told: dict[str, Any], mine: dict[str, list[int]], lags: Mapping[tuple[str, int], PartitionLag]
+) -> MemberRow:
+    """A member with its partitions. `told`: what the group knows of it."""
+    parts = [lags.get((topic, index)) for topic, indices in mine.items() for index in indices]
+    known = [part.records for part in parts if part is not None]
+    reads: list[MemberReads] = [{"topic": topic, "partitions": indices} for topic, indices in sorted(mine.items())]
+    return {
+        "member": told["member"], "client": told["client"], "host": told["host"], "instance": told["instance"], "reads": reads,
+        "lag": sum(known) if len(known) == len(parts) else None, "heard_s": told["heard_s"], "connected": told["connected"],
+        "given_up_in_s": told["given_up_in_s"], "joining": told["joining"], "epoch": told["epoch"],
+    }  # fmt: skip
+
+
+def _partition(
+    place: tuple[str, int], committed: int | None, lag: PartitionLag | None, member: str | None
+) -> GroupPartition:
+    return {
+        "topic": place[0], "partition": place[1], "committed": committed, "end": lag.end if lag is not None else None,
+        "lag": lag.records if lag is not None else None, "seconds": round(lag.seconds, 1) if lag is not None else None,
+        "member": member,
+    }  # fmt: skip
+
+
+def trend(points: Iterable[Point]) -> LagForecast:
+    """Where the lag goes."""
+    unknown: LagForecast = {"trend": None, "caught_up_in_s": None}
+    rows = list(points)
+    recent = [row for row in rows if rows[-1][0] - row[0] <= TREND_S]
+    if len(recent) < 2 or recent[-1][0] - recent[0][0] < LEAST_TREND_S:
+        return unknown
+    (began, before), (now, lag) = recent[0], recent[-1]
+    per_s = (lag - before) / (now - began)
+    if abs(lag - before) <= max(10, before // 20):  # a group commits now and then, so its lag is never quite still
+        return {"trend": "steady", "caught_up_in_s": None}
+    if per_s > 0:
+        return {"trend": "rising", "caught_up_in_s": None}
+    return {"trend": "falling", "caught_up_in_s": round(lag / -per_s, 1)}
+
+
+def series(points: Iterable[Point]) -> LagSeries:
+    """The last hour, one value a minute, or finer while there is less than a quarter of it; None where nobody measured it."""
+    known = list(points)
+    step = 60 if known and known[-1][0] - known[0][0] >= SHORT_S else FINE_S
+    rows = {int(at // step): lag for at, lag in known}
+    last = max(rows, default=0)
+    first = max(min(rows, default=1), last - int(KEPT_S // step) + 1)
+    return {"step_s": step, "lag": [rows.get(number) for number in range(first, last + 1)]}

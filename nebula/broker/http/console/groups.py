@@ -1,0 +1,195 @@
+"""What /api/groups and /api/transactions answer. Each consumer group is told of by its coordinator."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterator, Mapping
+from contextlib import suppress
+from heapq import nlargest
+from typing import TypedDict
+
+from twisted.internet.defer import Deferred, TimeoutError, gatherResults
+
+from nebula.broker.coordinators.transaction_coordinators import TransactionCoordinators
+from nebula.broker.http.console.cluster_snapshot import ClusterSnapshot
+from nebula.broker.http.console.group_reports import OLD_S
+from nebula.broker.http.console.node_report import GroupPortrait, GroupReport
+from nebula.broker.http.console.responses.cluster import WorstLag
+from nebula.broker.http.console.responses.groups import (
+    ConsumerGroupRow,
+    GroupAnswer,
+    GroupsAnswer,
+    TransactionRow,
+    TransactionsAnswer,
+)
+from nebula.broker.http.console.responses.topics import TopicReader
+from nebula.broker.http.console.tables import BadQuestion, near, table
+from nebula.broker.http.source import Query
+from nebula.broker.monitoring.health_checks import HANGS_S, Troubles
+from nebula.broker.process.turns import Pace
+from nebula.cluster.groups.records import TOPIC
+from nebula.cluster.topics import INTERNAL
+from nebula.model import NebulaError, NodeName
+
+DescribeGroup = Callable[[NodeName, str], Awaitable[GroupPortrait | None]]
+"""Asks a coordinator for all about a group."""
+
+
+class GroupAnswers:
+    """Answers about consumer groups, from the snapshot of now."""
+
+    def __init__(self, snapshot: ClusterSnapshot, ask: DescribeGroup) -> None:
+        self._snapshot = snapshot
+        self._ask = ask
+
+    def _all(self) -> Iterator[tuple[NodeName, GroupReport]]:
+        """Each group with its coordinator."""
+        for name in sorted(self._snapshot.heard):
+            for row in self._snapshot.news[name].groups.values():
+                yield name, row
+
+    async def rows(self, query: Query, seen: Callable[[str], bool], pace: Pace) -> GroupsAnswer:
+        """The list. `seen`: may the reader know of this group?"""
+        mine = [_row(name, report) async for name, report in pace.through(self._all(), 4) if seen(report["group"])]
+        numbers, rows = table(mine, "group", query)
+        return {**numbers, "rows": rows, "incomplete": self.incomplete()}
+
+    def incomplete(self) -> str | None:
+        """Why there may be groups of which nobody has told; None if there are none."""
+        snapshot = self._snapshot
+        topic = snapshot.state.topics.topics.get(TOPIC)
+        if topic is None:
+            return None
+        partitions = snapshot.of_topic(topic)
+        leaders = {health.leader for health in partitions}
+        late = sorted(name for name in leaders if name and not (name in snapshot.heard and snapshot.news[name].whole))
+        if late:
+            return f"{' and '.join(late)} {'has' if len(late) == 1 else 'have'} not told of all groups yet."
+        if any(health.state == "leaderless" for health in partitions):
+            return "Some groups have no coordinator right now."
+        return "Not all nodes have told of their groups yet." if None in leaders or not leaders else None
+
+    async def readers(self, pace: Pace) -> dict[str, list[TopicReader]]:
+        """The groups that read each topic."""
+        found: dict[str, list[TopicReader]] = {}
+        async for _name, row in pace.through(self._all(), 4):
+            for topic, lag in row["topics"].items():
+                records, seconds = lag or (None, None)
+                found.setdefault(topic, []).append({"group": row["group"], "lag": records, "seconds": seconds})
+        return found
+
+    def worst(self) -> WorstLag | None:
+        """The group that is latest; None if all are up to date.
+
+        Coordinators measure at different moments. So of those that are about equally late, it is the one with most records.
+        """
+        late = [(row["lag"], row["group"], row["seconds"] or 0.0) for _name, row in self._all() if row["lag"]]
+        if not late:
+            return None
+        latest = max(seconds for _records, _group, seconds in late)
+        records, group, seconds = max(each for each in late if each[2] >= latest - min(OLD_S, latest / 2))
+        return {"group": group, "records": records, "seconds": seconds}
+
+    def unmeasured(self) -> str | None:
+        """Says so if it is not known of some group how far it is behind."""
+        names = [row["group"] for _name, row in self._all() if row["lag"] is None and None in row["topics"].values()]
+        more = f" and {len(names) - 1:,} more" if len(names) > 1 else ""
+        return f"The lag of {min(names)}{more} is not measured yet." if names else None
+
+    async def one(self, name: str) -> GroupAnswer:
+        """All about a group. :raises BadQuestion: there is none of this name."""
+        coordinator = next((node for node, row in self._all() if row["group"] == name), None)
+        found = await self._ask(coordinator, name) if coordinator is not None else None
+        others = sorted(self._snapshot.heard - {coordinator}, reverse=True)
+        while found is None and others:  # the group, or its coordinator, may be newer than the snapshot
+            coordinator = others.pop()
+            with suppress(NebulaError, TimeoutError):
+                found = await self._ask(coordinator, name)
+        if coordinator is None or found is None:
+            known = (row["group"] for _name, row in self._all())
+            raise BadQuestion(f"There is no group {name!r}.", near(name, known), 404)
+        return {**found, "topics": list(found["topics"]), "coordinator": coordinator}
+
+
+def _row(coordinator: NodeName, report: GroupReport) -> ConsumerGroupRow:
+    return {
+        **report,
+        "topics": list(report["topics"]),
+        "coordinator": coordinator,
+        "partitions": report.get("partitions"),
+    }
+
+
+# Coordinators tell of the transactions that are open, and leaders of where readers wait for them.
+
+MOST = 2000
+"""Rows of each kind that a node tells: the oldest."""
+NAMED = 20
+
+
+class OpenHere(TypedDict):
+    """What one node knows of open transactions. Each row begins with for how many seconds it has been open."""
+
+    coordinated: list[tuple[float, int, str, str, float]]
+    """The producer's number, the transactional id, the state, the timeout."""
+    held: list[tuple[float, int, str, int]]
+    """The producer's number, a topic and a partition."""
+
+
+async def open_here(coordinators: TransactionCoordinators, troubles: Troubles) -> OpenHere:
+    """The answer to the peers' call "transactions"."""
+    await troubles.note_open()
+    coordinated = (
+        (max(0, now_ms - row.started_ms) / 1000, row.producer_id, name, row.status.label, row.timeout_ms / 1000)
+        for shard in coordinators.shards()
+        for now_ms in [shard.wall_ms()]
+        for name in (*shard.ongoing, *shard.ending)
+        for row in [shard.rows[name]]
+    )
+    held = ((seconds, each.producer_id, *each.place) for each, seconds in troubles.held())
+    return {"coordinated": nlargest(MOST, coordinated), "held": nlargest(MOST, held)}
+
+
+async def transactions(
+    snapshot: ClusterSnapshot,
+    ask: Callable[[NodeName], Awaitable[OpenHere]],
+    all_readers: Awaitable[Mapping[str, list[TopicReader]]],
+    seen: Callable[[str], bool],
+    query: Query,
+) -> TransactionsAnswer:
+    """The list. `all_readers`: the groups of each topic. `seen`: may whoever asks know of this transactional id?"""
+
+    async def one(name: NodeName) -> OpenHere | None:
+        try:
+            # Earlier releases have no such call.
+            return await ask(name) if "troubles" in snapshot.news[name].now else None
+        except (NebulaError, TimeoutError):
+            return None
+
+    readers = await all_readers
+    names = sorted(snapshot.heard)
+    answers = await gatherResults([Deferred.fromCoroutine(one(name)) for name in names])
+    told = {name: each for name, each in zip(names, answers, strict=True) if each is not None}
+    rows: dict[int, TransactionRow] = {}
+    for seconds, producer, name, state, timeout in (row for each in told.values() for row in each["coordinated"]):
+        rows[producer] = _transaction(name, producer, state, seconds, timeout)
+    for seconds, producer, topic, index in (row for each in told.values() for row in each["held"]):
+        state = "Hanging" if seconds >= HANGS_S else "Unknown"
+        row = rows.setdefault(producer, _transaction(str(producer), producer, state, seconds, None))
+        if topic not in INTERNAL and len(row["holds_up"]) < NAMED:
+            row["holds_up"] = sorted([*row["holds_up"], f"{topic}-{index}"])
+            row["groups"] = sorted({*row["groups"], *(each["group"] for each in readers.get(topic, [])[:NAMED])})[
+                :NAMED
+            ]
+    numbers, page = table((row for row in rows.values() if seen(row["transaction"])), "transaction", query, "-open_s")
+    silent = [name for name in snapshot.news if name not in told]
+    incomplete = f"{' and '.join(silent)} did not tell of transactions." if silent else None
+    if any(MOST in (len(each["coordinated"]), len(each["held"])) for each in told.values()):
+        incomplete = f"Each node tells of its oldest {MOST:,}."
+    return {**numbers, "rows": page, "incomplete": incomplete}
+
+
+def _transaction(name: str, producer: int, state: str, seconds: float, timeout: float | None) -> TransactionRow:
+    return {
+        "transaction": name, "producer": producer, "state": state, "open_s": round(seconds, 1), "timeout_s": timeout,
+        "holds_up": [], "groups": [],
+    }  # fmt: skip

@@ -1,0 +1,141 @@
+"""InternalCalls: calls of Kafka's protocol that the console makes for a reader. They take the same way as a client's: through the same
+rights and into the same audit log."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterable, Mapping
+from typing import Any, TypeVar
+
+from twisted.internet.defer import Deferred, TimeoutError, maybeDeferred
+
+from nebula import wire
+from nebula.broker.control.view import ClusterView
+from nebula.broker.http.console.console_users import caller
+from nebula.broker.http.console.node_report import GroupPortrait
+from nebula.broker.http.console.partition_search import NotHere
+from nebula.broker.http.console.tables import BadQuestion
+from nebula.broker.kafka.api_table import Calls
+from nebula.broker.kafka.connection import Caller
+from nebula.broker.network.peers import PeerGone
+from nebula.broker.process.clock import Clock, pause, within
+from nebula.errors.registry import BY_KAFKA
+from nebula.model import NodeName, NotLeading
+from nebula.wire import errors
+
+VERSIONS = {
+    "CreateTopics": 5, "DeleteTopics": 5, "IncrementalAlterConfigs": 1, "OffsetCommit": 6, "DeleteGroups": 2, "UnregisterBroker": 0,
+    "AlterPartitionReassignments": 0, "CreateAcls": 2, "DeleteAcls": 2,
+}  # fmt: skip
+"""The calls that are made, and in which version. Their bodies have no bytes, so they can also travel between nodes."""
+FORM = (str, dict, str, str)
+"""What peers send with the call "errand": the call, its body, the principal, and its address."""
+CALL_S = 15.0
+CallNode = Callable[[NodeName, str, object], Awaitable[Any]]
+FindNode = Callable[[], Awaitable[NodeName]]
+"""Looks up who coordinates a group now."""
+
+
+class InternalCalls:
+    def __init__(self, cluster: ClusterView, reactor: Clock, calls: Calls, ask: CallNode) -> None:
+        self._cluster, self._reactor = cluster, reactor
+        self._calls = calls
+        self._ask = ask
+
+    def here(self, call: str, body: dict[str, Any], principal: str, host: str) -> Deferred[Any]:
+        """Make a call on this node, for a reader of this or another one."""
+        if call not in VERSIONS:
+            raise BadQuestion(f"the console does not make the call {call!r}")
+        request = wire.Request(wire.NUMBERS[call], VERSIONS[call], 1, "console", body)
+        made: Deferred[Any] = maybeDeferred(self._calls.dispatch, request, caller(principal, host))
+        return within(self._reactor, CALL_S, made)
+
+    async def run(
+        self, call: str, body: Mapping[str, object], reader: Caller, rows: str = "", coordinator: FindNode | None = None
+    ) -> Any:
+        """Make a call, here or at a coordinator. While the one who has to be asked moves, it is made again.
+
+        :param rows: which lists of the answer have errors: "topics.partitions", say. Without it the answer itself has one.
+        :raises BadQuestion: it was refused.
+        """
+        params = [call, body, reader.principal, reader.host.removeprefix("/")]
+        doubt = False
+        """May an earlier try have succeeded? Then "this is done already" means that it has."""
+
+        async def attempt() -> Any:
+            nonlocal doubt
+            node = self._cluster.me.node if coordinator is None else await coordinator()
+            before, doubt = doubt, not body.get("validate_only")
+            answer = await self._ask(node, "errand", params)
+            found = [answer]
+            for name in filter(None, rows.split(".")):
+                found = [row for each in found for row in each[name]]
+            codes = {row["error_code"] for row in found}
+            doubt = before or (doubt and errors.REQUEST_TIMED_OUT in codes)
+            for row in found:
+                if row["error_code"] in PASSING:
+                    raise LeaderMoving(row.get("error_message") or BY_KAFKA[row["error_code"]].what)
+            check(row for row in found if not (doubt and row["error_code"] == DONE_ALREADY.get(call)))
+            return answer
+
+        return await patiently(self._reactor, attempt)
+
+    async def group(self, coordinator: FindNode, name: str) -> GroupPortrait | None:
+        """What its coordinator knows of a group."""
+
+        async def attempt() -> GroupPortrait | None:
+            return await self._ask(await coordinator(), "group", name)
+
+        return await patiently(self._reactor, attempt)
+
+
+def check(rows: Iterable[dict[str, Any]]) -> None:
+    """:raises BadQuestion: one of the rows has an error."""
+    for code, message in ((row["error_code"], row.get("error_message")) for row in rows):
+        if code:
+            known, status = BY_KAFKA.get(code), 403 if code in DENIED else 409
+            if message or known is None:  # it says by itself what is to be done
+                raise BadQuestion(message or f"Refused with Kafka's error {code}.", "", status)
+            raise BadQuestion(known.what, known.remedy, status)
+
+
+DENIED = (
+    errors.TOPIC_AUTHORIZATION_FAILED, errors.GROUP_AUTHORIZATION_FAILED, errors.CLUSTER_AUTHORIZATION_FAILED,
+)  # fmt: skip
+PASSING = (
+    errors.COORDINATOR_LOAD_IN_PROGRESS, errors.COORDINATOR_NOT_AVAILABLE, errors.NOT_COORDINATOR, errors.REQUEST_TIMED_OUT,
+)  # fmt: skip
+"""What passes by itself, as a rule within a second: a coordinator or the controller moves."""
+DONE_ALREADY = {
+    "CreateTopics": errors.TOPIC_ALREADY_EXISTS, "DeleteTopics": errors.UNKNOWN_TOPIC_OR_PARTITION,
+    "DeleteGroups": errors.GROUP_ID_NOT_FOUND, "UnregisterBroker": errors.BROKER_ID_NOT_REGISTERED,
+}  # fmt: skip
+"""What a call is answered that was carried out before. The others may be carried out twice."""
+
+
+# Patience: an action of the console waits for a new controller, coordinator or leader, as a client does.
+
+T = TypeVar("T")
+PATIENCE_S, PAUSE_S = 30.0, 0.1
+"""Seconds after which no other try is begun, as for our client, and between two tries."""
+
+
+class LeaderMoving(BadQuestion):
+    """The controller, coordinator or leader that has to be asked is being elected."""
+
+    def __init__(self, text: str) -> None:
+        super().__init__(text, "Try again in some seconds.", 503)
+
+
+async def patiently(clock: Clock, attempt: Callable[[], Awaitable[T]]) -> T:
+    """What `attempt` gives, which is tried again while leaders move.
+
+    :raises LeaderMoving: they still do when the time is over.
+    """
+    until = clock.seconds() + PATIENCE_S
+    while True:
+        try:
+            return await attempt()
+        except (LeaderMoving, NotHere, NotLeading, PeerGone, TimeoutError) as passing:
+            if clock.seconds() >= until:
+                raise LeaderMoving(str(passing) or "No answer came in time.") from passing
+        await pause(clock, PAUSE_S)

@@ -1,0 +1,219 @@
+"""MergedEvents: what happened on all nodes, as one list that can be followed from any place, on any node.
+
+Each node numbers its own events. A place in the list is the last number of each node: ``n1.88~n2.120``. So a browser that loses its node
+goes on at another one. Events of different nodes are in the order of their clocks.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterable, Iterator
+from typing import NamedTuple
+
+from nebula.broker.http.console.node_report import NodeAccount
+from nebula.broker.http.console.partition_health import partitions_in_words
+from nebula.broker.http.console.responses.cluster import RecentChange
+from nebula.broker.http.console.responses.events import EventGap
+from nebula.broker.monitoring.types import Event
+from nebula.model import NodeName
+
+KEPT = 5_000
+
+
+class MergedEvent(NamedTuple):
+    """An event, or a gap in the place of events that were lost."""
+
+    place: str
+    """Up to and with this entry."""
+    node: NodeName
+    number: int
+    event: Event | None
+    gap: EventGap | None = None
+
+    @property
+    def told(self) -> tuple[str, Event | EventGap]:
+        """Its name in a stream, and what it says."""
+        if self.event is not None:
+            return "event", self.event
+        assert self.gap is not None
+        return "gap", self.gap
+
+
+def decoded(place: str) -> dict[NodeName, int]:
+    """The last number of each node. What is no place is the beginning."""
+    pairs = (part.rpartition(".") for part in place.split("~"))
+    return {node: int(number) for node, _, number in pairs if node and number.isdecimal() and len(number) < 19}
+
+
+class MergedEvents:
+    def __init__(self) -> None:
+        self._entries: deque[MergedEvent] = deque(maxlen=KEPT)
+        self._last: dict[NodeName, int] = {}
+        self._new: list[Event] = []
+        self._gone: dict[NodeName, float] = {}
+
+    @property
+    def place(self) -> str:
+        """The end of the list."""
+        return "~".join(f"{node}.{number}" for node, number in sorted(self._last.items()))
+
+    def add(self, account: NodeAccount) -> None:
+        """Add the events of one node's account. They are in the list once `settle` is called."""
+        self._new += account["events"]
+
+    def settle(self) -> None:
+        """Order what has come since the last call, and append it."""
+        new, self._new = sorted(self._new, key=lambda event: event["ts"]), []
+        for event in new:
+            node, number = event["node"], event["id"]
+            last = self._last.get(node, 0)
+            self._last[node] = number
+            if event["kind"] == "gossip":
+                self._gossip(event)
+            if last and number > last + 1:
+                gap: EventGap = {"gap": {"node": node, "after": last, "before": number}}
+                self._entries.append(MergedEvent(self.place, node, number, None, gap))
+            self._entries.append(MergedEvent(self.place, node, number, event))
+
+    def _gossip(self, event: Event) -> None:
+        """Remember who is gone, from when it was first said."""
+        name = event["to"] or ""
+        if event["type"] == "alive":
+            self._gone.pop(name, None)
+        elif event["type"] in ("dead", "left"):
+            self._gone.setdefault(name, event["ts"])
+
+    def gone(self, name: NodeName) -> float | None:
+        """Since when a node is known to be gone."""
+        return self._gone.get(name)
+
+    def events(self) -> Iterator[Event]:
+        """All events that are kept, oldest first."""
+        return (entry.event for entry in self._entries if entry.event is not None)
+
+    def after(self, place: str) -> Iterator[MergedEvent]:
+        """The entries behind a place."""
+        seen = {node: number for node, number in decoded(place).items() if number <= self._last.get(node, 0)}
+        return (entry for entry in self._entries if entry.number > seen.get(entry.node, 0))
+
+
+TOGETHER_S = 10.0
+"""Events about one node belong together if no more than this lies between them: gossip takes some seconds to believe in a death, and the
+sleeping partitions stand in line for their elections."""
+SHOWN = 10
+GONE = {"dead": "lost", "left": "stopped"}
+
+
+class Bundle:
+    def __init__(self, event: Event, node: NodeName | None, text: str) -> None:
+        self.event = event
+        """The first of them."""
+        self.kind: str = event["kind"]
+        self.node = node
+        self.text = text
+        self.began = self.ended = self.newest = float(event["ts"])
+        self.events = 0
+        self.moved: set[str] = set()
+        """Partitions that have another leader now."""
+        self.to: set[NodeName] = set()
+        self.tellers: set[NodeName] = set()
+        """Nodes that took `node` for lost."""
+
+    def add(self, event: Event) -> None:
+        self.events += 1
+        self.newest = max(self.newest, event["ts"])
+        if event["type"] == "elected":
+            self.moved.add(event["group"] or "")
+            self.to.add(event["node"])
+            self.ended = event["ts"]
+
+    def told(self) -> RecentChange:
+        """As the API has it."""
+        text = self.text
+        if self.moved:
+            partitions, to = partitions_in_words(self.moved), ", ".join(sorted(self.to))
+            if text:
+                text += f"{partitions} moved to {to} in {(self.ended - self.began) * 1000:,.0f} ms"
+            else:  # it lives, and gave them away one after the other: nobody waited so long
+                text = f"{partitions} moved from {self.node} to {to}"
+        return {
+            "ts": self.began,
+            "text": text.removesuffix(", "),
+            "kind": self.kind,
+            "node": self.node,
+            "events": self.events,
+        }
+
+
+class Bundles:
+    """Many events in one sentence each. The death of a node is one thing to people, whatever number of elections it causes.
+
+    Takes the events of all nodes in their order.
+    """
+
+    def __init__(self) -> None:
+        self.rows: list[Bundle] = []
+        self._of_node: dict[NodeName, Bundle] = {}
+        """The latest bundle about each node that lost its leaderships."""
+        self._led: dict[str, NodeName] = {}
+        """The nodes that led the partitions which have no leader now."""
+
+    def add(self, event: Event) -> None:
+        """Put one event where it belongs. Most tell what another one tells, too."""
+        kind, what, name = event["kind"], event["type"], event["group"] or ""
+        if kind == "raft" and what == "leaderless" and event["from"]:
+            self._led[name] = event["from"]
+        elif kind == "raft" and what == "elected":
+            before = event["from"] or self._led.pop(name, None)
+            if before and before != event["node"]:
+                self._about(before, event, "").add(event)
+        elif kind == "gossip" and what in GONE:
+            bundle = self._about(event["to"] or "", event, "")
+            bundle.text, bundle.kind = f"{event['to']} {GONE[what]}, ", "node"
+            bundle.tellers.add(event["node"])
+            bundle.add(event)
+        else:
+            text = _said(event)
+            if text:
+                self.rows.append(Bundle(event, event["node"], text))
+                self.rows[-1].add(event)
+
+    def _about(self, node: NodeName, event: Event, text: str) -> Bundle:
+        bundle = self._of_node.get(node)
+        if bundle is None or event["ts"] - bundle.newest > TOGETHER_S:
+            bundle = self._of_node[node] = Bundle(event, node, text)
+            self.rows.append(bundle)
+        return bundle
+
+
+def _said(event: Event) -> str:
+    """An event that stands for itself, in words; empty if nobody needs to know."""
+    what, cause = event["type"], event["cause"]
+    if event["kind"] == "node" and what == "ready":
+        return f"{event['node']} is ready"
+    if event["kind"] == "group" and what == "rebalanced":
+        return f"{event['group']} rebalanced: {cause}"
+    return str(cause) if event["kind"] == "console" else ""
+
+
+def bundled(events: Iterable[Event]) -> Bundles:
+    """All events that are known. They are put in the order of their clocks first, for a node that comes back tells late of its past."""
+    bundles = Bundles()
+    for event in sorted(events, key=lambda event: float(event["ts"])):
+        bundles.add(event)
+    return bundles
+
+
+def lately(events: Iterable[Event]) -> list[RecentChange]:
+    """What happened lately, the newest first."""
+    newest = bundled(events).rows[-5 * SHOWN :]
+    rows = [row for row in newest if not _mistaken(row, newest)]
+    return [bundle.told() for bundle in reversed(rows[-SHOWN:])]
+
+
+def _mistaken(row: Bundle, rows: list[Bundle]) -> bool:
+    """Was it a node that had lost the others, and not they that were lost? They took it for lost, and were more."""
+    return any(
+        row.tellers == {other.node} and len(other.tellers) > 1 and abs(other.began - row.began) < TOGETHER_S
+        for other in rows
+    )

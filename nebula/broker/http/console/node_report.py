@@ -1,0 +1,412 @@
+"""Node report: what this node tells the others of itself, at most every half second, and only what has changed since they last asked.
+
+Whichever node is looked at asks all others for their accounts (`report_rounds.py`). So every value that the console shows comes from the
+node that it is about. Thousands of replicas are gone through in slices, and one round of that serves all who ask.
+"""
+
+from __future__ import annotations
+
+import os
+import platform
+import time
+import uuid
+from collections.abc import Awaitable, Callable, Hashable, Iterable, Mapping, Sequence
+from itertools import takewhile
+from typing import Generic, NamedTuple, NotRequired, TypedDict, TypeVar
+
+from nebula import __version__, native, wire
+from nebula.addresses import text_of
+from nebula.broker.control.view import ClusterView
+from nebula.broker.disk.data_directory import DataDirectory
+from nebula.broker.http.console.responses.groups import GroupPartition, LagForecast, LagSeries, MemberRow, RebalanceRow
+from nebula.broker.http.console.traffic_history import TrafficHistory
+from nebula.broker.kafka.server import NodeServer
+from nebula.broker.monitoring.health_checks import Troubles
+from nebula.broker.monitoring.observer import EventLog
+from nebula.broker.monitoring.types import Event, Trouble
+from nebula.broker.network.gossip import GossipProtocol
+from nebula.broker.network.peers import Peers
+from nebula.broker.process.clock import Clock
+from nebula.broker.process.counters import Stalls
+from nebula.broker.process.turns import Pace, Turns, WaitList
+from nebula.broker.replicas.replica import Replica
+from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.settings import SETTABLE, NodeSettings
+from nebula.model import GroupID, NodeName, Offset, Term
+
+FRESH_S = 0.5
+"""Seconds for which an account is given again: several consoles may ask, and a long one is given in parts."""
+PARTS_S = 2.0
+"""Seconds for the parts of a long account. If each part began with a new look, a busy node would never come to the last."""
+ROWS = 1000
+"""Rows in one part. More would hold up both nodes for too long."""
+UNITS = 25
+"""Work of one replica's row, in microseconds."""
+SLEEPERS = 32
+"""A replica that slept at the look before is gone through in one of so many looks: only retention changes it. One that was read from, or
+that woke for an election or a record and sleeps again, is gone through at once."""
+EVENTS = 1000
+"""Events that go into one account. Who missed more is told of a gap."""
+FORM = (str, int, int, int, int)
+"""What a peer asks with: the life that it knows, the last change of replicas and of groups, the last event, and the last beat."""
+
+
+class ReplicaRow(NamedTuple):
+    """One replica, as its node tells of it."""
+
+    group: GroupID
+    role: str
+    term: Term
+    follows: NodeName
+    """Whom it believes to lead; empty if nobody."""
+    end: Offset
+    commit: Offset
+    start: Offset
+    """The first offset that can be read."""
+    nbytes: int
+    published: tuple[int, int]
+    """Records and bytes appended to it as the leader, since its process opened it."""
+    read: tuple[int, int]
+    voters: tuple[NodeName, ...]
+    """The voters, as far as this replica knows."""
+    matches: tuple[tuple[NodeName, Offset], ...]
+    """How far the others have the log on disk. Only a leader knows."""
+    sound: bool
+    """Is its disk whole, and the one that votes?"""
+    newest_ms: int = -1
+    """The largest timestamp of its records; -1 if it is not known."""
+
+
+def row_of(replica: Replica) -> ReplicaRow:
+    members, leader = replica.members, replica.leader
+    end = replica.end.offset
+    return ReplicaRow(
+        replica.group, members.role, replica.term, leader.node if leader is not None else "", end, replica.commit.offset,
+        replica.log_start, replica.log.size_bytes, (replica.produced.records, replica.produced.bytes),
+        (replica.fetched.records, replica.fetched.bytes), tuple(voter.node for voter in members.voters),
+        tuple((voter.node, end - lag) for voter, lag in members.lags().items()),
+        replica.log.quarantine is None and not replica.stopped, replica.log.newest_ms,
+    )  # fmt: skip
+
+
+class NodeReporter:
+    """Answers the peers' call "account"."""
+
+    def __init__(
+        self,
+        replicas: Replicas,
+        reactor: Clock,
+        turns: Turns,
+        events: EventLog,
+        about: NodeAbout,
+        gauges: Callable[[], NodeGauges],
+        groups: Callable[[Pace], Awaitable[dict[str, GroupReport]]],
+        traffic: TrafficHistory,
+    ) -> None:
+        """`about` does not change while the process lives. `gauges` are numbers of now, and `groups` makes a row for each consumer group
+        that is coordinated here."""
+        self.life = uuid.uuid4().hex[:12]
+        """The serial numbers are those of this process."""
+        self._replicas, self._reactor, self._turns = replicas, reactor, turns
+        self._events = events
+        self._about = about
+        self._gauges = gauges
+        self._groups = groups
+        self._traffic = traffic
+        self._replica_sheet: VersionedRows[GroupID, Sequence[object]] = VersionedRows()
+        self._group_sheet: VersionedRows[str, GroupReport] = VersionedRows()
+        self._asleep: dict[GroupID, tuple[int, Term, Offset]] = {}
+        """Replicas that slept at the latest look: how often they had been read from, their term, and how much was committed."""
+        self._now: NodeGauges
+        self._gathered = float("-inf")
+        self._look = 0
+        """The number of the latest look at all replicas."""
+        self._waiting = WaitList[None]()
+
+    async def account(self, life: str, replicas: int, groups: int, event: int, beat: int) -> NodeAccount:
+        """The news since these serial numbers of `life`."""
+        left = self._replica_sheet.serial - replicas + self._group_sheet.serial - groups
+        under_way = life == self.life and left > ROWS
+        if self._reactor.seconds() - self._gathered >= (PARTS_S if under_way else FRESH_S):
+            await self._gather()
+        if life != self.life:
+            replicas = groups = 0
+        recent = self._events.recent
+        event = event if recent and event <= recent[-1]["id"] else 0  # else it is of another life
+        replica_part, group_part = self._replica_sheet.since(replicas, ROWS), self._group_sheet.since(groups, ROWS)
+        return {
+            "life": self.life, "about": None if life == self.life else self._about, "now": self._now, "look": self._look,
+            "age": round(self._reactor.seconds() - self._gathered, 3), "replicas": replica_part,
+            "more": replica_part[0] < self._replica_sheet.serial or group_part[0] < self._group_sheet.serial, "groups": group_part,
+            "beats": self._traffic.since(beat), "events": [each for each in recent if each["id"] > event][-EVENTS:],
+        }  # fmt: skip
+
+    async def _gather(self) -> None:
+        """Go through all replicas. Who asks meanwhile waits for the same round."""
+        mine = self._waiting.add()
+        if len(self._waiting) == 1:
+            try:
+                await self._go_through()
+            finally:
+                self._waiting.fire(None)
+        await mine
+
+    async def _go_through(self) -> None:
+        pace = Pace(self._turns)
+        replicas = self._replicas.groups
+        asleep: dict[GroupID, tuple[int, Term, Offset]] = {}
+        for group in list(replicas):
+            replica = replicas.get(group)
+            if replica is None:
+                continue
+            if replica.dormant:
+                asleep[group] = now = replica.fetched.requests, replica.term, replica.commit.offset
+                if self._asleep.get(group) == now and (group + self._look) % SLEEPERS:
+                    if pace.spend(1):
+                        await pace.rest()
+                    continue
+            self._replica_sheet.put(group, row_of(replica))
+            if pace.spend(UNITS):
+                await pace.rest()
+        self._asleep = asleep
+        self._replica_sheet.keep(replicas)
+        found = await self._groups(pace)
+        async for name, row in pace.through(found.items(), 2):
+            self._group_sheet.put(name, row)
+        self._group_sheet.keep(found)
+        if self._replica_sheet.forget_gone() | self._group_sheet.forget_gone():
+            self.life = uuid.uuid4().hex[:12]  # so everybody asks for all again
+        self._now = self._gauges()
+        self._look += 1
+        self._gathered = self._reactor.seconds()
+
+
+K = TypeVar("K", bound=Hashable)
+V = TypeVar("V")
+
+
+class VersionedRows(Generic[K, V]):
+    """Rows by key that know when they changed, so that whoever asks again gets only what is new to it.
+
+    Every change has a serial number. A reader names the last one that it knows.
+    """
+
+    def __init__(self) -> None:
+        self.serial = 0
+        self._rows: dict[K, tuple[int, V]] = {}
+        self._gone: dict[K, int] = {}
+        """Keys that were dropped, and when. Whoever does not know them need not hear of it."""
+
+    def put(self, key: K, row: V) -> None:
+        """Keep `row`, and count it as a change if it differs from the one before."""
+        known = self._rows.get(key)
+        if known is None or known[1] != row:
+            self.serial += 1
+            self._rows.pop(key, None)  # so that the rows stand in the order of their changes
+            self._rows[key] = self.serial, row
+            self._gone.pop(key, None)
+
+    def keep(self, keys: Iterable[K]) -> None:
+        """Drop all rows but these."""
+        for key in self._rows.keys() - set(keys):
+            self.serial += 1
+            del self._rows[key]
+            self._gone[key] = self.serial
+
+    def forget_gone(self) -> bool:
+        """Forget the dropped keys if they are too many. True if so: readers cannot learn of them any more."""
+        many = len(self._gone) > len(self._rows) + ROWS
+        if many:
+            self._gone.clear()
+        return many
+
+    def since(self, serial: int, most: int) -> tuple[int, list[V], list[K]]:
+        """The serial number to ask with next time, at most so many rows that changed after `serial`, and the keys that are gone."""
+        new = list(takewhile(lambda each: each[0] > serial, reversed(self._rows.values())))
+        rows = new[: -most - 1 : -1]
+        last = rows[-1][0] if len(rows) < len(new) else self.serial
+        return last, [row for _, row in rows], [key for key, dropped in self._gone.items() if 0 < serial < dropped]
+
+
+# Report types: what nodes tell each other for the console, as it travels between them.
+
+
+class NodeAbout(TypedDict):
+    """What does not change while a node's process lives."""
+
+    version: str
+    kernel: str
+    kernel_reason: str
+    python: str
+    started: float
+    address: str
+    client_addresses: list[str]
+    settings: dict[str, str]
+    """Those that were given."""
+    all: dict[str, str]
+    """Those that should be the same on all nodes, given or not."""
+
+
+class NodeGauges(TypedDict):
+    """A node's numbers of now."""
+
+    at: float
+    ready: bool
+    clients: int
+    stall_ms: float
+    disk_free: int
+    disk_size: int
+    disk_full: bool
+    memory: int | None
+    histograms: dict[str, list[int]]
+    """How many durations there were in each bucket, since the process began."""
+    links: dict[NodeName, tuple[bool, str]]
+    """For each other node: is there a connection for Raft, and what does gossip believe of it?"""
+    troubles: NotRequired[list[Trouble]]
+    long_turns: NotRequired[tuple[int, str | None]]
+    """How many there were lately, and the longest in words. Nodes of earlier releases tell neither these nor their troubles."""
+
+
+class GroupNumbers(LagForecast):
+    """What a coordinator tells of a consumer group whenever it is asked."""
+
+    group: str
+    state: str
+    topics: dict[str, tuple[int, float] | None]
+    """For each topic that it reads: records that it is behind, and the age of the oldest in seconds."""
+    lag: int | None
+    seconds: float | None
+    protocol: str
+    generation: int
+    trouble: str | None
+
+
+class GroupReport(GroupNumbers):
+    """A consumer group in a node's account."""
+
+    members: int
+    partitions: NotRequired[int]
+    """Nodes of earlier releases do not tell it."""
+
+
+class GroupPortrait(GroupNumbers):
+    """All that a coordinator knows of a group."""
+
+    members: list[MemberRow]
+    partitions: list[GroupPartition]
+    rebalances: list[RebalanceRow]
+    waits_for: list[str]
+    waits_s: float | None
+    history: LagSeries
+
+
+class NodeAccount(TypedDict):
+    """What a node tells of itself: only what is new to whoever asks."""
+
+    life: str
+    """Names the process: all numbers are its own."""
+    about: NodeAbout | None
+    """None if it is known already."""
+    now: NodeGauges
+    look: int
+    """The look at all replicas that this is of."""
+    age: float
+    """Seconds since that look."""
+    replicas: tuple[int, list[Sequence[object]], list[GroupID]]
+    """The serial number to ask with next time, new rows, and what is gone."""
+    more: bool
+    """Does another part follow?"""
+    groups: tuple[int, list[GroupReport], list[str]]
+    beats: Sequence[tuple[int, float, float, float | None]]
+    events: list[Event]
+
+
+PRODUCE = wire.NUMBERS["Produce"]
+
+
+def about(settings: NodeSettings, addresses: list[str]) -> NodeAbout:
+    """What does not change while the process lives. `addresses`: where clients connect."""
+    given = {each.name: _text(getattr(settings, each.name)) for each in SETTABLE if each.name in settings.given}
+    return {
+        "version": __version__, "kernel": native.LANGUAGE, "kernel_reason": native.REASON,
+        "python": platform.python_version(), "started": round(time.time(), 3),
+        "address": text_of((settings.host, settings.port)), "client_addresses": addresses,
+        "settings": {name: text for name, text in sorted(given.items()) if name != "node"},
+        "all": {each.name: _text(getattr(settings, each.name)) for each in SETTABLE if each.name not in PERSONAL},
+    }  # fmt: skip
+
+
+PERSONAL = {
+    "node",
+    "port",
+    "host",
+    "peers",
+    "listen_clients",
+    "listen_raft",
+    "listen_gossip",
+    "listen_http",
+    "advertise",
+    "data_dir",
+}
+"""Settings that are meant to differ between nodes."""
+
+
+def _text(value: object) -> str:
+    if isinstance(value, tuple):
+        return " ".join(map(str, value))
+    if isinstance(value, Mapping):
+        return ",".join(f"{name}:{text_of(address)}" for name, address in value.items())
+    return str(value).lower() if isinstance(value, bool) else str(value)
+
+
+class Gauges:
+    """The numbers of now that a node's account has beside its replicas: disk, clients, stalls, links to the others."""
+
+    def __init__(
+        self,
+        cluster: ClusterView,
+        data: DataDirectory,
+        server: NodeServer,
+        stalls: Stalls,
+        peers: Peers,
+        gossip: GossipProtocol,
+        troubles: Troubles,
+    ) -> None:
+        self._cluster = cluster
+        self._data = data
+        self._server = server
+        self._stalls = stalls
+        self._peers = peers
+        self._gossip = gossip
+        self._troubles = troubles
+
+    def read(self) -> NodeGauges:
+        disk, turns = os.statvfs(self._data.path), self._troubles.turns.lately()
+        longest = max(turns, key=lambda turn: turn.seconds, default=None)
+        return {
+            "at": round(time.time(), 3), "ready": self._cluster.caught_up, "clients": len(self._server.connections),
+            "stall_ms": round(self._stalls.max_s * 1000, 1), "disk_free": disk.f_bavail * disk.f_frsize,
+            "disk_size": disk.f_blocks * disk.f_frsize, "disk_full": self._data.space.full, "memory": resident_bytes(),
+            "histograms": {
+                "sync": list(self._data.log_syncs.timing.counts), "ack": list(self._server.timings[PRODUCE].counts),
+            },
+            "links": self._links(), "troubles": self._troubles.all(),
+            "long_turns": (len(turns), f"{longest.seconds * 1000:.0f} ms in {longest.doing}" if longest else None),
+        }  # fmt: skip
+
+    def _links(self) -> dict[NodeName, tuple[bool, str]]:
+        """For each other node: is there a connection for Raft, and what does gossip believe of it?"""
+        members = self._gossip.cluster.members()
+        others = [name for name in self._cluster.state.nodes if name != self._cluster.me.node]
+        return {
+            name: (self._peers.up(name), str(members[name].status) if name in members else "unknown") for name in others
+        }
+
+
+def resident_bytes() -> int | None:
+    """The memory of this process; None where the system does not say."""
+    try:
+        with open("/proc/self/statm", "rb") as stream:
+            return int(stream.read().split()[1]) * os.sysconf("SC_PAGE_SIZE")
+    except (OSError, ValueError):
+        return None

@@ -1,0 +1,199 @@
+"""PartitionHealth: how one partition is, judged by what each of its replicas tells."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection, Mapping
+from typing import NamedTuple
+
+from nebula.broker.http.console.node_report import ReplicaRow
+from nebula.broker.http.console.responses.partitions import PartitionState
+from nebula.cluster.topics import INTERNAL
+from nebula.errors.words import counted
+from nebula.model import GroupID, NodeName, Offset, Term
+
+LETTERS: dict[PartitionState, str] = {
+    "ok": "+",
+    "behind": ".",
+    "silent": "-",
+    "moving": "~",
+    "leaderless": "!",
+    "disputed": "x",
+}
+"""Each state, the last the most urgent, and its letter in the map."""
+NOBODY, UNHEARD, SEVERAL = "!", "?", "x"
+DIGITS = "123456789abcdefghijklmnopqrstuvwyz"
+"""The places of nodes, as the map's letters. There is no x among them."""
+
+
+class ExpectedPartition(NamedTuple):
+    """Which partition it is, and where it should be."""
+
+    name: str
+    topic: str | None
+    """None for the cluster's own group."""
+    partition: int | None
+    group: GroupID
+    hosts: tuple[NodeName, ...]
+    settled: bool = True
+
+
+class PartitionHealth(NamedTuple):
+    place: ExpectedPartition
+    state: PartitionState
+    leader: NodeName | None
+    term: Term | None
+    claims: tuple[tuple[NodeName, Term], ...]
+    """Every node that says that it leads."""
+    commit: Offset | None
+    start: Offset | None
+    nbytes: int | None
+    in_step: frozenset[NodeName]
+    """Voters that have all that was committed a moment ago."""
+    voters: int
+    newest_ms: int | None = None
+    """When its newest record was made; -1 if it has none with a time."""
+
+    @property
+    def internal(self) -> bool:
+        """Is it one of the cluster's own?"""
+        return self.place.topic is None or self.place.topic in INTERNAL
+
+    @property
+    def spare(self) -> int:
+        """How many of those in step may be lost before publishes stop."""
+        return len(self.in_step) - (self.voters // 2 + 1)
+
+
+class Totals:
+    """Sums over all partitions, kept as each of them changes: there may be thousands."""
+
+    def __init__(self) -> None:
+        self.states: Counter[PartitionState] = Counter()
+        self.leads: Counter[NodeName] = Counter()
+        """Both without internal partitions."""
+        self.needed: Counter[NodeName] = Counter()
+        """Partitions that would stop without the node, also internal ones."""
+        self.dead: dict[GroupID, PartitionHealth] = {}
+        """Those that nobody leads."""
+        self.tight: dict[GroupID, PartitionHealth] = {}
+        """Those that one more failure stops, though they have three replicas or more."""
+        self.few: dict[GroupID, PartitionHealth] = {}
+        """Those that any failure of a node with a replica stops, for they have fewer than three."""
+
+    def count(self, health: PartitionHealth, times: int) -> None:
+        """Add a partition's health (1), or take the one that it had before out again (-1)."""
+        group = health.place.group
+        counts = 0 if health.internal else times
+        self.states[health.state] += counts
+        for listed in (self.dead, self.tight, self.few):
+            listed.pop(group, None)
+        if health.leader is None:
+            if times > 0:
+                self.dead[group] = health
+            return
+        self.leads[health.leader] += counts
+        if health.spare <= 0:
+            for name in health.in_step:
+                self.needed[name] += times
+            if times > 0:
+                (self.tight if health.voters > 2 else self.few)[group] = health
+
+
+def judge(
+    place: ExpectedPartition,
+    heard: Collection[NodeName],
+    rows: Mapping[NodeName, ReplicaRow],
+    before: Mapping[NodeName, Offset],
+    beyond: Collection[NodeName] = (),
+) -> PartitionHealth:
+    """The partition's health.
+
+    :param rows: of the replicas whose nodes are `heard`. :param before: their commits of a moment ago, where they have moved since.
+        Whoever has these is in step: something is always on its way. :param beyond: nodes that only other nodes hear.
+    """
+    claims = tuple(
+        sorted(((name, row.term) for name, row in rows.items() if row.role == "leader"), key=lambda c: -c[1])
+    )
+    if not claims:
+        told = _by_hearsay(place, rows, before, beyond)
+        if told is not None:
+            return told
+        voters = max((row.voters for row in rows.values()), key=len, default=place.hosts)
+        state: PartitionState = "leaderless" if rows else "silent"
+        return PartitionHealth(place, state, None, None, (), None, None, None, frozenset(), len(voters))
+    leader, term = claims[0]
+    row = rows[leader]
+    had = before.get(leader, row.commit)
+    matches = {leader: row.end, **dict(row.matches)}
+    in_step = frozenset(
+        name for name in row.voters if name in rows and rows[name].sound and matches.get(name, -1) >= had
+    )
+    state = _state(place, heard, in_step, len(claims))
+    return PartitionHealth(
+        place, state, leader, term, claims, row.commit, row.start, row.nbytes, in_step, len(row.voters), row.newest_ms
+    )
+
+
+def _by_hearsay(
+    place: ExpectedPartition,
+    rows: Mapping[NodeName, ReplicaRow],
+    before: Mapping[NodeName, Offset],
+    beyond: Collection[NodeName],
+) -> PartitionHealth | None:
+    """The health if the leader is cut off from whoever looks, and not from its followers: they say who it is."""
+    name = max(rows, key=lambda name: (rows[name].term, rows[name].commit), default=None)
+    if name is None or rows[name].follows not in beyond:
+        return None
+    newest, had = rows[name], before.get(name, rows[name].commit)
+    leader = newest.follows
+    follow = {name for name, row in rows.items() if row.follows == leader and row.sound and row.end >= had}
+    in_step = frozenset({leader, *follow}.intersection(newest.voters))
+    return PartitionHealth(
+        place, "silent", leader, newest.term, (), newest.commit, newest.start, newest.nbytes, in_step, len(newest.voters), newest.newest_ms,
+    )  # fmt: skip
+
+
+def _state(
+    place: ExpectedPartition, heard: Collection[NodeName], in_step: frozenset[NodeName], claims: int
+) -> PartitionState:
+    if claims > 1:
+        return "disputed"
+    if not place.settled:
+        return "moving"
+    if any(name not in heard for name in place.hosts):
+        return "silent"
+    return "ok" if in_step.issuperset(place.hosts) else "behind"
+
+
+def letters(health: PartitionHealth, nodes: Mapping[NodeName, int]) -> tuple[str, str]:
+    """The partition's two letters in the map: who leads, and how it is. `nodes` maps names to their places."""
+    if len(health.claims) > 1:
+        leads = SEVERAL
+    elif health.leader is None:
+        leads = NOBODY if health.state == "leaderless" else UNHEARD
+    else:
+        leads = DIGITS[nodes.get(health.leader, 0) % len(DIGITS)]
+    return leads, LETTERS[health.state]
+
+
+# Partition words: how many partitions, in words. Those of the cluster's own topics are counted apart, for lists do not show them.
+
+CONTROLLER_NAME = "controller"
+"""The name of the cluster's own group. It has no topic."""
+
+
+def is_internal(name: str) -> bool:
+    """Is a partition, by its name, one of the cluster's own?"""
+    return name == CONTROLLER_NAME or name.rpartition("-")[0] in INTERNAL
+
+
+def partitions_in_words(names: Collection[str]) -> str:
+    """26 partitions and 17 internal ones."""
+    internal = sum(map(is_internal, names))
+    own = len(names) - internal
+    if not internal:
+        return counted(own, "partition")
+    if not own:
+        return counted(internal, "internal partition")
+    return f"{counted(own, 'partition')} and {counted(internal, 'internal one')}"

@@ -1,0 +1,290 @@
+"""Partition search: a part of a partition is looked through for a search, on the node that has it and off its reactor's thread."""
+
+from __future__ import annotations
+
+import json
+import re
+import time
+from bisect import bisect_right
+from collections.abc import Callable, Generator, Mapping
+from typing import Any, NamedTuple
+
+from twisted.internet.defer import Deferred
+
+from nebula.broker.http.console.responses.records import RecordPart, RecordRow, Uncommitted
+from nebula.broker.http.decoders import CUT, Decoder, RecordSchemas, hidden, installed, shown
+from nebula.broker.process.jobs import JobRunner
+from nebula.broker.replicas.replica import Replica
+from nebula.broker.replicas.replicas import Replicas
+from nebula.cluster.producers import PartitionTransactions
+from nebula.model import Buffer, NebulaError, Offset, TopicPartition
+from nebula.records.batch import HEADER_SIZE, Header, walk
+from nebula.records.compression import decompress
+from nebula.records.record import MAX_RECORDS_BYTES, Record, read_records
+from nebula.storage import DamagedLog
+
+PART_BYTES = 512 << 10
+"""Bytes of a log that are looked through in one piece."""
+STEP_S = 0.002
+"""Seconds after which the thread lets the reactor have its turn."""
+MOST_FOUND = 1000
+"""Records that one piece gives. It ends where more would follow."""
+SPAN, LOOK = (str, int, int, int), (str, int, int, int, dict, bool)
+"""What peers send with the calls "span" and "look"."""
+
+
+class NotHere(NebulaError):
+    """This node has no replica of the partition, or it is not ready."""
+
+    code = "NEB-2403"
+
+
+class SearchedPiece(NamedTuple):
+    """What a search found in one piece of a partition."""
+
+    records: list[RecordRow]
+    """Those that are wanted, oldest first."""
+    until: Offset
+    """The piece ends here."""
+    number: int
+    """Of records that were looked at."""
+    nbytes: int
+    oldest_ms: int
+    """The smallest time of its batches: what comes before is older, as a rule."""
+
+
+class UncommittedRecords:
+    """Which batches of a piece belong to transactions that were aborted, or are open. It is a copy, for another thread."""
+
+    def __init__(self, transactions: PartitionTransactions, low: Offset, high: Offset) -> None:
+        self._open = dict(transactions.open)
+        self._aborted: dict[int, list[tuple[Offset, Offset]]] = {}
+        for producer_id, first, end in transactions.aborted.between(low, high):
+            self._aborted.setdefault(producer_id, []).append((first, end))
+
+    def state(self, header: Header) -> Uncommitted | None:
+        """None if its records count."""
+        if not header.is_transactional:
+            return None
+        offset, spans = header.base_offset, self._aborted.get(header.producer_id, [])
+        if offset >= self._open.get(header.producer_id, offset + 1):
+            return "open"
+        before = bisect_right(spans, offset, key=lambda span: span[0])
+        return "aborted" if before and offset < spans[before - 1][1] else None
+
+
+class PartitionSearcher:
+    """Answers the peers' calls "span" and "look"."""
+
+    def __init__(self, replicas: Replicas, jobs: JobRunner, hide: bool, schemas: RecordSchemas | None = None) -> None:
+        """:param hide: do not show keys and values."""
+        self._schemas = schemas
+        self._replicas = replicas
+        self._jobs = jobs
+        self._hide = hide
+        self._decoders: dict[str, Decoder] | None = None
+
+    def has(self, topic: str, partition: int) -> bool:
+        """Can this node look through the partition by itself?"""
+        replica = self._replicas.by_name.get(TopicPartition(topic, partition))
+        return replica is not None and not replica.stopped and replica.leader is not None
+
+    def _replica(self, topic: str, partition: int) -> Replica:
+        replica = self._replicas.by_name.get(TopicPartition(topic, partition))
+        if replica is None or replica.stopped:
+            raise NotHere(f"{topic}-{partition} is not on this node")
+        return replica
+
+    def span(self, topic: str, partition: int, from_ms: int, to_ms: int) -> tuple[Offset, Offset, int]:
+        """Where the records of a time range are, and how many bytes one takes."""
+        replica = self._replica(topic, partition)
+        start, end, log = replica.log_start, replica.high_watermark, replica.log
+        if from_ms > 0:
+            found = log.offset_for_time(from_ms)
+            start = max(start, found[1]) if found is not None else end
+        if to_ms < 1 << 62:
+            found = log.offset_for_time(to_ms)
+            end = min(end, found[1]) if found is not None else end
+        each = log.size_bytes // max(1, replica.high_watermark - log.log_start)
+        return start, max(start, end), each
+
+    def look(
+        self, topic: str, partition: int, low: Offset, high: Offset, wanted: Mapping[str, Any], whole: bool
+    ) -> Deferred[SearchedPiece]:
+        """Look through a partition from `low` on, up to `high` if a piece is as long. `whole`: cut nothing.
+
+        Records of aborted and open transactions are marked if `wanted` has "marked". Nodes of earlier releases do not get them.
+        """
+        replica = self._replica(topic, partition)
+        low = max(low, replica.log_start)
+        high = min(high, replica.high_watermark)
+        done: Deferred[SearchedPiece] = Deferred()
+        if low >= high:
+            done.callback(SearchedPiece([], high, 0, 0, 0))
+            return done
+        try:
+            chunks = replica.log.read_records_at(low, PART_BYTES, high)
+        except (DamagedLog, OSError) as error:
+            replica.damaged(error)
+            raise NotHere(f"{topic}-{partition} cannot be read here: {error}") from error
+        until = min(high, replica.log.read_to) if chunks else high
+        uncommitted = UncommittedRecords(replica.producers.state.transactions, low, until)
+        place, marked = TopicPartition(topic, partition), bool(wanted.get("marked"))
+        job = self._job(chunks, place, (low, until), RecordFilter.of(wanted), whole, uncommitted, marked)
+
+        def over(result: SearchedPiece | None, error: BaseException | None) -> None:
+            if result is not None:
+                done.callback(result)
+            else:
+                done.errback(error or NotHere("the node stops"))
+
+        self._jobs.run(job, over)
+        return done
+
+    def _job(
+        self,
+        chunks: list[Buffer],
+        place: TopicPartition,
+        span: tuple[Offset, Offset],
+        wanted: RecordFilter,
+        whole: bool,
+        uncommitted: UncommittedRecords,
+        marked: bool,
+    ) -> Generator[None, None, SearchedPiece]:
+        """On the thread for searches."""
+        if self._decoders is None:
+            self._decoders = installed()
+        found: list[RecordRow] = []
+        count, nbytes, oldest, began = 0, 0, 1 << 62, time.perf_counter()
+        for chunk in chunks:
+            for at, header in walk(chunk):
+                nbytes += header.size
+                if header.is_control:
+                    continue
+                state = uncommitted.state(header)
+                for record in self._wanted(place.topic, chunk, at, header, wanted) if marked or state is None else ():
+                    if span[0] <= record.offset < span[1]:
+                        if len(found) == MOST_FOUND:
+                            count += record.offset - max(span[0], header.base_offset)
+                            return SearchedPiece(
+                                found, record.offset, count, nbytes, min(oldest, header.base_timestamp)
+                            )
+                        found.append(self._row(place, record, whole, state))
+                count += max(0, min(span[1], header.end_offset) - max(span[0], header.base_offset))
+                oldest = min(oldest, header.base_timestamp)
+                if time.perf_counter() - began > STEP_S:
+                    yield
+                    began = time.perf_counter()
+        return SearchedPiece(found, span[1], count, nbytes, oldest if count else 0)
+
+    def _row(self, place: TopicPartition, record: Record, whole: bool, state: Uncommitted | None) -> RecordRow:
+        """A record as the API has it."""
+
+        def text(data: bytes | None, part: str) -> RecordPart | None:
+            if self._hide:
+                return hidden(data)
+            schemas = self._schemas if part != "header" else None
+            known = schemas.decoded(place.topic, part, data, record.headers) if schemas is not None else None
+            return shown(data, place.topic, part, self._decoders, 1 << 30 if whole else CUT, known)
+
+        return {
+            "topic": place.topic, "partition": place.partition, "offset": record.offset, "ts": record.timestamp / 1000,
+            "key": text(record.key, "key"), "value": text(record.value, "value"),
+            "headers": [{"name": name, "value": text(value, "header")} for name, value in record.headers], "transaction": state,
+        }  # fmt: skip
+
+    def _wanted(self, topic: str, chunk: Buffer, at: int, header: Header, wanted: RecordFilter) -> list[Record]:
+        """The wanted records of one batch. Keys and values that have a schema are judged as they are shown."""
+        if header.newest_ms < wanted.from_ms:
+            return []
+        schemas, parts = self._schemas, [part for part in ("key", "value") if wanted.said[part]]
+        if parts and schemas is not None and schemas.describes(topic):
+
+            def as_shown(record: Record) -> Record:
+                found = {part: schemas.decoded(topic, part, getattr(record, part), record.headers) for part in parts}
+                texts: dict[str, Any] = {part: each[1].encode() for part, each in found.items() if each}
+                return record._replace(**texts)
+
+            return [record for record in read_records(chunk, at) if wanted.matches(as_shown(record))]
+        data = bytes(chunk[at + HEADER_SIZE : at + header.size])
+        if not wanted.may_be_in(decompress(header.codec, data, MAX_RECORDS_BYTES) if header.codec else data):
+            return []
+        return [record for record in read_records(chunk, at) if wanted.matches(record)]
+
+
+FIELD = re.compile(r"([A-Za-z_][\w.-]*)=(.*)", re.DOTALL)
+FieldTest = Callable[[bytes | None], bool]
+
+
+class RecordFilter:
+    """Which records a search looks for.
+
+    Conditions for key, value, headers and time. All of them must hold.
+    """
+
+    def __init__(
+        self, key: str = "", value: str = "", header: str = "", from_ms: int = 0, to_ms: int = 1 << 62
+    ) -> None:
+        self.said = {"key": key, "value": value, "header": header, "from_ms": from_ms, "to_ms": to_ms}
+        """As it travels between nodes."""
+        self.from_ms, self.to_ms = from_ms, to_ms
+        self._key, self._value = _test(key), _test(value)
+        self._header = header
+        self._needles = [needle for needle in (_needle(key), _needle(value), _needle(header)) if needle]
+
+    @classmethod
+    def of(cls, said: Mapping[str, Any]) -> RecordFilter:
+        """What another node wants. :raises TypeError, ValueError: it is not that."""
+        return cls(str(said["key"]), str(said["value"]), str(said["header"]), int(said["from_ms"]), int(said["to_ms"]))
+
+    def may_be_in(self, data: bytes) -> bool:
+        """Can a record of these bytes be wanted? Most batches are passed over by this, without a look at their records."""
+        return all(needle in data for needle in self._needles)
+
+    def matches(self, record: Record) -> bool:
+        return (
+            self.from_ms <= record.timestamp < self.to_ms
+            and (self._key is None or self._key(record.key))
+            and (self._value is None or self._value(record.value))
+            and (not self._header or any(self._is_header(name, content) for name, content in record.headers))
+        )
+
+    def _is_header(self, name: str, content: bytes | None) -> bool:
+        text, data = self._header, content or b""
+        wanted, equals, part = text.partition("=")
+        if equals and wanted:
+            return name == wanted and part.encode() in data
+        return text in name or text.encode() in data
+
+
+def _test(text: str) -> FieldTest | None:
+    """A test of bytes; None if there is no condition."""
+    if not text:
+        return None
+    if text.startswith("="):
+        whole = text[1:].encode()
+        return lambda data: data == whole
+    part, field = text.encode(), FIELD.fullmatch(text)
+    if field is None:
+        return lambda data: data is not None and part in data
+    path, value = field[1].split("."), field[2]
+    return lambda data: data is not None and (part in data or _has(data, path, value))
+
+
+def _has(data: bytes, path: list[str], value: str) -> bool:
+    """Is it JSON with this value at this path?"""
+    if data[:1] != b"{":
+        return False
+    try:
+        found = json.loads(data)
+        for name in path:
+            found = found[name]
+    except (ValueError, KeyError, TypeError, RecursionError):
+        return False
+    return value == (found if isinstance(found, str) else json.dumps(found))
+
+
+def _needle(text: str) -> bytes:
+    """Bytes that every match of a condition contains: of a field, its last name."""
+    field = FIELD.fullmatch(text)
+    return (field[1].rpartition(".")[2] if field is not None else text.removeprefix("=")).encode()

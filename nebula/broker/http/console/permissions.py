@@ -1,0 +1,196 @@
+"""What /api/rights, /api/users and /api/may answer: who may do what, by which rule, and which rules nobody ever needed."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Awaitable, Callable, Iterable
+
+from twisted.internet.defer import Deferred, gatherResults
+
+from nebula.broker.http.console.cluster_snapshot import ClusterSnapshot
+from nebula.broker.http.console.responses.access import (
+    MayAnswer,
+    OtherQuotaRow,
+    RightsAnswer,
+    RuleRow,
+    UsedRuleRow,
+    UserRow,
+    UsersAnswer,
+)
+from nebula.broker.http.console.tables import BadQuestion, near, one, table
+from nebula.broker.http.source import Query
+from nebula.broker.kafka.auth.authorizer import Authorizer
+from nebula.broker.kafka.connection import Caller
+from nebula.broker.process.clock import Clock
+from nebula.broker.process.turns import Pace
+from nebula.cluster.access.acls import (
+    ANYBODY,
+    CLUSTER_NAME,
+    Operation,
+    Pattern,
+    Requester,
+    Resource,
+    Rule,
+    answered,
+    told,
+)
+from nebula.cluster.access.quotas import USER, Entity
+from nebula.errors.rights import KINDS, user
+from nebula.model import NebulaError, NodeName
+
+FRESH_S = 5.0
+"""Seconds for which it is believed which rules were needed."""
+MOST_TOLD = 5_000
+"""Rules that a node names as needed. With more, it is not known which were not."""
+MOST_QUOTAS = 100
+AskUsedRules = Callable[[NodeName], Awaitable[list[Rule] | None]]
+"""Asks a node which rules decided something there since it started; None if they are too many."""
+
+
+def words(kind: str) -> str:
+    """A kind of operation or resource as the command has it."""
+    return KINDS.get(kind) or kind.lower().replace("_", "-")
+
+
+def operation_of(text: str) -> Operation:
+    """:raises BadQuestion: there is no such operation."""
+    known = {words(each.name): each for each in Operation if each is not Operation.ANY}
+    if text not in known:
+        raise BadQuestion(
+            f"{text!r} is nothing that somebody may do.", near(text, known) or f"It is {', '.join(known)}."
+        )
+    return known[text]
+
+
+def resource_of(text: str, name: str) -> tuple[Resource, str]:
+    """A thing by its kind and name. :raises BadQuestion: there is no such kind, or it needs a name."""
+    known = {words(each.name): each for each in Resource if each is not Resource.ANY}
+    if text not in known:
+        raise BadQuestion(f"{text!r} is no kind of thing.", near(text, known) or f"It is {', '.join(known)}.")
+    if known[text] is Resource.CLUSTER:
+        return Resource.CLUSTER, CLUSTER_NAME
+    if not name:
+        raise BadQuestion(f"Which {text}?", f"Give its name, or * for every {text}.")
+    return known[text], name
+
+
+def principal_of(text: str) -> str:
+    """User:alice for alice; what has a kind stays as it is. :raises BadQuestion: nobody is named."""
+    if not text:
+        raise BadQuestion("Who?", "Name a user, or * for everybody.")
+    return text if ":" in text else f"User:{text}"
+
+
+def row_of(rule: Rule) -> RuleRow:
+    """A rule as the API has it."""
+    return {
+        "right": told(rule), "user": user(rule.principal), "allow": rule.allow, "do": words(rule.operation.name),
+        "kind": words(rule.resource.name), "name": None if rule.resource is Resource.CLUSTER else rule.name,
+        "prefix": rule.pattern is Pattern.PREFIXED, "host": rule.host,
+    }  # fmt: skip
+
+
+def needed(authorizer: Authorizer) -> list[Rule] | None:
+    """The rules that this node needed for a decision since it started. Peers ask for it by the call "needed"."""
+    return list(authorizer.needed) if len(authorizer.needed) <= MOST_TOLD else None
+
+
+class PermissionAnswers:
+    """Answers about who may do what, from this node's copy of the rules."""
+
+    def __init__(self, snapshot: ClusterSnapshot, rights: Authorizer, reactor: Clock, used: AskUsedRules) -> None:
+        self._snapshot = snapshot
+        self._authorizer, self._reactor = rights, reactor
+        self._used = used
+        self._known: tuple[set[Rule], float | None] = set(), None
+        self._asked_at = float("-inf")
+
+    async def rights(self, query: Query, pace: Pace) -> RightsAnswer:
+        """The rules. With `unused` those that nobody needed."""
+        rules = self._snapshot.state.access.acls.rules if self._authorizer.guarded else set()
+        used, since = await self._needed() if rules else (set(), None)
+        rows: list[UsedRuleRow] = [
+            {**row_of(rule), "used": True if rule in used else None if since is None else False}
+            async for rule in pace.through(rules, 10)
+        ]
+        if one(query, "unused"):
+            rows = [row for row in rows if row["used"] is False]
+        numbers, rows = table(rows, "right", query)
+        return {**numbers, "open": not self._authorizer.guarded, "used_since": since, "rows": rows}
+
+    async def _needed(self) -> tuple[set[Rule], float | None]:
+        """The rules that decided something, and from when on no other rule did: all nodes remember that time."""
+        now = self._reactor.seconds()
+        if now - self._asked_at >= FRESH_S:
+            self._asked_at = now
+            names, heard = list(self._snapshot.news), self._snapshot.heard
+            found = await gatherResults([self._one(name) for name in names if name in heard])
+            whole = len(found) == len(names) and None not in found
+            started = [self._snapshot.news[name].about["started"] for name in names] if whole else []
+            self._known = {rule for rules in found for rule in rules or ()}, max(started, default=None)
+        return self._known
+
+    def _one(self, name: NodeName) -> Deferred[list[Rule] | None]:
+        """What one node says. One that does not answer, or is of an older version, leaves it unknown."""
+
+        async def ask() -> list[Rule] | None:
+            try:
+                rows = await self._used(name)
+            except NebulaError:
+                return None
+            return None if rows is None else [Rule._make(row) for row in rows]
+
+        return Deferred.fromCoroutine(ask())
+
+    async def users(self, query: Query, reader: Caller, pace: Pace) -> UsersAnswer:
+        """Everybody who has a password, a right of their own, or every right."""
+        access = self._snapshot.state.access
+        quotas = self._authorizer.may(reader, Operation.DESCRIBE_CONFIGS, Resource.CLUSTER, CLUSTER_NAME)
+        rights: dict[str, int] = dict.fromkeys((f"User:{name}" for name in access.users.credentials), 0)
+        rights |= dict.fromkeys(self._authorizer.super_users, 0)
+        for rule in access.acls.rules:
+            rights[rule.principal] = rights.get(rule.principal, 0) + 1
+        rights.pop(ANYBODY, None)
+        limits = access.quotas.rows if quotas else {}
+        rows: list[UserRow] = [
+            {
+                "user": user(principal), "password": user(principal) in access.users.credentials,
+                "super": principal in self._authorizer.super_users, "rights": count,
+                "quotas": limits.get(((USER, user(principal)),), {}) if quotas else None,
+            }
+            async for principal, count in pace.through(rights.items(), 4)
+        ]  # fmt: skip
+        named = {((USER, row["user"]),) for row in rows}
+        others: list[OtherQuotaRow] = [
+            {"for": _entity(each), "quotas": values} for each, values in limits.items() if each not in named
+        ]
+        numbers, rows = table(rows, "user", query)
+        return {**numbers, "open": not self._authorizer.guarded, "rows": rows, "other_quotas": others[:MOST_QUOTAS]}
+
+    def may(self, query: Query) -> MayAnswer:
+        """May somebody do something, and which rule says so?"""
+        name, host = one(query, "user"), one(query, "host")
+        principal, operation = principal_of(name), operation_of(one(query, "do", "read"))
+        resource, about = resource_of(one(query, "kind", "topic"), one(query, "name"))
+        if not self._authorizer.guarded:
+            return {"allowed": True, "text": "Everybody may do everything.", "why": OPEN, "rule": None, "command": None}
+        verdict = self._authorizer.verdict(Requester(principal, host), operation, resource, about)
+        if verdict.rule is not None:
+            why = f"The rule that decides: {told(verdict.rule)}."
+        else:
+            why = f"{user(principal)} is a super user." if verdict.allowed else "No rule allows it."
+        command = ["nebula", "acl", "check", user(principal), words(operation.name), words(resource.name)]
+        return {
+            "allowed": verdict.allowed, "text": f"{answered(user(principal), operation, resource, about, verdict)}.", "why": why,
+            "rule": None if verdict.rule is None else row_of(verdict.rule),
+            "command": shlex.join([*command, *([] if resource is Resource.CLUSTER else [about])]),
+        }  # fmt: skip
+
+
+OPEN = "This cluster is open: clients do not log in, and rights are not checked."
+
+
+def _entity(entity: Entity) -> str:
+    """Whom a quota is for."""
+    kinds: Iterable[str] = (f"{kind.replace('-', ' ')} {'*' if name is None else name}" for kind, name in entity)
+    return ", ".join(kinds)

@@ -1,0 +1,127 @@
+"""What /api/raft and /api/map answer: each partition, and each of its replicas as it tells of itself."""
+
+from __future__ import annotations
+
+from typing import cast
+
+from nebula.broker.http.console.cluster_snapshot import ClusterSnapshot
+from nebula.broker.http.console.node_report import ReplicaRow
+from nebula.broker.http.console.partition_health import PartitionHealth, letters
+from nebula.broker.http.console.responses.partitions import (
+    LeaderClaim,
+    MapAnswer,
+    NodeLink,
+    PartitionDetails,
+    PartitionRow,
+    RaftAnswer,
+    ReplicaReport,
+    ReplicaSeen,
+    TopicLetters,
+)  # fmt: skip
+from nebula.broker.http.console.tables import one, page_of, table
+from nebula.broker.http.source import Query
+from nebula.broker.process.turns import Pace
+from nebula.cluster.topics import INTERNAL
+from nebula.model import NodeName
+
+UNKNOWN = cast(ReplicaReport, dict.fromkeys(ReplicaReport.__annotations__))
+"""What a replica tells whose node is not heard."""
+
+
+class RaftAnswers:
+    """Answers about the Raft groups, from the snapshot of now."""
+
+    def __init__(self, snapshot: ClusterSnapshot) -> None:
+        self._snapshot = snapshot
+
+    async def map(self, query: Query, pace: Pace) -> MapAnswer:
+        """Two letters for each partition."""
+        snapshot = self._snapshot
+        places = {name: place for place, name in enumerate(snapshot.news)}
+        topics: dict[str, TopicLetters] = {}
+        async for name, topic in pace.through(sorted(snapshot.state.topics.topics.items()), 6):
+            if name not in INTERNAL or one(query, "internal"):
+                pairs = [letters(health, places) for health in snapshot.of_topic(topic)]
+                topics[name] = {"leaders": "".join(a for a, _ in pairs), "states": "".join(b for _, b in pairs)}
+        return {"nodes": list(places), "topics": topics}
+
+    def _chosen(self, query: Query) -> list[PartitionHealth]:
+        """Those of a topic, or of one of its partitions, or all that are not internal."""
+        topic, partition = one(query, "topic"), one(query, "partition")
+        health = self._snapshot.health
+        if topic and partition.isdecimal():
+            known = self._snapshot.state.topics.topics.get(topic)
+            groups = (
+                [known.partitions[int(partition)].group] if known and int(partition) < len(known.partitions) else []
+            )
+            return [health[group] for group in groups if group in health]
+        internal = topic or one(query, "internal")
+        return [
+            health
+            for health in health.values()
+            if (not topic or health.place.topic == topic) and (internal or health.place.topic not in INTERNAL)
+        ]
+
+    def rows(self, query: Query) -> RaftAnswer:
+        """The partitions that are asked for, with their replicas, and the links between the nodes."""
+        chosen, part = self._chosen(query), one(query, "q").lower()
+        found = [health for health in chosen if part in health.place.name.lower()]
+        found.sort(key=lambda health: (health.place.topic or "", health.place.partition or 0))
+        if not one(query, "sort"):  # then only the rows of the page are made
+            numbers, shown = page_of(found, len(chosen), query)
+            rows = [_head(health) for health in shown]
+        else:
+            numbers, rows = table([_head(health) for health in found], "name", query)
+            numbers["total"] = len(chosen)
+        return {**numbers, "rows": [self._details(row) for row in rows], "links": self._links()}
+
+    def _details(self, row: PartitionRow) -> PartitionDetails:
+        health = self._snapshot.health[row["group"]]
+        leaders: list[LeaderClaim] = [{"node": name, "term": term} for name, term in health.claims]
+        return {**row, "leaders": leaders, "replicas": self._replicas(health)}
+
+    def _replicas(self, health: PartitionHealth) -> list[ReplicaSeen]:
+        snapshot, group = self._snapshot, health.place.group
+        leader = snapshot.news[health.leader].replicas.get(group) if health.leader in snapshot.news else None
+        matches = dict(leader.matches) | {health.leader or "": leader.end} if leader is not None else {}
+        names = [name for name, news in snapshot.news.items() if group in news.replicas]
+        return [
+            self._replica(
+                name, snapshot.news[name].replicas.get(group) if name in snapshot.news else None, matches.get(name)
+            )
+            for name in dict.fromkeys((*health.place.hosts, *names))
+        ]
+
+    def _replica(self, name: NodeName, row: ReplicaRow | None, match: int | None) -> ReplicaSeen:
+        snapshot = self._snapshot
+        heard = name in snapshot.heard
+        said = _report(row) if row else None
+        return {
+            "node": name, "heard": heard, "age_s": snapshot.age(name) if name in snapshot.news else None,
+            **(said if said and heard else UNKNOWN), "match": match if heard else None, "last": said if not heard else None,
+        }  # fmt: skip
+
+    def _links(self) -> list[NodeLink]:
+        """What each node says of each other."""
+        snapshot, rows = self._snapshot, list[NodeLink]()
+        for name, news in snapshot.news.items():
+            said = news.now["links"] if name in snapshot.heard else {}
+            for other in snapshot.news:
+                if other != name:
+                    raft, gossip = said.get(other, (None, None))
+                    rows.append(
+                        {"from": name, "to": other, "raft": raft, "gossip": gossip, "age_s": snapshot.age(name)}
+                    )
+        return rows
+
+
+def _report(row: ReplicaRow) -> ReplicaReport:
+    return {"role": row.role, "follows": row.follows or None, "term": row.term, "end": row.end, "commit": row.commit}
+
+
+def _head(health: PartitionHealth) -> PartitionRow:
+    place = health.place
+    return {
+        "name": place.name, "topic": place.topic, "partition": place.partition, "group": place.group, "state": health.state,
+        "leader": health.leader, "term": health.term, "commit": health.commit, "start": health.start,
+    }  # fmt: skip

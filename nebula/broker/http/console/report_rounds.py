@@ -1,0 +1,153 @@
+"""ReportRounds: once a second this node asks all others for what is new, for everybody who looks at the console, and only while somebody
+does."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+
+from twisted.internet.defer import Deferred, succeed
+from twisted.logger import Logger
+from twisted.python.failure import Failure
+
+from nebula.broker.http.console.cluster_snapshot import ClusterSnapshot
+from nebula.broker.http.console.node_report import FRESH_S, NodeAccount
+from nebula.broker.process.clock import Clock, Timer
+from nebula.broker.process.turns import Pace, Turns, WaitList
+from nebula.model import NebulaError, NodeName
+
+EVERY_S = 1.0
+PATIENCE_S = 0.5
+"""Seconds that a round waits for answers. A node that hangs is not waited for again until it has answered."""
+IDLE_S = 5.0
+"""Seconds without a question after which the rounds end."""
+AskReport = Callable[[NodeName, list[object]], Deferred[NodeAccount]]
+"""Asks a node for its account."""
+
+
+class ReportRounds:
+    """Brings a snapshot up to date."""
+
+    log = Logger()
+
+    def __init__(
+        self,
+        snapshot: ClusterSnapshot,
+        ask: AskReport,
+        clock: Clock,
+        turns: Turns,
+        told: Callable[[NodeAccount], object],
+        after: Callable[[], Awaitable[bool]],
+    ) -> None:
+        """:param told: called with each account, as it comes.
+        :param after: called after each round. True if somebody still follows what happens."""
+        self.snapshot = snapshot
+        self._ask = ask
+        self._clock = clock
+        self._turns = turns
+        self._asked: set[NodeName] = set()
+        """Nodes that have not answered yet."""
+        self._awaited: set[NodeName] = set()
+        """Those of them that this round waits for."""
+        self._enough: Deferred[None] = Deferred()
+        self._waiting = WaitList[None]()
+        self._wanted_until = self._ended = float("-inf")
+        self._going = self._stopped = self._outdated = False
+        self._timer: Timer | None = None
+        self._told = told
+        self._after = after
+
+    def fresh(self) -> Deferred[None]:
+        """Fires when the snapshot is of now: at once if a round ended within the last second."""
+        now = self._clock.seconds()
+        self._wanted_until = now + IDLE_S
+        done = succeed(None) if now - self._ended < EVERY_S + PATIENCE_S else self._waiting.add()
+        self._start()
+        return done
+
+    def look_again(self) -> None:
+        """Something was changed: the snapshot of before is not of now any more."""
+        self._ended = float("-inf")
+        if self._timer is not None and self._timer.active():
+            self._timer.cancel()
+            self._timer = self._clock.callLater(FRESH_S, self._again)
+        else:
+            self._outdated = self._going  # what the present round brings may be of before, too
+
+    def stop(self) -> None:
+        self._stopped = True
+        if self._timer is not None and self._timer.active():
+            self._timer.cancel()
+
+    def _start(self) -> None:
+        if not self._going:
+            self._going = True
+            Deferred.fromCoroutine(self._go_on()).addErrback(self._failed)
+
+    def _failed(self, failure: Failure) -> None:
+        self.log.failure("the console's look at the cluster failed", failure)
+        self._timer = self._clock.callLater(IDLE_S, self._again)
+        self._tell()
+
+    async def _go_on(self) -> None:
+        began = self._clock.seconds()
+        self._outdated = False
+        await self._round()
+        if self._outdated and not self._stopped:
+            self._timer = self._clock.callLater(FRESH_S, self._again)
+            return
+        self._tell()
+        followed = await self._after()
+        now = self._clock.seconds()
+        if (followed or now < self._wanted_until) and not self._stopped:
+            self._timer = self._clock.callLater(max(0.0, began + EVERY_S - now), self._again)
+        else:
+            self._going = False
+
+    def _again(self) -> None:
+        Deferred.fromCoroutine(self._go_on()).addErrback(self._failed)
+
+    def _tell(self) -> None:
+        self._ended = self._clock.seconds()
+        self._waiting.fire(None)
+
+    async def _round(self) -> None:
+        """Ask all who have answered, and wait a little for them."""
+        names = [name for name in self.snapshot.meet() if name not in self._asked]
+        self._asked.update(names)
+        self._awaited = set(names)
+        self._enough = Deferred()
+        timer = self._clock.callLater(PATIENCE_S, self._end)
+        for name in names:
+            told = Deferred.fromCoroutine(self._account(name))
+            told.addErrback(self._refused, name).addBoth(self._heard, name)
+        await self._enough
+        if timer.active():
+            timer.cancel()
+        await self.snapshot.settle(Pace(self._turns))
+
+    async def _account(self, name: NodeName) -> None:
+        """Ask a node for its account, part by part."""
+        more = True
+        while more:
+            news = self.snapshot.news.get(name)
+            if news is None:
+                return  # it was taken out of the cluster meanwhile
+            account = await self._ask(name, news.ask())
+            news.take(account, self._clock.seconds())
+            self._told(account)
+            if more := account["more"]:
+                await self._turns.next()  # this node's own parts come without a pause
+
+    def _refused(self, failure: Failure, name: NodeName) -> None:
+        if not failure.check(NebulaError):  # else it is gone, or of a version without accounts
+            self.log.failure("{name}'s account cannot be read", failure, name=name)
+
+    def _heard(self, _outcome: object, name: NodeName) -> None:
+        self._asked.discard(name)
+        self._awaited.discard(name)
+        if not self._awaited:
+            self._end()
+
+    def _end(self) -> None:
+        if not self._enough.called:
+            self._enough.callback(None)

@@ -1,0 +1,159 @@
+"""Writes the manual's page of the console's API, when the manual is built: ``python -m
+
+nebula.broker.http.console.responses.reference`` prints it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from inspect import cleandoc
+from types import NoneType, UnionType
+from typing import Annotated, Any, Literal, Union, get_args, get_origin, get_type_hints, is_typeddict
+
+from nebula.broker.http.console.responses.changes import ACTIONS, ActionAnswer
+from nebula.broker.http.console.responses.events import FOLLOW, EventGap, WatchedAnswer
+from nebula.broker.http.console.responses.lists import AnswerMoment
+from nebula.broker.http.console.responses.paths import LIST, ApiPages, ApiThings
+from nebula.broker.http.console.responses.records import SEARCH, SearchLine
+from nebula.broker.monitoring.types import Event
+
+HEAD = """# The console's API
+
+Every node answers these paths on its HTTP port, P+3000. The console uses them, and so can scripts. Any node tells of the whole cluster.
+
+    curl -s localhost:8001/api/cluster | jq -r .verdict.text
+
+Answers are JSON. A moment is in seconds since 1970, and `_s`, `_ms` and `_per_s` at the end of a name say the unit. A value is `null` if it
+is not known. Later versions may add fields. An error has a status from 400 on, and says what to do:
+
+```json
+{"error": {"code": "NEB-2401", "text": "There is no topic 'ordres'.", "todo": "Did you mean 'orders'?"}}
+```
+
+Where clients log in, name a user and a password of the cluster: `curl -u alice localhost:8001/api/topics`. Answers have what that user may
+see. [The console's page](console.md#what-it-may-do) says what else protects a node.
+
+"""
+LISTS = """### Lists
+
+All lists take these parameters:
+
+"""
+EVENTS = """Server-sent events from all nodes, about once a second: each is an [Event](#event). In the place of lost ones stands an
+[EventGap](#eventgap), named `gap`. Answers that are watched come as a [WatchedAnswer](#watchedanswer), named `answer`."""
+RECORDS = """A search through the records of a topic. Each line is a JSON object. Close the connection to stop it. One search reads at
+most 16 MB a second, and less while clients are busy."""
+CHANGES = """A node with the setting `console = "write"` takes changes. `x-nebula-console` is a header that a foreign web page cannot send:
+
+    curl localhost:8001/api/actions/topic-create -H 'x-nebula-console: 1' \\
+        --json '{"topic": "orders", "partitions": 6}'
+
+With `"preview": true` nothing is done, and the answer says what would be. Every change is an event of the kind `console`, and stands in the
+audit log.
+
+"""
+DECODERS = """## Decoders
+
+A Python package can show records of other formats in the console. Its function gets the topic, `"key"` or `"value"`, and the bytes. It
+returns what `json.dumps` takes, or `None` if the bytes are not its own.
+
+    [project.entry-points."nebula.decoders"]
+    avro = "ourschemas:decode"
+"""
+PLAIN = {str: "text", int: "whole number", float: "number", bool: "yes or no", Any: "anything"}
+
+
+def answers() -> Iterator[tuple[str, type, Mapping[str, str]]]:
+    """Each path that is read once, the type of its answer, and its parameters."""
+    things = get_type_hints(ApiThings)
+    for name, hint in get_type_hints(ApiPages, include_extras=True).items():
+        takes: Mapping[str, str] = next(iter(getattr(hint, "__metadata__", ())), {})
+        page = get_args(hint)[0] if get_origin(hint) is Annotated else hint
+        if name != "events":
+            yield f"/api/{name}", get_args(get_args(page)[-1])[0], takes
+        if name in things:
+            yield f"/api/{name}/NAME", get_args(get_args(things[name])[-1])[0], {}
+
+
+class ReferencePage:
+    """The page, and the types that it has to explain."""
+
+    def __init__(self) -> None:
+        self._types: dict[str, type] = {}
+
+    def text(self) -> str:
+        read = list(answers())
+        index = [f"| [`{path}`](#get-{_anchor(path)}) | {_about(answer)} |\n" for path, answer, _takes in read]
+        index.append("| [`/api/events`](#get-apievents) | What happens, as a stream. |\n")
+        index.append("| [`/api/records`](#get-apirecords) | Records that a search finds. |\n")
+        index.append("| [`/api/actions/NAME`](#post-apiactionsname) | Changes. |\n")
+        parts = [
+            HEAD,
+            "| path | answers |\n|---|---|\n",
+            *index,
+            "\n## Read\n\nEvery answer has these fields, too:\n\n",
+        ]
+        parts += [*self._fields(AnswerMoment), "\n", LISTS, *_parameters(LIST)]
+        for path, answer, takes in read:
+            own = {name: meaning for name, meaning in takes.items() if name not in LIST}
+            more = " It is a [list](#lists)." if LIST.items() <= takes.items() else ""
+            parts += [f"### GET {path}\n\n{_about(answer)}{more}\n\n", *_parameters(own), *self._fields(answer), "\n"]
+        parts += ["### GET /api/events\n\n", EVENTS, "\n\n", *_parameters(FOLLOW)]
+        parts += ["### GET /api/records\n\n", RECORDS, "\n\n", *_parameters(SEARCH), *self._fields(SearchLine)]
+        parts += ["\n## Change\n\n### POST /api/actions/NAME\n\n", CHANGES]
+        parts += ["| name | takes |\n|---|---|\n", *(f"| `{name}` | {takes} |\n" for name, takes in ACTIONS.items())]
+        parts += ["\n", *self._fields(ActionAnswer), "\n## Types\n"]
+        for each in (Event, EventGap, WatchedAnswer):
+            self._type(each)
+        told: dict[str, str] = {}
+        while left := self._types.keys() - told.keys():  # a type may name others
+            told |= {name: "".join(self._fields(self._types[name])) for name in left}
+        parts += [f"\n### {name}\n\n{_about(self._types[name])}\n\n{told[name]}" for name in sorted(told)]
+        return "".join([*parts, "\n", DECODERS])
+
+    def _fields(self, of: type) -> Iterator[str]:
+        """A table of a type's fields."""
+        yield "| field | type | meaning |\n|---|---|---|\n"
+        for name, hint in get_type_hints(of, include_extras=True).items():
+            kind, meaning = get_args(hint)
+            yield f"| `{name}` | {self._type(kind)} | {meaning} |\n"
+
+    def _type(self, hint: Any) -> str:
+        """A type in words."""
+        origin, parts = get_origin(hint), get_args(hint)
+        if origin in (Union, UnionType):
+            return " or ".join("null" if part is NoneType else self._type(part) for part in parts)
+        if origin is Literal:
+            return ", ".join(f"`{part}`" for part in parts)
+        if origin is list:
+            return f"list of {self._type(parts[0])}"
+        if origin is dict:
+            return f"{self._type(parts[1])} by name"
+        if is_typeddict(hint):
+            self._types[hint.__name__] = hint
+            return f"[{hint.__name__}](#{hint.__name__.lower()})"
+        return PLAIN[hint]
+
+
+def _about(of: type) -> str:
+    return cleandoc(of.__doc__ or "").replace("\n", " ")
+
+
+def _anchor(path: str) -> str:
+    """As the manual makes one of a heading."""
+    return path.replace("/", "").lower()
+
+
+def _parameters(takes: Mapping[str, str]) -> Iterator[str]:
+    if takes:
+        yield "| parameter | meaning |\n|---|---|\n"
+        yield from (f"| `{name}` | {meaning} |\n" for name, meaning in takes.items())
+        yield "\n"
+
+
+def page() -> str:
+    return ReferencePage().text()
+
+
+if __name__ == "__main__":
+    print(page(), end="")

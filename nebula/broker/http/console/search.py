@@ -1,0 +1,238 @@
+"""Search: the records of a topic that somebody looks for, newest or oldest first, partitions merged by time.
+
+Pieces of the partitions are looked through one after the other, always of the partition that is not so far in time as the others. What
+was found is told once no partition can have anything that comes before it.
+"""
+
+from __future__ import annotations
+
+import math
+from bisect import bisect_right
+from collections.abc import AsyncIterator, Awaitable, Callable
+from functools import partial
+from heapq import heappop, heappush
+from typing import Any, NamedTuple
+
+from nebula.broker.http.console.partition_search import PART_BYTES, RecordFilter, SearchedPiece
+from nebula.broker.http.console.responses.records import RecordRow, SearchLine
+from nebula.broker.http.console.tables import BadQuestion, moment, number, one
+from nebula.broker.http.source import Query
+from nebula.broker.process.clock import pause
+from nebula.broker.process.turns import Turns
+from nebula.model import NebulaError, Offset
+
+BYTES_PER_S = 16 << 20
+"""One search reads no more, and so leaves the disk and most of a processor to clients."""
+TELL_S = 0.25
+"""Seconds between two lines about how far the search is."""
+LIVE_S = 0.5
+"""Seconds between two looks for new records."""
+PIECE_BYTES = PART_BYTES // 2
+"""A piece should be read at once, and sizes vary."""
+AT_ONCE = 100
+"""Partitions that are asked for their ends in one turn."""
+MOST_SAVED = 1_000_000
+"""Records in one download."""
+AskPartition = Callable[[int, str, list[object]], Awaitable[Any]]
+"""Asks a node that has the partition: its number, the call, and what follows the topic and the number in its parameters."""
+
+
+class SearchedPartition:
+    """One partition of the search: looked through from one end to the other."""
+
+    def __init__(self, index: int, span: tuple[Offset, Offset, int], newest: bool) -> None:
+        self.index = index
+        self.low, self.high, each = span
+        self.end = self.high
+        """Where the records began that came later."""
+        self._step = max(1, PIECE_BYTES // max(1, each))
+        self._newest = newest
+        self.reached = float("inf") if newest else float("-inf")
+        """Nothing that is left is newer than this, or older if the oldest come first. In seconds."""
+
+    @property
+    def done(self) -> bool:
+        return self.low >= self.high
+
+    async def piece(
+        self, look: Callable[[Offset, Offset], Awaitable[SearchedPiece]]
+    ) -> tuple[list[RecordRow], int, int]:
+        """Look through the next piece: what it had, in the order of the search, how many records, and how many bytes."""
+        low = max(self.low, self.high - self._step) if self._newest else self.low
+        until, rows, count, nbytes, times = low, list[RecordRow](), 0, 0, list[float]()
+        high = self.high if self._newest else min(self.high, low + self._step)
+        while until < high:
+            found = SearchedPiece(*await look(until, high))
+            rows, until = rows + found.records, max(found.until, until + 1)
+            count, nbytes = count + found.number, nbytes + found.nbytes
+            times += [found.oldest_ms / 1000] if found.number else []
+        if self._newest:
+            self.high = low
+            self.reached = min([self.reached, *times])
+            rows.reverse()
+        else:
+            self.low = until
+            self.reached = max([self.reached, *times])
+        return rows, count, nbytes
+
+
+class SearchRequest(NamedTuple):
+    wanted: RecordFilter
+    partitions: list[int]
+    newest: bool = True
+    """First; else the oldest."""
+    limit: int = 100
+    live: bool = False
+    """Go on with what is published from now on."""
+    whole: bool = False
+    """Cut nothing."""
+    offset: Offset | None = None
+    """Where to begin in each partition."""
+    uncommitted: bool = False
+    """Records of aborted and open transactions, too."""
+
+
+def asked(query: Query, partitions: int, now_ms: int) -> SearchRequest:
+    """What the parameters of a search say. :raises BadQuestion: one of them is not valid."""
+    since, until = (moment(query, name, now_ms / 1000) for name in ("from", "to"))
+    download = one(query, "download") not in ("", "0")  # `nebula.broker.http.downloads` gives them their form
+    chosen = [
+        number({"partition": [text]}, "partition", 0, 0, partitions - 1) for text in query.get("partition", []) if text
+    ]
+    offset = number(query, "offset", 0, 0, 1 << 62) if one(query, "offset") else None
+    order = one(query, "order", "newest")
+    if order not in ("newest", "oldest"):
+        raise BadQuestion(f"order is {order!r}.", "It is newest or oldest.")
+    wanted = RecordFilter(
+        one(query, "key"),
+        one(query, "value"),
+        one(query, "header"),
+        int((since or 0) * 1000),
+        1 << 62 if until is None else int(until * 1000),
+    )
+    return SearchRequest(
+        wanted, sorted({*chosen}) or list(range(partitions)), order == "newest" and offset is None and not download,
+        number(query, "limit", MOST_SAVED if download else 100, 1, MOST_SAVED if download else 10_000),
+        one(query, "live") not in ("", "0") and not download, download, offset,
+        one(query, "uncommitted") not in ("", "0") and not download,
+    )  # fmt: skip
+
+
+class Search:
+    def __init__(self, ask: AskPartition, turns: Turns, wish: SearchRequest) -> None:
+        self._ask = ask
+        self._turns, self._clock = turns, turns.clock
+        self._wish = wish
+        self._wanted = wish.wanted
+        self._newest = wish.newest
+        self._limit = wish.limit
+        self._found: list[RecordRow] = []
+        """What waits until no partition can have anything that comes before it."""
+        self._open: dict[int, set[Offset]] = {}
+        """For each partition: records that a live search has passed over, because their transactions were open."""
+        self._told = self._count = self._bytes = self._all = 0
+
+    async def lines(self) -> AsyncIterator[SearchLine]:
+        """Records and how far the search is, until it is over."""
+        why = "end"
+        try:
+            async for line in self._lines():
+                yield line
+            if self._told >= self._limit:
+                why = "limit"
+        except NebulaError as error:
+            why = str(error)
+        yield self._state(why)
+
+    def _state(self, why: str | None = None) -> SearchLine:
+        done = why is not None
+        return {
+            "searched": {
+                "records": self._count, "bytes": self._bytes, "of_records": self._all, "found": self._told, "done": done, "why": why,
+            }
+        }  # fmt: skip
+
+    async def _lines(self) -> AsyncIterator[SearchLine]:
+        parts = [await self._part(index) for index in self._wish.partitions]
+        ends = {part.index: part.end for part in parts}
+        self._all = sum(part.high - part.low for part in parts)
+        began = told = self._clock.seconds()
+        left = [(self._order(part), part.index, part) for part in parts if not part.done]  # a heap
+        while left and self._told < self._limit:
+            part = heappop(left)[2]
+            await self._piece(part)
+            if not part.done:
+                heappush(left, (self._order(part), part.index, part))
+            for line in self._ready(left[0][0] if left else math.inf):
+                yield line
+            now = self._clock.seconds()
+            if now - told >= TELL_S:
+                told = now
+                yield self._state()
+            await pause(self._clock, max(0.0, began + self._bytes / BYTES_PER_S - now))
+        self._newest = False  # what comes now is told as it comes
+        while self._wish.live and self._told < self._limit:
+            yield self._state()
+            for index, end in ends.items():
+                if index in self._open:
+                    await self._look_again(index)
+                part = await self._part(index, end)
+                while not part.done:
+                    await self._piece(part)
+                ends[index] = part.end
+            for line in self._ready(math.inf):
+                yield line
+            await pause(self._clock, LIVE_S)
+
+    def _order(self, part: SearchedPartition) -> float:
+        return -part.reached if self._newest else part.reached
+
+    async def _part(self, index: int, since: Offset | None = None) -> SearchedPartition:
+        """A partition from the beginning of the time range on, or from an offset on."""
+        if index % AT_ONCE == AT_ONCE - 1:
+            await self._turns.next()
+        first = self._wish.offset if since is None else since
+        low, high, each = await self._ask(index, "span", [self._wanted.from_ms, self._wanted.to_ms])
+        return SearchedPartition(
+            index, (low if first is None else max(low, first), high, each), self._newest and since is None
+        )
+
+    def _look(self, index: int, low: Offset, high: Offset) -> Awaitable[SearchedPiece]:
+        return self._ask(index, "look", [low, high, {**self._wanted.said, "marked": True}, self._wish.whole])
+
+    async def _piece(self, part: SearchedPartition) -> None:
+        rows, count, nbytes = await part.piece(partial(self._look, part.index))
+        self._take(rows)
+        self._count += count
+        self._bytes += nbytes
+
+    async def _look_again(self, index: int) -> None:
+        """Take those records whose transactions have been committed since they were passed over."""
+        waiting = self._open.pop(index)
+        low, high = min(waiting), max(waiting) + 1
+        while low < high:
+            found = SearchedPiece(*await self._look(index, low, high))
+            self._take([row for row in found.records if row["offset"] in waiting])
+            low = max(found.until, low + 1)
+            if index in self._open:  # readers wait here, too
+                self._open[index].update(offset for offset in waiting if offset >= low)
+                return
+
+    def _take(self, rows: list[RecordRow]) -> None:
+        for row in rows:
+            state = row.setdefault("transaction", None)  # nodes of earlier releases do not say it
+            if state is None or self._wish.uncommitted:
+                self._found.append(row)
+            elif state == "open" and self._wish.live:
+                self._open.setdefault(row["partition"], set()).add(row["offset"])
+
+    def _ready(self, edge: float) -> list[SearchLine]:
+        """Take out what can be told now. `edge`: how far the last of the partitions is, in the order of the search."""
+        sign, room = -1 if self._newest else 1, self._limit - self._told
+        if edge == -math.inf and len(self._found) < 2 * room:  # a partition is still to be begun
+            return []
+        self._found.sort(key=lambda row: sign * row["ts"])  # stable: within a partition the order of offsets stays
+        count = min(room, bisect_right(self._found, edge, key=lambda row: sign * row["ts"]))
+        ready, self._found = self._found[:count], self._found[count:room]
+        self._told += count
+        return [{"record": row} for row in ready]

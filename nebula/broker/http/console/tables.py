@@ -1,0 +1,158 @@
+"""Tables and parameters: how long lists are searched, sorted and paged, what changed between two answers, and what an action takes."""
+
+from __future__ import annotations
+
+import difflib
+import math
+from bisect import bisect_left
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any, NamedTuple, TypeVar, cast
+
+from nebula.broker.http.console.responses.changes import ChangedValue
+from nebula.broker.http.console.responses.lists import PageNumbers
+from nebula.broker.http.source import Query
+from nebula.model import NebulaError
+
+ROWS, MOST_ROWS = 30, 500
+LONGEST = 100
+"""Digits of a number. Python refuses to read one of thousands."""
+COMPARED = 40
+"""Names on either side that are compared with a misspelt one. Each takes up to a tenth of a millisecond."""
+ActionBody = Mapping[str, object]
+"""The parameters of an action, as they came: `text` and `whole` say what is wrong with one."""
+AnyRow = TypeVar("AnyRow")
+NamedRow = TypeVar("NamedRow", bound=Mapping[str, object])
+
+
+class BadQuestion(NebulaError):
+    """A question that cannot be answered as it stands."""
+
+    code = "NEB-2401"
+
+    def __init__(self, text: str, remedy: str = "", status: int = 400) -> None:
+        super().__init__(text)
+        self.remedy, self.status = remedy, status
+
+
+def near(name: str, known: Iterable[str]) -> str:
+    """A hint for somebody who misspelt a name; empty if nothing is like it."""
+    names, name = list(known), name[:LONGEST]
+    if len(names) > 2 * COMPARED:  # a slip leaves the beginning or the end as it is
+        forwards, backwards = sorted(names), sorted(each[::-1] for each in names)
+        names = [*_around(forwards, name), *(each[::-1] for each in _around(backwards, name[::-1]))]
+    found = difflib.get_close_matches(name, names, 1, 0.5)
+    return f"Did you mean {found[0]!r}?" if found else ""
+
+
+def _around(names: list[str], name: str) -> list[str]:
+    first = max(0, bisect_left(names, name) - COMPARED // 2)
+    return names[first : first + COMPARED]
+
+
+def one(query: Query, name: str, default: str = "") -> str:
+    """The last value of a parameter."""
+    return query.get(name, [default])[-1]
+
+
+def number(query: Query, name: str, default: int, low: int, high: int) -> int:
+    """A parameter that is a whole number.
+
+    :raises BadQuestion: it is none, or out of its bounds.
+    """
+    text = one(query, name, str(default))
+    if not text.isdecimal() or len(text) > LONGEST or not low <= int(text) <= high:
+        raise BadQuestion(f"{name} is {text[:LONGEST]!r}", f"It is a whole number from {low} to {high:,}.")
+    return int(text)
+
+
+def moment(query: Query, name: str, now: float) -> float | None:
+    """A parameter that is a time in seconds since 1970, or before `now` if it is negative; None if it is missing.
+
+    :raises BadQuestion: it is neither.
+    """
+    text = one(query, name)
+    try:
+        seconds = float(text) if text else None
+    except ValueError:
+        seconds = math.nan
+    if seconds is not None and not abs(seconds) < 1 << 40:
+        raise BadQuestion(f"{name} is {text!r}.", "It is a time in seconds since 1970, or before now: -600.")
+    return seconds if seconds is None or seconds >= 0 else seconds + now
+
+
+def table(
+    rows: Iterable[NamedRow], key: str, query: Query, by: str | None = None
+) -> tuple[PageNumbers, list[NamedRow]]:
+    """One page of `rows`, whose name stands under `key`: those that contain `q`, in the order of `sort`.
+
+    Without `sort` they are sorted by the key `by`, or stay in their order if that is empty.
+
+    :raises BadQuestion: there is no such key to sort by, or a number is none.
+    """
+    everything = list(rows)
+    part = one(query, "q").lower()
+    found = [row for row in everything if part in str(row[key]).lower()]
+    found = _sorted(found, one(query, "sort", key if by is None else by))
+    return page_of(found, len(everything), query)
+
+
+def page_of(found: Sequence[AnyRow], total: int, query: Query) -> tuple[PageNumbers, list[AnyRow]]:
+    """The page that is asked for. `total`: all rows, also those that were not asked for."""
+    size = number(query, "rows", ROWS, 1, MOST_ROWS)
+    page = number(query, "page", 1, 1, 1_000_000)
+    return {"total": total, "found": len(found), "page": page}, list(found[(page - 1) * size : page * size])
+
+
+def _sorted(found: list[NamedRow], wanted: str) -> list[NamedRow]:
+    if not wanted:
+        return found
+    column = wanted.removeprefix("-")
+    if found and (column not in found[0] or isinstance(found[0][column], list | dict)):
+        names = ", ".join(name for name, value in found[0].items() if not isinstance(value, list | dict))
+        raise BadQuestion(f"there is no column {column!r} to sort by", f"There are {names}.")
+    known = [row for row in found if row[column] is not None]
+    known.sort(key=lambda row: cast(Any, row[column]), reverse=wanted.startswith("-"))
+    return known + [row for row in found if row[column] is None]
+
+
+def patch(old: object, new: object) -> object:
+    """What makes `new` of `old`, as a JSON merge patch (RFC 7396). An empty one means that nothing has changed."""
+    if not isinstance(old, dict) or not isinstance(new, dict):
+        return new
+    changes: dict[str, object] = {name: None for name in old if name not in new and old[name] is not None}
+    for name, value in new.items():
+        if name not in old:
+            if value is not None:
+                changes[name] = value
+        elif old[name] != value:
+            changes[name] = patch(old[name], value)
+    return changes
+
+
+def text(body: ActionBody, name: str) -> str:
+    """A parameter that is a text. :raises BadQuestion: it is none."""
+    found = body.get(name)
+    if not isinstance(found, str):
+        raise BadQuestion(f"{name} is {found!r}.", "It is a text.")
+    return found
+
+
+def whole(body: ActionBody, name: str, default: int, most: int = 1 << 63) -> int:
+    """A parameter that is a whole number. :raises BadQuestion: it is none, or too large."""
+    found = body.get(name)
+    if found is None:
+        return default
+    if not isinstance(found, int) or isinstance(found, bool) or found < 0:
+        raise BadQuestion(f"{name} is {found!r}.", "It is a whole number.")
+    if found > most:
+        raise BadQuestion(f"{name} is {found:,}.", "That is too large.")
+    return found
+
+
+class ActionOutcome(NamedTuple):
+    """What came of an action, or would come of it."""
+
+    text: str
+    command: str | None = None
+    """The command that does the same; None if there is none."""
+    changes: tuple[ChangedValue, ...] = ()

@@ -1,0 +1,114 @@
+"""What /api/topics answers."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Mapping
+
+from nebula.broker.http.console.cluster_snapshot import ClusterSnapshot, per_s
+from nebula.broker.http.console.partition_health import LETTERS, PartitionHealth
+from nebula.broker.http.console.responses.partitions import PartitionState
+from nebula.broker.http.console.responses.topics import (
+    ConfigRow,
+    TopicAnswer,
+    TopicPartitionRow,
+    TopicReader,
+    TopicRow,
+    TopicsAnswer,
+)
+from nebula.broker.http.console.tables import BadQuestion, near, one, page_of, table
+from nebula.broker.http.source import Query
+from nebula.broker.process.turns import Pace
+from nebula.cluster.config_units import in_words
+from nebula.cluster.configs import DEFINITIONS
+from nebula.cluster.topics import INTERNAL, Topic
+
+STATES = tuple(LETTERS)
+
+
+def worst(health: list[PartitionHealth]) -> PartitionState:
+    """The most urgent state."""
+    return max((health.state for health in health), key=STATES.index, default="ok")
+
+
+def _records(health: list[PartitionHealth]) -> int | None:
+    known = [each.commit - each.start for each in health if each.commit is not None and each.start is not None]
+    return sum(known) if len(known) == len(health) else None
+
+
+class TopicAnswers:
+    """Answers about topics, from the snapshot of now."""
+
+    def __init__(
+        self, snapshot: ClusterSnapshot, readers: Callable[[], Awaitable[Mapping[str, list[TopicReader]]]]
+    ) -> None:
+        """:param readers: gives the consumer groups that read each topic."""
+        self._snapshot = snapshot
+        self._readers = readers
+
+    async def rows(self, query: Query, seen: Callable[[str], bool], pace: Pace) -> TopicsAnswer:
+        """The list. `seen`: may the reader know of this topic?"""
+        internal, part, readers = one(query, "internal"), one(query, "q").lower(), await self._readers()
+        everything = pace.through(self._snapshot.state.topics.topics.items(), 3)
+        topics = {name: topic async for name, topic in everything if (internal or name not in INTERNAL) and seen(name)}
+        names = sorted(name for name in topics if part in name.lower())
+        if one(query, "sort", "topic") == "topic":  # then only the rows of the page are made
+            numbers, names = page_of(names, len(topics), query)
+            return {**numbers, "rows": [self._row(topics[name], readers.get(name, [])) for name in names]}
+        made = [self._row(topics[name], readers.get(name, [])) async for name in pace.through(names, 15)]
+        numbers, rows = table(made, "topic", query)
+        return {**numbers, "total": len(topics), "rows": rows}
+
+    def _row(self, topic: Topic, readers: list[TopicReader]) -> TopicRow:
+        health = self._snapshot.of_topic(topic)
+        rate = self._snapshot.rate([info.group for info in topic.partitions])
+        sizes = [health.nbytes for health in health if health.nbytes is not None]
+        times = [health.newest_ms for health in health if health.newest_ms is not None]
+        newest = max(times) if times and len(times) == len(health) else -1
+        return {
+            "topic": topic.name, "partitions": len(topic.partitions), "replicas": len(topic.partitions[0].goal),
+            "internal": topic.name in INTERNAL, "state": worst(health), "records": _records(health),
+            "bytes": sum(sizes) if len(sizes) == len(health) else None,
+            "published_per_s": per_s(rate, 0), "published_bytes_per_s": per_s(rate, 1), "read_per_s": per_s(rate, 2),
+            "last_record": newest / 1000 if newest >= 0 else None,
+            "groups": len(readers), "lag": max((row["lag"] for row in readers if row["lag"] is not None), default=None),
+        }  # fmt: skip
+
+    async def one(self, name: str) -> TopicAnswer:
+        """A topic with its partitions, groups and configs, for nobody in particular. :raises BadQuestion: there is none of this name."""
+        snapshot, readers = self._snapshot, await self._readers()
+        topic = snapshot.state.topics.topics.get(name)
+        if topic is None:
+            raise no_topic(name, snapshot)
+        health = snapshot.of_topic(topic)
+        return {
+            "topic": name, "id": topic.topic_id, "internal": name in INTERNAL, "replicas": len(topic.partitions[0].goal),
+            "state": worst(health), "partitions": [self._partition(topic, health) for health in health],
+            "groups": readers.get(name, []), "configs": _configs(topic), "may_publish": False,
+        }  # fmt: skip
+
+    def _partition(self, topic: Topic, health: PartitionHealth) -> TopicPartitionRow:
+        rate = self._snapshot.rate([health.place.group])
+        return {
+            "partition": health.place.partition, "state": health.state, "leader": health.leader,
+            "replicas": list(health.place.hosts), "start": health.start, "end": health.commit,
+            "records": _records([health]), "bytes": health.nbytes,
+            "published_per_s": per_s(rate, 0),
+        }  # fmt: skip
+
+
+def no_topic(name: str, snapshot: ClusterSnapshot) -> BadQuestion:
+    """The error for a topic that does not exist."""
+    return BadQuestion(f"There is no topic {name!r}.", near(name, snapshot.state.topics.topics), 404)
+
+
+def _configs(topic: Topic) -> list[ConfigRow]:
+    return [
+        {
+            "name": name,
+            "value": topic.configs.get(name, definition.default),
+            "means": in_words(name, topic.configs.get(name, definition.default)),
+            "set": name in topic.own,
+            "about": definition.doc,
+        }
+        for name, definition in sorted(DEFINITIONS.items())
+    ]

@@ -1,0 +1,103 @@
+"""TrafficHistory: the traffic of the last hour, noted on each node every ten seconds whether somebody looks or not. A graph that begins
+when the page is opened helps nobody who was woken up."""
+
+from __future__ import annotations
+
+import time
+from collections import deque
+from collections.abc import Callable, Iterable, Sequence
+from typing import NamedTuple
+
+from nebula.broker.http.console.responses.cluster import TrafficSeries
+from nebula.broker.process.counters import Histogram
+from nebula.broker.replicas.replica import Replica
+from nebula.broker.replicas.replicas import Replicas
+from nebula.cluster.topics import INTERNAL
+
+STEP_S = 10
+KEPT = 360
+
+
+class TrafficSample(NamedTuple):
+    """What one node did in one step."""
+
+    step: int
+    """Seconds since 1970, divided by STEP_S: all nodes have the same steps."""
+    published_per_s: float
+    read_per_s: float
+    ack_ms: float | None
+
+
+class TrafficHistory:
+    def __init__(self, replicas: Replicas, acks: Histogram, wall_s: Callable[[], float] = time.time) -> None:
+        """:param acks: how long publishes took."""
+        self._replicas = replicas
+        self._acks = acks
+        self._wall_s = wall_s
+        self.beats: deque[TrafficSample] = deque(maxlen=KEPT)
+        self._before = wall_s(), 0, 0, list(acks.counts)
+
+    def beat(self) -> None:
+        """Note what was done since the last call."""
+        sums, now = [0, 0], self._wall_s()
+
+        def count(lot: list[Replica]) -> None:
+            for replica in lot:
+                if replica.place is not None and replica.place.topic not in INTERNAL:
+                    sums[0] += replica.produced.records
+                    sums[1] += replica.fetched.records
+
+        self._replicas.visit(count, lambda: self._note(now, sums[0], sums[1], list(self._acks.counts)))
+
+    def _note(self, now: float, published_now: int, read_now: int, acks_now: list[int]) -> None:
+        was, published, read, acks = self._before
+        self._before = now, published_now, read_now, acks_now
+        seconds = now - was
+        if seconds > 0:  # else somebody has set the clock back
+            per_s = (max(0, published_now - published) / seconds, max(0, read_now - read) / seconds)
+            ack_ms = percentile_ms([new - old for new, old in zip(acks_now, acks, strict=True)])
+            self.beats.append(TrafficSample(int(now / STEP_S), round(per_s[0], 1), round(per_s[1], 1), ack_ms))
+
+    def since(self, step: int) -> list[TrafficSample]:
+        """The beats after a step."""
+        return [beat for beat in self.beats if beat.step > step]
+
+
+def joined(nodes: Iterable[Iterable[TrafficSample]]) -> TrafficSeries:
+    """The traffic of all nodes together, one value for each step; None where no node has any."""
+    steps: dict[int, list[TrafficSample]] = {}
+    for beats in nodes:
+        for beat in beats:
+            steps.setdefault(beat.step, []).append(beat)
+    last = max(steps, default=0)
+    rows = [steps.get(step) for step in range(max(min(steps, default=1), last - KEPT + 1), last + 1)]
+    acks = [[beat.ack_ms for beat in row or () if beat.ack_ms is not None] for row in rows]
+    return {
+        "step_s": STEP_S,
+        "published_per_s": [
+            None if row is None else round(sum(beat.published_per_s for beat in row), 1) for row in rows
+        ],
+        "read_per_s": [None if row is None else round(sum(beat.read_per_s for beat in row), 1) for row in rows],
+        "ack_ms": [max(row) if row else None for row in acks],
+    }
+
+
+# Percentiles of durations that were counted in buckets.
+
+PART = 0.99
+
+
+def percentile_ms(counts: Sequence[int]) -> float | None:
+    """Below which 99 of 100 durations were, in milliseconds; None if there were none.
+
+    Bucket n of `counts` has those from half of 2**n microseconds up to that, as in `nebula.broker.process.counters`.
+    """
+    left = sum(counts) * PART
+    if left <= 0:
+        return None
+    for bucket, count in enumerate(counts):
+        if count >= left:
+            low = 2 ** (bucket - 1) if bucket else 0
+            return round((low + (2**bucket - low) * left / count) / 1000, 2)
+        left -= count
+    return None

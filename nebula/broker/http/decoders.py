@@ -1,0 +1,85 @@
+"""Decoders: keys and values of records as people can read them. JSON, text and hex are recognised here.
+
+A package adds another format by an entry point in the group ``nebula.decoders``: a function of (topic, "key" or "value", bytes) that
+returns what `json.dumps` takes, or None if the bytes are not of its format. Decoders are asked in the order of their names.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Mapping, Sequence
+from importlib.metadata import entry_points
+from typing import Any, Protocol
+
+from nebula.broker.http.console.responses.records import RecordPart
+from nebula.model import Buffer
+
+Decoder = Callable[[str, str, bytes], Any]
+GROUP = "nebula.decoders"
+CUT = 64 << 10
+"""Characters of a text that are shown. A record may have a MiB, and a page shows thirty."""
+
+
+class RecordSchemas(Protocol):
+    """What a node's schema registry knows of records."""
+
+    def describes(self, topic: str) -> bool: ...
+    def decoded(
+        self, topic: str, part: str, data: bytes | None, headers: Sequence[tuple[str, bytes | None]]
+    ) -> tuple[str, str] | None: ...
+
+
+def installed() -> dict[str, Decoder]:
+    """The decoders of all installed packages by name.
+
+    :raises ImportError, AttributeError: one of them cannot be loaded.
+    """
+    return {each.name: each.load() for each in sorted(entry_points(group=GROUP), key=lambda each: each.name)}
+
+
+def shown(
+    data: Buffer | None,
+    topic: str = "",
+    part: str = "value",
+    decoders: Mapping[str, Decoder] | None = None,
+    cut: int = CUT,
+    by_schema: tuple[str, str] | None = None,
+) -> RecordPart | None:
+    """Some bytes as the console's API has them; None for null."""
+    if data is None:
+        return None
+    data = bytes(data)
+    kind, text = _decoded(data, topic, part, decoders or {}) or by_schema or _recognised(data, cut)
+    return {"kind": kind, "text": text[:cut], "bytes": len(data), "cut": len(text) > cut}
+
+
+def hidden(data: Buffer | None) -> RecordPart | None:
+    """The same for bytes that may not be shown."""
+    return None if data is None else {"kind": "hidden", "text": "", "bytes": len(data), "cut": False}
+
+
+def _decoded(data: bytes, topic: str, part: str, decoders: Mapping[str, Decoder]) -> tuple[str, str] | None:
+    for name, decode in decoders.items():
+        try:
+            found = decode(topic, part, data)
+            if found is not None:
+                return name, json.dumps(found, ensure_ascii=False)
+        except Exception as error:  # somebody else's code: a record that it cannot read is still shown
+            return "hex", f"{data.hex()} (the decoder {name} failed: {error!r})"
+    return None
+
+
+def _recognised(data: bytes, cut: int) -> tuple[str, str]:
+    try:
+        text = data.decode()
+    except UnicodeDecodeError:
+        return "hex", data[: cut // 2 + 1].hex()
+    if any(char < " " and char not in "\t\r\n" for char in text[:1000]):
+        return "hex", data[: cut // 2 + 1].hex()
+    if text[:1] in ("{", "[") and len(text) <= cut:
+        try:
+            json.loads(text)
+            return "json", text
+        except (ValueError, RecursionError):
+            pass
+    return "text", text

@@ -1,0 +1,151 @@
+"""Downloads: the lines of a search as they are sent, and found records as files for jq and for spreadsheets."""
+
+from __future__ import annotations
+
+import base64
+import csv
+import io
+import json
+from collections.abc import Callable, Iterator
+from datetime import UTC, datetime
+from decimal import Decimal
+
+from nebula.broker.http.console.responses.records import RecordPart, RecordRow, SearchLine
+from nebula.model import NebulaError
+
+LINES, TABLE = b"application/x-ndjson", b"text/csv; charset=utf-8"
+SAMPLE, SAMPLE_BYTES = 1000, 8 << 20
+"""The columns of a table are those of so many first records, for its head has to be sent before the rest is found."""
+MOST_COLUMNS, DEEPEST = 500, 8
+BYTES = "base64:"
+"""Marks what is no text, as in `nebula consume -J`."""
+FORMULA = ("=", "+", "-", "@", "\t", "\r")
+"""Spreadsheets run a cell that begins so."""
+
+
+class IncompleteDownload(NebulaError):
+    """The search failed on its way. The connection is broken off, so that nobody takes the file for whole."""
+
+
+def encoded(answer: object) -> bytes:
+    """An answer as JSON. :raises ValueError: it has an endless number, which no browser can read."""
+    return json.dumps(answer, ensure_ascii=False, separators=(",", ":"), allow_nan=False).encode("utf-8", "replace")
+
+
+def form_of(download: str) -> tuple[str, bytes, Callable[[SearchLine], bytes]]:
+    """By the parameter `download`: the ending of the file if it is one, its type, and what is sent of each line."""
+    if download in ("", "0"):
+        return "", LINES, lambda line: encoded(line) + b"\n"
+    table = RecordTable()
+    forms = {"csv": table.add, "json": _plain}
+    written = forms.get(download, lambda record: encoded(record) + b"\n")
+
+    def form(line: SearchLine) -> bytes:
+        if "record" in line:
+            return written(line["record"])
+        why = line["searched"]["why"]
+        if why not in (None, "end", "limit"):
+            raise IncompleteDownload(why)
+        return table.begin() if why and download == "csv" else b""
+
+    return ("csv", TABLE, form) if download == "csv" else ("jsonl", LINES, form)
+
+
+def _text(part: RecordPart | None) -> str | None:
+    if part is None:
+        return None
+    if part["kind"] == "hex":
+        return BYTES + base64.b64encode(bytes.fromhex(part["text"].partition(" ")[0])).decode()
+    return BYTES + base64.b64encode(part["text"].encode()).decode() if part["text"].startswith(BYTES) else part["text"]
+
+
+def _structure(part: RecordPart | None) -> object:
+    """The object or list that a value is, with its numbers as they are written; None if it is neither."""
+    if part is None or part["kind"] in ("text", "hex") or not part["text"].startswith(("{", "[")):
+        return None
+    try:
+        return json.loads(part["text"], parse_float=Decimal, parse_constant=int)  # NaN is no JSON, and int says so
+    except (ValueError, ArithmeticError, RecursionError):
+        return None
+
+
+def _plain(record: RecordRow) -> bytes:
+    """A record as a line whose value is JSON where it was. That is copied letter by letter, so that long numbers keep their digits."""
+    value = record["value"]
+    head = {
+        "topic": record["topic"], "partition": record["partition"], "offset": record["offset"], "timestamp": round(record["ts"] * 1000),
+        "key": _text(record["key"]), "headers": [[each["name"], _text(each["value"])] for each in record["headers"]],
+    }  # fmt: skip
+    if value is None or _structure(value) is None:
+        return encoded({**head, "value": _text(value)}) + b"\n"
+    return encoded(head)[:-1] + b',"value":%s}\n' % value["text"].replace("\n", " ").replace("\r", " ").encode(
+        "utf-8", "replace"
+    )
+
+
+def _fields(name: str, value: object, depth: int = 0) -> Iterator[tuple[str, object]]:
+    """The fields of an object, those of inner ones with dots in their names."""
+    if isinstance(value, dict) and value and depth < DEEPEST:
+        for inner, each in value.items():
+            yield from _fields(f"{name}.{inner.replace('.', '..')}", each, depth + 1)
+    else:
+        yield name, value
+
+
+def _cell(value: object) -> object:
+    if isinstance(value, str):
+        return f"'{value}" if value.startswith(FORMULA) else value
+    return json.dumps(value, ensure_ascii=False, default=float) if isinstance(value, dict | list | bool) else value
+
+
+class RecordTable:
+    """Records as CSV, with a column for each field of their values. Fields that come too late for one are in the last column, as JSON."""
+
+    def __init__(self) -> None:
+        self._columns: dict[str, None] = {}
+        self._first: list[dict[str, object]] | None = []
+        """The rows that wait for the head; None once that is sent."""
+        self._bytes = 0
+
+    def add(self, record: RecordRow) -> bytes:
+        """What can be sent now."""
+        structure = _structure(record["value"])
+        row: dict[str, object] = {
+            "partition": record["partition"], "offset": record["offset"], "time": _moment(record["ts"]), "key": _text(record["key"]),
+            **dict(_fields("value", _text(record["value"]) if structure is None else structure)),
+            "headers": [[each["name"], _text(each["value"])] for each in record["headers"]] or None,
+        }  # fmt: skip
+        if self._first is None:
+            return self._lines([self._cells(row)])
+        self._first.append(row)
+        self._bytes += record["value"]["bytes"] if record["value"] is not None else 0
+        return self.begin() if len(self._first) >= SAMPLE or self._bytes >= SAMPLE_BYTES else b""
+
+    def begin(self) -> bytes:
+        """The head and the rows that waited for it, unless they were sent. A byte-order mark tells Excel that it is UTF-8."""
+        first, self._first = self._first, None
+        if first is None:
+            return b""
+        names = dict.fromkeys(name for row in first for name in row if name.startswith("value."))
+        whole = ["value"] if not names or any(row.get("value") is not None for row in first) else []
+        self._columns = dict.fromkeys(
+            ["partition", "offset", "time", "key", *whole, *[*names][:MOST_COLUMNS], "headers"]
+        )
+        return "\ufeff".encode() + self._lines([[*self._columns, "other fields"], *map(self._cells, first)])
+
+    def _cells(self, row: dict[str, object]) -> list[object]:
+        other = {name: value for name, value in row.items() if name not in self._columns and value is not None}
+        return [*(_cell(row.get(name)) for name in self._columns), _cell(other or None)]
+
+    def _lines(self, rows: list[list[object]]) -> bytes:
+        text = io.StringIO()
+        csv.writer(text).writerows(rows)
+        return text.getvalue().encode("utf-8", "replace")
+
+
+def _moment(seconds: float) -> str | None:
+    """A record's time in UTC; None if it has none, or one that is in no calendar."""
+    try:
+        return datetime.fromtimestamp(seconds, UTC).isoformat(timespec="milliseconds") if seconds >= 0 else None
+    except (ValueError, OverflowError, OSError):
+        return None

@@ -1,0 +1,139 @@
+"""/events: what happens on the node, as server-sent events, from the newest kept ones on.
+
+A browser's EventSource, or curl, gets `id` and `data` (one JSON object) per event; after a lost connection the browser
+names the last id it saw, and gets what came since. `?kind=raft` and `?kind=gossip&kind=group` choose.
+"""
+
+from __future__ import annotations
+
+import json
+from collections import deque
+from collections.abc import Callable
+
+from twisted.internet.interfaces import IPushProducer, IReactorTime
+from twisted.web.resource import Resource
+from twisted.web.server import NOT_DONE_YET, Request
+from zope.interface import implementer
+
+from nebula.broker.monitoring.types import Event, NodeSource
+
+MAX_STREAMS = 32
+"""Readers at a time. Each costs a call per event."""
+MAX_WAITING = 1000
+"""Events that are held for a reader whose socket is full. With more, the reader is dropped."""
+MAX_BYTES = 8 << 20
+"""Bytes that are held for such a reader."""
+KEEP_ALIVE_S = 15.0
+"""After so many quiet seconds a comment is sent, so that proxies and readers see that the connection lives."""
+
+
+def message(data: object, place: object = "", name: str = "") -> bytes:
+    """One server-sent event."""
+    head = (f"event: {name}\n" if name else "") + (f"id: {place}\n" if place else "")
+    return f"{head}data: {json.dumps(data)}\n\n".encode()
+
+
+@implementer(IPushProducer)
+class Stream:
+    """One reader of server-sent events."""
+
+    def __init__(self, request: Request, reactor: IReactorTime, over: Callable[[Stream], None]) -> None:
+        self._request = request
+        self._reactor = reactor
+        self._over = over
+        self._waiting: deque[bytes] = deque()
+        self._bytes = 0
+        """Of what waits."""
+        self._full = False
+        self.closed = False
+        self.stop: Callable[[], object] = lambda: None
+        """Called when the stream ends, by whoever feeds it."""
+        self._timer = reactor.callLater(KEEP_ALIVE_S, self._keep_alive)
+        request.setHeader(b"content-type", b"text/event-stream")
+        request.setHeader(b"cache-control", b"no-store")
+        request.notifyFinish().addBoth(lambda _outcome: self._close())
+        request.registerProducer(self, True)
+
+    def send(self, data: bytes) -> None:
+        """Send it, or hold it while the socket is full."""
+        if self.closed:
+            return
+        if not self._full:
+            self._request.write(data)
+        elif len(self._waiting) < MAX_WAITING and self._bytes < MAX_BYTES:
+            self._waiting.append(data)
+            self._bytes += len(data)
+        else:
+            self.abort()
+
+    def abort(self) -> None:
+        """Drop the reader: it does not read, or the node ends."""
+        if not self.closed and self._request.channel is not None:
+            self._request.channel.forceAbortClient()
+        self._close()
+
+    def _keep_alive(self) -> None:
+        self._timer = self._reactor.callLater(KEEP_ALIVE_S, self._keep_alive)
+        if not self._full:
+            self.send(b": still here\n\n")
+
+    def _close(self) -> None:
+        if not self.closed:
+            self.closed = True
+            self.stop()
+            self._timer.cancel()
+            self._waiting.clear()
+            self._over(self)
+
+    # What the request asks of its producer.
+
+    def pauseProducing(self) -> None:
+        self._full = True
+
+    def resumeProducing(self) -> None:
+        self._full = False
+        while self._waiting and not self._full and not self.closed:
+            data = self._waiting.popleft()
+            self._bytes -= len(data)
+            self._request.write(data)
+
+    def stopProducing(self) -> None:
+        self._close()
+
+
+class Events(Resource):
+    isLeaf = True
+
+    def __init__(self, source: NodeSource, reactor: IReactorTime) -> None:
+        super().__init__()
+        self._source = source
+        self._reactor = reactor
+        self.streams: set[Stream] = set()
+
+    def render_GET(self, request: Request) -> int | bytes:
+        if len(self.streams) >= MAX_STREAMS:
+            request.setResponseCode(503)
+            return b"too many listen already\n"
+        stream = Stream(request, self._reactor, self.streams.discard)
+        self.streams.add(stream)
+        stream.send(b": events of one node\n\n")
+        kinds = {kind.decode("latin-1") for kind in (request.args or {}).get(b"kind", [])}
+
+        def tell(event: Event) -> None:
+            if not kinds or event["kind"] in kinds:
+                stream.send(message(event, event["id"]))
+
+        stream.stop = self._source.listen(tell)
+        seen = request.getHeader(b"last-event-id") or b""
+        after = int(seen) if seen.isdigit() and len(seen) < 19 else 0
+        recent = self._source.recent
+        if recent and after > recent[-1]["id"]:
+            after = 0  # the number is of another life of this node
+        for event in recent:
+            if event["id"] > after:
+                tell(event)
+        return NOT_DONE_YET
+
+    def close(self) -> None:
+        for stream in list(self.streams):
+            stream.abort()

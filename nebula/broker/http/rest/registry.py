@@ -1,0 +1,374 @@
+"""SchemaRegistry: requests of Confluent's API, on whichever node they arrive. `nebula.schemas.api` says what they mean.
+
+1. A question is answered here, once this node's copy is current. Only a schema that is asked for by a known id needs no leader.
+2. A change goes to the leader of `_schemas`. It decides one at a time, and appends only if the log still ends where its copy did when
+   it began to decide. So no id is given twice, whoever leads next and whoever else writes to the topic.
+3. Nothing that a stranger sends is parsed as a schema in the node's process.
+"""
+
+from __future__ import annotations
+
+import base64
+import json
+import os
+import subprocess
+import sys
+import threading
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
+from functools import partial
+from hashlib import sha256
+from tempfile import TemporaryDirectory
+from typing import Any, NamedTuple
+
+from twisted.internet.defer import CancelledError, Deferred, DeferredLock, TimeoutError
+
+from nebula.broker.control.creation import TopicCreation
+from nebula.broker.control.links import Links
+from nebula.broker.control.view import ClusterView
+from nebula.broker.kafka.auth.authorizer import Authorizer
+from nebula.broker.kafka.connection import Caller
+from nebula.broker.kafka.schema_topic import AGAIN_S, SchemaTopic
+from nebula.broker.process.clock import DatedClock, Timer, pause, within
+from nebula.broker.replicas.environment import ServeCall
+from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
+from nebula.cluster.configs import effective
+from nebula.model import NebulaError, NodeName, NotLeading
+from nebula.records.batch import RefusedBatch
+from nebula.records.record import HeaderPair, build_batch
+from nebula.schemas import RegistryRefusal, SchemaText
+from nebula.schemas.api import RegistryCall, RegistryRequest
+from nebula.schemas.store import SCHEMAS_TOPIC, context_of
+from nebula.schemas.values import framing
+
+CHANGE_S, LOOK_S = 8.0, 0.2
+"""Seconds for which a change looks for a leader, and between two looks at whether the one that was asked still leads."""
+MOST_WAITING = 200
+"""Requests at a time. Clients that are told 503 try again."""
+MOST_REMEMBERED = 16 << 20
+"""Bytes of the worker's answers that are kept: each producer that starts sends its schemas again."""
+SHUNNED_S = 60.0
+NO_LEADER = f"The topic {SCHEMAS_TOPIC} has no leader right now, or it cannot take a change"
+NOT_ON_DISK = "but no majority has it on disk yet; a disk may be full"
+Aside = Callable[[Callable[[], Any]], Awaitable[Any]]
+"""Calls a function on another thread."""
+
+
+class TaskProcess:
+    """A process that does tasks (`nebula.schemas.__main__`), started when needed. `do` waits for it: not on the reactor's thread."""
+
+    def __init__(self, module: str = "nebula.schemas", remembers: bool = False) -> None:
+        """:param remembers: the same task has the same result, and is done once."""
+        self._module, self._remembers = module, remembers
+        self._process: subprocess.Popen[bytes] | None = None
+        self._folder: TemporaryDirectory[str] | None = None
+        """For protoc's files. A process that is killed cannot remove them itself."""
+        self._lock = threading.Lock()
+        self._stopped = False
+        self._answers: dict[bytes, bytes] = {}
+        self._size = 0
+
+    def do(self, *task: Any) -> Any:
+        """:raises RegistryRefusal: a schema is not valid, or took too much time or memory (42209)."""
+        line = json.dumps(task).encode() + b"\n"
+        key = sha256(line).digest() if self._remembers else b""
+        with self._lock:
+            said = self._answers.get(key) or self._ask(line)
+            answer = json.loads(said)
+            if "result" not in answer:
+                raise RegistryRefusal(answer["number"], answer["text"])
+            if self._remembers and key not in self._answers:
+                if self._size > MOST_REMEMBERED:
+                    self._answers, self._size = {}, 0
+                self._answers[key], self._size = said, self._size + len(said) + 200
+        return answer["result"]
+
+    def _ask(self, line: bytes) -> bytes:
+        for _ in range(2):  # it may have ended for being idle just now
+            process = self._process or self._start()
+            assert process.stdin is not None and process.stdout is not None
+            with suppress(OSError):
+                process.stdin.write(line)
+                process.stdin.flush()
+                said = process.stdout.readline()
+                if said.endswith(b"\n"):
+                    return said
+            if self._end():
+                break
+        raise RegistryRefusal(42209, "It takes too much time or memory to parse this")
+
+    def _start(self) -> subprocess.Popen[bytes]:
+        try:
+            if self._stopped:
+                raise OSError("the node stops")
+            self._folder = TemporaryDirectory(
+                prefix="nebula-schemas-", dir="/dev/shm" if os.access("/dev/shm", os.W_OK) else None
+            )
+            self._process = subprocess.Popen(
+                [sys.executable, "-P", "-m", self._module, self._folder.name],
+                stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL,
+                env={**os.environ, "PYTHONPATH": os.pathsep.join(sys.path)}, start_new_session=True,
+            )  # fmt: skip
+        except OSError as error:
+            raise RegistryRefusal(50301, f"A process to parse this cannot be started: {error}") from error
+        return self._process
+
+    def _end(self) -> int:
+        """Wait for its end, and tidy up. Returns its exit code."""
+        process, self._process = self._process, None
+        if process is not None:
+            with suppress(OSError), process:
+                pass
+        if self._folder is not None:
+            self._folder.cleanup()
+        return process.wait() if process is not None else 0
+
+    def look(self) -> None:
+        """Tidy up if it has ended by itself."""
+        if self._process is not None and self._lock.acquire(blocking=False):
+            if self._process is not None and self._process.poll() is not None:
+                self._end()
+            self._lock.release()
+
+    def stop(self) -> None:
+        self._stopped, process = True, self._process
+        if process is not None:
+            process.kill()
+        with self._lock:
+            self._end()
+
+
+class CallerRights(NamedTuple):
+    """`TopicRights` of one caller."""
+
+    rights: Authorizer
+    caller: Caller
+
+    def may(self, operation: str, topic: str | None) -> bool:
+        return self.rights.may(self.caller, Operation[operation], *_resource(topic))
+
+    def denied(self, operation: str, topic: str | None) -> str:
+        return self.rights.denied(self.caller, Operation[operation], *_resource(topic))
+
+
+def _belongs(subject: str, topic: str) -> bool:
+    return context_of(subject)[1].startswith(f"{topic}-")
+
+
+def _resource(topic: str | None) -> tuple[Resource, str]:
+    return (Resource.CLUSTER, CLUSTER_NAME) if topic is None else (Resource.TOPIC, topic)
+
+
+class SchemaRegistry:
+    def __init__(
+        self,
+        schemas: SchemaTopic,
+        cluster: ClusterView,
+        topics: TopicCreation,
+        rights: Authorizer,
+        peers: Links,
+        clock: DatedClock,
+        serve: ServeCall,
+        caller: Callable[[str, str], Caller],
+        aside: Aside,
+    ) -> None:
+        self._schemas, self._cluster, self._topics, self._rights = schemas, cluster, topics, rights
+        self._peers, self._clock, self._caller, self._aside = peers, clock, caller, aside
+        self.workers = self._parser, self._decoder = TaskProcess(remembers=True), TaskProcess()
+        """Two, so that no search through odd records keeps a producer from starting."""
+        self._deciding = DeferredLock()
+        self._waiting = 0
+        self._shunned: dict[str, float] = {}
+        """Topics with a value that the worker did not survive, and until when theirs are not decoded."""
+        form = (str, [str], dict, str, str, str)
+        serve("schemas_change", lambda *said: Deferred.fromCoroutine(self._change_here(*said)), form)
+
+    async def answer(self, request: RegistryRequest, caller: Caller) -> Any:
+        """:raises RegistryRefusal: with Confluent's code."""
+        if self._waiting >= MOST_WAITING:
+            raise RegistryRefusal(50301, "Too many requests wait already")
+        self._waiting += 1
+        try:
+            return await (self._change if request.changes else self._question)(request, caller)
+        finally:
+            self._waiting -= 1
+
+    def _call(self, request: RegistryRequest, caller: Caller) -> RegistryCall:
+        topic = self._schemas.topic
+        if topic is not None and len(topic.partitions) > 1:
+            text = f"The topic {SCHEMAS_TOPIC} has {len(topic.partitions)} partitions, and a registry needs it with one"
+            raise RegistryRefusal(50001, text)
+        return RegistryCall(self._schemas.store, self._parse, CallerRights(self._rights, caller), request)
+
+    def _parse(self, *task: Any) -> Awaitable[Any]:
+        return self._aside(partial(self._parser.do, *task))
+
+    async def _question(self, request: RegistryRequest, caller: Caller) -> Any:
+        name = request.route()[0]
+        # The same id may have come to be in the subject's own context meanwhile.
+        if name == "by_guid" or (name == "by_id" and len(self._schemas.store.last_ids) <= 1):
+            with suppress(RegistryRefusal):
+                return await self._call(request, caller).answer()
+        current = await self._schemas.catch_up()
+        if not current and not self._schemas.offset:
+            raise RegistryRefusal(50301, NO_LEADER)
+        try:
+            return await self._call(request, caller).answer()
+        except RegistryRefusal as refused:
+            if refused.status == 404 and not current:
+                raise RegistryRefusal(50301, NO_LEADER) from None
+            raise
+
+    async def _change(self, request: RegistryRequest, caller: Caller) -> Any:
+        said: list[Any] = [
+            request.method,
+            list(request.path),
+            request.query,
+            request.body,
+            caller.principal,
+            caller.host.removeprefix("/"),
+        ]
+        until, why = self._clock.seconds() + CHANGE_S, NO_LEADER
+        while self._clock.seconds() < until:
+            if self._schemas.topic is None and await self._schemas.catch_up() and self._schemas.topic is None:
+                call = self._call(request, caller)
+                answer = await call.answer()  # whoever is refused has not made a topic
+                if not call.records:
+                    return answer
+                with suppress(NebulaError):  # another node was first, or no controller leads
+                    await self._topics.create(
+                        self._topics.plan(SCHEMAS_TOPIC, 1, configs={"cleanup.policy": "compact"})
+                    )
+                    until = self._clock.seconds() + CHANGE_S  # parsing may have taken all the time
+            leader = self._schemas.leader
+            if leader is not None:
+                try:
+                    here = leader == self._cluster.me.node
+                    told = await (self._change_here(*said) if here else self._pass_on(leader, said))
+                except NebulaError as error:
+                    if request.method == "DELETE":  # done twice, it might delete two latest versions
+                        raise RegistryRefusal(50002, f"It is not known whether it was deleted: {error}") from error
+                    told = {"again": str(error)}
+                if "number" in told:
+                    raise RegistryRefusal(told["number"], told["text"])
+                if "answer" in told:
+                    return told["answer"]
+                why = f"{NO_LEADER}: {told['again']}"
+            await pause(self._clock, AGAIN_S)
+        raise RegistryRefusal(50301, why)
+
+    async def _pass_on(self, leader: NodeName, said: list[Any]) -> Any:
+        """The leader's answer. :raises NebulaError: there is none. One that hangs is waited for only until another leads."""
+        asked = self._peers.call(leader, "schemas_change", said)
+        timer: Timer
+
+        def look() -> None:
+            nonlocal timer
+            if self._schemas.leader in (leader, None):
+                timer = self._clock.callLater(LOOK_S, look)
+            else:
+                asked.cancel()
+
+        timer = self._clock.callLater(LOOK_S, look)
+        try:
+            return await asked
+        except CancelledError:
+            raise NotLeading(f"{leader} has not answered, and leads no more") from None
+        finally:
+            if timer.active():
+                timer.cancel()
+
+    async def _change_here(
+        self, method: str, path: list[str], query: Any, body: str, principal: str, host: str
+    ) -> dict[str, Any]:
+        """Decide and write. `again` in the answer: nothing was written. :raises NebulaError: it may have been written."""
+        schemas, caller = self._schemas, self._caller(principal, host)
+        await self._deciding.acquire()
+        try:
+            try:
+                schemas.led_here()
+                if not await schemas.catch_up():
+                    raise NotLeading("it cannot be read")
+                store, offset = schemas.store, schemas.offset
+                call = self._call(RegistryRequest(method, path, query, body), caller)
+                answer = await call.answer()
+                if not call.records:
+                    return {"answer": answer}
+                replica = schemas.led_here()
+                if (schemas.store, replica.end.offset) != (store, offset):
+                    raise NotLeading(f"something else was written, {NOT_ON_DISK}")
+                batch = memoryview(build_batch((key, value, (), self._clock.wall_ms()) for key, value in call.records))
+                written = replica.append(batch, replica.admit(self._configs()).check(batch))
+            except RegistryRefusal as refused:
+                return {"number": refused.number, "text": str(refused)}
+            except RefusedBatch as refused:
+                return {"number": 42209, "text": f"The schema is too large for the topic {SCHEMAS_TOPIC}: {refused}"}
+            except NebulaError as error:
+                return {"again": str(error)}
+            try:  # on a full disk a write waits for room, and all changes would wait behind it
+                await within(self._clock, CHANGE_S, written)
+            except TimeoutError:
+                raise NotLeading(f"the change may be stored later, {NOT_ON_DISK}") from None
+        finally:
+            self._deciding.release()
+        self._rights.audit.changed(caller, f"{method} in the schema registry", ["/".join(path)])
+        await schemas.tell_all()
+        return {"answer": answer}
+
+    def _configs(self) -> Any:
+        """The topic's. :raises RegistryRefusal: nothing may be written to it."""
+        configs = self._schemas.topic.configs if self._schemas.topic is not None else {}
+        if effective(configs, "nebula.restoring") == "true":
+            raise RegistryRefusal(50301, f"The topic {SCHEMAS_TOPIC} is being restored from a backup")
+        if effective(configs, "cleanup.policy") != "compact":
+            text = (
+                f"Schemas would be deleted with time. Run: nebula topic alter {SCHEMAS_TOPIC} -c cleanup.policy=compact"
+            )
+            raise RegistryRefusal(50001, text)
+        return configs
+
+    def catch_up(self) -> Deferred[bool]:
+        """Fires once the schemas of all records that are stored now are known here, if that can be had."""
+        return self._schemas.catch_up()
+
+    def describes(self, topic: str) -> bool:
+        """Has the topic a subject for its keys or its values?"""
+        return any(f"{topic}-{part}" in self._schemas.store.subjects for part in ("key", "value"))
+
+    def texts(self, topic: str) -> dict[str, SchemaText]:
+        """The schemas that `decoded` would use for a topic, by id, by guid and as "latest": its own first. Not for the reactor's thread."""
+        store, found, size = self._schemas.store, dict[str, SchemaText](), 0
+        for subject in sorted(store.subjects.copy(), key=lambda each: (not _belongs(each, topic), context_of(each)[0])):
+            for each in store.versions(subject, deleted=True):
+                if size < MOST_REMEMBERED and (not self._rights.guarded or _belongs(subject, topic)):
+                    with suppress(RegistryRefusal):
+                        text = found[each.guid] = store.text(subject, each.content)
+                        found.setdefault(str(each.id), text)
+                        if subject == f"{topic}-value" and not each.deleted:
+                            found["latest"] = text
+                        size += 2 * (len(text.text) + sum(len(said) for _name, said in text.imports))
+        return found
+
+    def decoded(
+        self, topic: str, part: str, data: bytes | None, headers: Sequence[HeaderPair]
+    ) -> tuple[str, str] | None:
+        """The kind of schema that a key or value names, and what it says as JSON; None if that is not known. Not for the reactor's thread.
+
+        Where rights are checked, the schema's subject must begin with the topic's name: or a record could show any schema's fields.
+        """
+        framed, store = framing(data, headers, part), self._schemas.store
+        if framed is None or self._shunned.get(topic, 0) > self._clock.seconds():
+            return None
+        found = store.named(framed[0], f"{topic}-{part}")
+        found = [each for each in found if not self._rights.guarded or _belongs(each.subject, topic)]
+        if not found:
+            return None
+        try:
+            text = self._decoder.do(
+                "decode", store.text(found[0].subject, found[0].content), base64.b64encode(framed[1]).decode()
+            )
+        except RegistryRefusal as refused:
+            if refused.number == 42209:
+                self._shunned[topic] = self._clock.seconds() + SHUNNED_S
+            return None
+        return None if text is None else (found[0].kind.lower(), text)

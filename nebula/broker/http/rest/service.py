@@ -1,0 +1,129 @@
+"""RestService: who asks by HTTP, whether this node answers such requests, and what a refusal looks like."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable
+from functools import partial
+from typing import Any
+
+from twisted.internet.defer import Deferred
+
+from nebula.broker.control.creation import TopicCreation
+from nebula.broker.control.links import Links
+from nebula.broker.control.view import ClusterView
+from nebula.broker.http.rest.records import HttpRecords, RecordRequestRefused
+from nebula.broker.http.rest.registry import SchemaRegistry
+from nebula.broker.http.source import HttpCall, HttpReply
+from nebula.broker.kafka.api_table import Calls
+from nebula.broker.kafka.auth.authorizer import Authorizer
+from nebula.broker.kafka.connection import Caller
+from nebula.broker.kafka.schema_topic import SchemaTopic
+from nebula.broker.process.clock import DatedClock
+from nebula.broker.process.jobs import Job, JobRunner
+from nebula.broker.replicas.environment import ServeCall
+from nebula.broker.settings import NodeSettings
+from nebula.levels import FOURTH
+from nebula.model import NebulaError
+from nebula.schemas import RegistryRefusal
+from nebula.schemas.api import LONGEST_BODY, RegistryRequest
+
+REGISTRY_JSON = "application/vnd.schemaregistry.v1+json"
+
+
+class RestService:
+    def __init__(
+        self,
+        cluster: ClusterView,
+        rights: Authorizer,
+        settings: NodeSettings,
+        schemas: SchemaTopic,
+        topics: TopicCreation,
+        peers: Links,
+        calls: Calls,
+        clock: DatedClock,
+        serve: ServeCall,
+        jobs: Callable[[], JobRunner],
+        reader: Callable[[str, str], Caller],
+        caller: Callable[[str, str], Caller],
+    ) -> None:
+        """:param reader: who sends a header `Authorization` from an address. :param caller: makes one of a principal and an address."""
+        self._cluster, self._rights, self._settings, self._reader = cluster, rights, settings, reader
+        self.registry = SchemaRegistry(
+            schemas, cluster, topics, rights, peers, clock, serve, caller, partial(_aside, jobs(), False)
+        )  # fmt: skip
+        self._records = HttpRecords(
+            cluster, rights, calls.dispatch, peers, clock, serve, caller, partial(_aside, jobs(), True),
+            partial(_aside, jobs(), False), self.registry, topics,
+        )  # fmt: skip
+
+    async def answer(self, call: HttpCall) -> HttpReply:
+        records = call.path[0] == "topics"
+        try:
+            caller = self._admitted(call)
+            if records:
+                return await self._records.answer(call, caller, lambda: self._reader(*call.who))
+            if len(call.body) > LONGEST_BODY:
+                raise RegistryRefusal(42209, f"The request is too large: it may have {LONGEST_BODY >> 20} MiB")
+            try:
+                request = RegistryRequest(call.method, call.path, call.query, call.body.decode("utf-8-sig"))
+            except UnicodeDecodeError:
+                raise RegistryRefusal(400, "The request is not UTF-8") from None
+            found = await self.registry.answer(request, caller)
+        except NebulaError as error:
+            status = getattr(error, "status", 503)
+            if records:
+                return RecordRequestRefused.reply(error)
+            said = {"error_code": getattr(error, "number", status * 100 + 1), "message": str(error)}
+            return HttpReply(status, REGISTRY_JSON, json.dumps(said).encode())
+        if found is None:
+            return HttpReply(204, REGISTRY_JSON, b"")
+        return HttpReply(
+            200, REGISTRY_JSON, (found if isinstance(found, str) else json.dumps(found, separators=(",", ":"))).encode()
+        )
+
+    def _admitted(self, call: HttpCall) -> Caller:
+        """:raises NebulaError: with a `status`."""
+        s, cluster = self._settings, self._cluster
+        if call.foreign:
+            raise RecordRequestRefused(403, "This request comes from a page of another site.")
+        caller = self._reader(*call.who)
+        # An open node may have shown its HTTP port to more people than its clients' port, for metrics or a console that only reads.
+        as_clients = (
+            self._rights.guarded or s.insecure or (not s.listen_http and s.console != "off" and s.console_values)
+        )
+        if s.http_data == "off" or (s.http_data == "auto" and not as_clients):
+            raise RecordRequestRefused(
+                403, "This node serves no records and schemas by HTTP. Start it with --http-data on."
+            )
+        if not cluster.caught_up:
+            raise RecordRequestRefused(503, "This node has not caught up with its cluster yet.")
+        if not cluster.finalized(FOURTH):
+            raise RecordRequestRefused(
+                501, "Records and schemas by HTTP wait for the cluster's upgrade: see `nebula upgrade`."
+            )
+        return caller
+
+    def look(self) -> None:
+        """Called about once a second."""
+        for worker in self.registry.workers:
+            worker.look()
+
+    def stop(self) -> None:
+        """End the processes that the node's threads may wait for."""
+        for worker in (*self.registry.workers, *self._records.tables):
+            worker.stop()
+
+
+def _aside(jobs: JobRunner, rest: bool, function: Callable[[], Any]) -> Deferred[Any]:
+    """What a function returns on another thread. `rest`: it computes, so the thread rests as long afterwards."""
+    outcome: Deferred[Any] = Deferred()
+
+    def job() -> Job[Any]:
+        found = function()
+        if rest:
+            yield
+        return found
+
+    jobs.run(job(), lambda found, error: outcome.callback(found) if error is None else outcome.errback(error))
+    return outcome

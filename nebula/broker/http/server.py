@@ -1,0 +1,491 @@
+"""HttpServer: the small site beside a node, attached to its start and stop."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from importlib.resources import files
+from socket import gethostname
+from typing import IO, Any, cast
+
+from prometheus_client import CONTENT_TYPE_LATEST
+from twisted.internet.defer import Deferred, DeferredList, maybeDeferred
+from twisted.internet.interfaces import IAddress, IDelayedCall, IListeningPort, IProtocolFactory, IReactorTime
+from twisted.internet.protocol import connectionDone
+from twisted.internet.task import deferLater
+from twisted.internet.threads import deferToThread
+from twisted.logger import Logger
+from twisted.protocols.policies import ProtocolWrapper, WrappingFactory
+from twisted.python.failure import Failure
+from twisted.web.resource import Resource
+from twisted.web.server import NOT_DONE_YET, Request, Site
+from twisted.web.static import Data
+
+from nebula.addresses import is_address, is_loopback
+from nebula.broker.http.api import CHALLENGE, Api, ConsoleSource, PacedSender, queried, send, who
+from nebula.broker.http.console.static import mount
+from nebula.broker.http.downloads import encoded
+from nebula.broker.http.events import Events
+from nebula.broker.http.source import AnswerCall, HttpCall, HttpReply
+from nebula.broker.monitoring.metrics import MetricsSnapshot, render
+from nebula.broker.monitoring.types import NodeSource
+from nebula.model import NebulaError
+
+MAX_CONNECTIONS = 128
+"""Scrapers, probes and consoles. For one more, another is closed: a probe of health must always get its answer."""
+HEADER_S = 5.0
+"""Seconds within which a client sends the whole header of its first request."""
+IDLE_S = 60.0
+"""Seconds without a request, or for one to be sent, before a connection is closed."""
+MOST_AT_ONCE = 8
+"""Requests that one read may bring: clients wait for each answer. Thousands of tiny ones fit into a read, and would all be answered in one
+turn of the event loop."""
+MOST_SENT = 4 << 20
+"""Bytes of one request's body: a record that is published from the console."""
+MOST_HEARD = 128 << 20
+"""A request that goes on beyond so many bytes loses its connection without an answer."""
+INDEX = b"""<!doctype html><title>Nebula</title><h1>Nebula</h1><ul><li><a href="healthz">healthz</a><li><a href="readyz">readyz</a>
+<li><a href="metrics">metrics</a><li><a href="events">events</a></ul>
+"""
+
+
+PageAnswer = tuple[int, bytes, bytes]
+"""Status, content type, body."""
+
+
+class Page(Resource):
+    """A leaf that answers GET with what `body` gives: a `PageAnswer`, or a Deferred of one."""
+
+    isLeaf = True
+    log = Logger()
+
+    def __init__(self, body: Callable[[], Any]) -> None:
+        super().__init__()
+        self._body = body
+
+    def render_GET(self, request: Request) -> int:
+        """Answer when the body is known, unless the client has gone."""
+        gone: list[Failure] = []
+        request.notifyFinish().addErrback(gone.append)
+
+        def answer(outcome: PageAnswer) -> None:
+            if gone:
+                return
+            status, kind, body = outcome
+            request.setResponseCode(status)
+            request.setHeader(b"content-type", kind)
+            request.setHeader(b"cache-control", b"no-store")
+            request.setHeader(b"content-length", b"%d" % len(body))
+            request.write(body if request.method != b"HEAD" else b"")
+            request.finish()
+
+        def failed(failure: Failure) -> None:
+            self.log.failure("{uri} failed", failure, uri=request.path)
+            answer((500, TEXT, b"this page failed; the node's log says why\n"))
+
+        maybeDeferred(self._body).addCallback(answer).addErrback(failed)
+        return NOT_DONE_YET
+
+
+class RefusalPage(Page):
+    """The same words for whatever is asked."""
+
+    def render(self, request: Request) -> int:
+        """Say it, by whichever method it is asked."""
+        return self.render_GET(request)
+
+
+TEXT = b"text/plain; charset=utf-8"
+
+
+BAD_REQUEST = b"HTTP/1.1 400 Bad Request\r\nConnection: close\r\nContent-Length: 0\r\n\r\n"
+
+
+class SmallRequest(Request):
+    """A request that sends no more than changes need. Twisted would write a longer one to the disk before anybody looks at it."""
+
+    _taken = 0
+
+    def process(self) -> None:
+        """Answer it, once the password is checked that came with it."""
+        if not self.channel.transport.takes_one_more():  # type: ignore[union-attr,attr-defined]
+            return
+        if self._taken > MOST_SENT:
+            text = {
+                "code": "NEB-2401",
+                "text": "The request is too large.",
+                "todo": f"Send {MOST_SENT >> 20} MiB at most.",
+            }
+            return send(self, 413, encoded({"error": text}))
+        site: Any = self.channel.site  # type: ignore[union-attr,attr-defined]
+        proof = site.prove(*who(self)) if self.path not in OPEN and not site.sends_on(self) else None
+        if proof is None:
+            super().process()
+            return
+        gone: list[Failure] = []
+        self.notifyFinish().addErrback(gone.append)
+        answer = super().process
+        proof.addCallback(lambda _none: None if gone else answer())
+
+    def handleContentChunk(self, data: bytes) -> None:
+        """Take a part of its body. One that is too long is read on without being kept, for most clients hear no answer before."""
+        self._taken += len(data)
+        if self._taken <= MOST_SENT:
+            super().handleContentChunk(data)
+        elif self._taken > MOST_HEARD and self.channel is not None:
+            self.channel.forceAbortClient()
+
+
+class QuietSite(Site):
+    """A site that writes no access log, shows no tracebacks, and answers only to its own names."""
+
+    displayTracebacks = False
+    has_tls: Callable[[], bool] = staticmethod(lambda: False)
+    """Does the port speak TLS too?"""
+    check: Callable[[str, str, bool], object] = staticmethod(lambda _said, _host, _whole: None)
+    """Fails if whoever says this, from this address, may not see the pages; or, if the last is true, those of WHOLE."""
+    prove: Callable[[str, str], Deferred[None] | None] = staticmethod(lambda _said, _host: None)
+    """Checks the password in what somebody says, before `check` and the console ask who that is."""
+
+    def log(self, request: object) -> None:
+        """Log nothing: there is a scrape every few seconds, and a path may contain anything."""
+
+    def sends_on(self, request: Request) -> bool:
+        """Is it to come by TLS instead?"""
+        return request.path not in OPEN and self.has_tls() and is_in_clear(request)
+
+    def getResourceFor(self, request: Request) -> Any:
+        """The page, unless a browser was sent here under a foreign name, or whoever asks from elsewhere has to log in."""
+        if not (request.method + request.uri).isascii():  # Twisted fails to say what is wrong with them
+            return RefusalPage(lambda: NO_ASCII)
+        if not is_own(request):
+            return RefusalPage(lambda: FOREIGN)
+        if self.sends_on(request):
+            sent, said = sent_on(request)
+            return RefusalPage(lambda: (sent, TEXT, said.encode()))
+        if request.path not in OPEN and not is_loopback(getattr(request.getHost(), "host", "")):
+            try:
+                self.check(*who(request), (request.postpath or [b""])[0] in WHOLE)
+            except NebulaError as refused:
+                status, text = getattr(refused, "status", 401), f"{refused}\n".encode()
+                if status == 401:
+                    request.setHeader(b"www-authenticate", CHALLENGE)
+                return RefusalPage(lambda: (status, TEXT, text))
+        return super().getResourceFor(request)
+
+
+OPEN = (b"/healthz", b"/readyz")
+"""What balancers and supervisors ask. It names no topic."""
+WHOLE = (b"events",)
+"""What tells of all topics and groups, and so needs a right. Whoever gathers metrics only logs in."""
+NO_ASCII = 400, TEXT, b"an address has ASCII letters, and %XX for all others\n"
+FOREIGN = 421, TEXT, b"this node answers here to localhost, to addresses, and to this machine's name\n"
+
+
+def is_own(request: Request) -> bool:
+    """Is the site asked by a name of its own?
+
+    A web page may have its own name point to 127.0.0.1, and then read what is served there: DNS rebinding. So on loopback only names
+    count that such a page cannot have. On other interfaces any name is taken, because the node does not know all that it has there.
+    """
+    if not is_loopback(getattr(request.getHost(), "host", "")):
+        return True
+    said = (host_of(request) or "localhost").lower()
+    name = said[1:].partition("]")[0] if said.startswith("[") else said.partition(":")[0]
+    return name == "localhost" or name.endswith(".localhost") or name == gethostname().lower() or is_address(name)
+
+
+class PromptConnection(ProtocolWrapper):
+    """A connection that must say soon what it wants. If its client speaks another protocol, it is answered at once: otherwise each side
+    would wait for the other."""
+
+    factory: BoundedConnections
+    silent = True
+    """No whole header has come."""
+    _head = b""
+    _late: IDelayedCall | None = None
+    _at_once = 0
+    """Requests of the latest read."""
+
+    def makeConnection(self, transport: Any) -> None:
+        """Begin to wait for the header."""
+        self._late = self.factory.reactor.callLater(HEADER_S, transport.abortConnection)
+        super().makeConnection(transport)
+
+    def takes_one_more(self) -> bool:
+        """Is this request to be answered? Whoever sends too many at once loses the connection."""
+        self._at_once += 1
+        if self._at_once > MOST_AT_ONCE:
+            self.abortConnection()
+        return self._at_once <= MOST_AT_ONCE
+
+    def dataReceived(self, data: bytes) -> None:
+        self._at_once = 0
+        if self.silent:
+            if not self._head and not data[:1].isupper():
+                self.write(BAD_REQUEST)
+                self.loseConnection()
+                return
+            self._head = self._head[-3:] + data
+            if b"\r\n\r\n" in self._head:
+                self._heard()
+        super().dataReceived(data)
+
+    def connectionLost(self, reason: Failure = connectionDone) -> None:
+        self._heard()
+        super().connectionLost(reason)
+
+    def _heard(self) -> None:
+        self.silent, self._head = False, b""
+        if self._late is not None and self._late.active():
+            self._late.cancel()
+
+
+class BoundedConnections(WrappingFactory):
+    """Holds MAX_CONNECTIONS, and knows them, so that they can be closed."""
+
+    noisy = False
+    protocol = PromptConnection
+
+    def __init__(self, site: Site, reactor: IReactorTime) -> None:
+        super().__init__(site)
+        self.reactor = reactor
+
+    def buildProtocol(self, addr: IAddress | None) -> Any:
+        """Take every connection. If there are too many, the oldest that said nothing goes, or else the oldest of all."""
+        if len(self.protocols) >= MAX_CONNECTIONS:
+            oldest = next((each for each in self.protocols if each.silent), next(iter(self.protocols)))
+            del self.protocols[oldest]
+            oldest.transport.abortConnection()
+        return super().buildProtocol(addr)
+
+    def unregisterProtocol(self, p: ProtocolWrapper) -> None:
+        """Called at the end of a connection, also of one that had to go."""
+        self.protocols.pop(p, None)
+
+
+class HttpServer:
+    """One node's site. Attached to a node: begin, ready, stopping, end."""
+
+    def __init__(
+        self,
+        source: NodeSource,
+        listen: Callable[[IProtocolFactory], IListeningPort],
+        reactor: IReactorTime,
+        aside: Callable[[Callable[[MetricsSnapshot], bytes], MetricsSnapshot], Deferred[bytes]] = deferToThread,
+        console: Callable[[], ConsoleSource] | None = None,
+        check: Callable[[str, str, bool], object] | None = None,
+        prove: Callable[[str, str], Deferred[None] | None] | None = None,
+        metrics_by: str = "partition",
+        has_tls: Callable[[], bool] = lambda: False,
+        rest: AnswerCall | None = None,
+    ) -> None:
+        """:param listen: begins to listen with a factory and gives the port, or raises StartRefused.
+        :param console: gives the node's console once the node has begun. Without it there is none.
+        :param has_tls: does the port that `listen` gives speak TLS too? Then only health is told without it, beyond loopback.
+        :param rest: answers for the schema registry, and for records.
+        :param aside: calls a function with arguments off the reactor's thread.
+        """
+        self._source = source
+        self._aside = aside
+        self._metrics_by = metrics_by
+        self._listen = listen
+        self.port: IListeningPort | None = None
+        self.events = Events(source, reactor)
+        self.api = Api(console, reactor) if console is not None else None
+        # Forms are not read: 4 MiB of tiny fields would take 12 s, before anybody has asked who sends them.
+        site = QuietSite(self._root(), timeout=IDLE_S, reactor=reactor, parsePOSTFormSubmission=False)
+        if rest is not None:
+            RestLeaf(rest, reactor).mount(site.resource)
+        site.check, site.prove = check or site.check, prove or site.prove
+        site.has_tls = has_tls
+        site.requestFactory = SmallRequest
+        self.connections = BoundedConnections(site, reactor)
+
+    def _root(self) -> Resource:
+        root = Resource()
+        root.putChild(b"", Page(lambda: (200, b"text/html; charset=utf-8", INDEX)))
+        root.putChild(b"healthz", Page(self._health))
+        root.putChild(b"readyz", Page(self._ready))
+        root.putChild(b"metrics", Page(self._metrics))
+        root.putChild(b"events", self.events)
+        if self.api is not None:
+            root.putChild(b"api", self.api)
+            mount(root)
+        return root
+
+    async def _metrics(self) -> PageAnswer:
+        """The text is made on another thread: with five thousand partitions that takes a fifth of a second."""
+        taken = MetricsSnapshot(self._metrics_by)
+        await taken.take(self._source, lambda: deferLater(self.connections.reactor, 0))
+        return 200, CONTENT_TYPE_LATEST.encode(), await self._aside(render, taken)
+
+    def _health(self) -> PageAnswer:
+        wrong = self._source.alive()
+        return (503, TEXT, f"{wrong}\n".encode()) if wrong else (200, TEXT, b"alive\n")
+
+    def _ready(self) -> Deferred[PageAnswer]:
+        def told(missing: list[str]) -> PageAnswer:
+            text = "".join(f"{line}\n" for line in missing) or "ready\n"
+            return (503 if missing else 200, TEXT, text.encode())
+
+        return self._source.ready().addCallback(told)
+
+    # Attached to a node.
+
+    def begin(self) -> None:
+        """Listen. :raises StartRefused: the address cannot be had."""
+        self.port = self._listen(self.connections)
+
+    def ready(self) -> None:
+        """Nothing to do: /readyz asks the node."""
+
+    def stopping(self) -> None:
+        """Nothing to do: /readyz asks the node."""
+
+    def end(self) -> Deferred[Any]:
+        """Close every stream and connection, and listen no more."""
+        self.events.close()
+        if self.api is not None:
+            self.api.close()
+        waits = []
+        if self.port is not None:
+            waits.append(maybeDeferred(self.port.stopListening))
+            self.port = None
+        for connection in list(self.connections.protocols):
+            connection.loseConnection()
+        return DeferredList(waits)
+
+
+# Requests that cross a network without TLS, though the node has it. Passwords and records must not be read on the way.
+
+HOST = re.compile(r"[\w.-]+(:\d{1,5})?|\[[0-9a-fA-F:.%]+\](:\d{1,5})?", re.ASCII)
+"""What a client may say of where it has connected to."""
+
+
+def host_of(request: Request) -> str:
+    """Where the client says that it has connected to; empty if it does not say. Any bytes may stand there."""
+    return (request.getHeader(b"host") or b"").decode("latin-1")
+
+
+def is_in_clear(request: Request) -> bool:
+    """Can somebody between the client and this node read the request?"""
+    here = getattr(request.getHost(), "host", "")
+    return not request.isSecure() and is_address(here) and not is_loopback(here)
+
+
+def sent_on(request: Request) -> tuple[int, str]:
+    """The status and text for such a request. A browser that has not said anything secret goes on by TLS, at the same port.
+
+    A script that has sent a password is told so: it would send the password again and again before it follows.
+    """
+    host, path = host_of(request), request.uri.decode("latin-1")
+    there = f"https://{host}{path}" if HOST.fullmatch(host) and path.startswith("/") else ""
+    if there and request.method in (b"GET", b"HEAD") and request.getHeader(b"authorization") is None:
+        request.setHeader(b"location", there.encode("latin-1"))
+        return 307, f"This node answers here by TLS: {there}\n"
+    return 403, (
+        "This request crossed the network in clear, and whoever was on the way could read it. Ask by https, at the same port.\n"
+        "If it had a password, choose another.\n"
+    )
+
+
+# The schema registry and records by HTTP: requests go to whoever answers them, and answers back no quicker than the client reads.
+
+PATHS = (b"topics", b"subjects", b"schemas", b"config", b"mode", b"compatibility", b"contexts", b"associations")
+STALLED_S = 60.0
+"""Seconds for which a client may read nothing of an answer before it loses its connection."""
+AT_ONCE = 256 << 10
+"""Bytes that are handed to the socket between two looks at whether it is full."""
+
+
+class PacedAnswer(PacedSender):
+    """Sends one reply."""
+
+    def __init__(self, request: Request, reactor: IReactorTime) -> None:
+        super().__init__(request)
+        self._reactor = reactor
+
+    async def send(self, reply: HttpReply) -> None:
+        request, body = self._request, reply.body
+        usual = {"content-type": reply.kind, "cache-control": "no-store", "x-content-type-options": "nosniff"}
+        if not self._gone:
+            request.setResponseCode(reply.status)
+            for name, value in {**usual, **reply.headers}.items():
+                request.setHeader(name, value)
+            if reply.status == 401:
+                request.setHeader(b"www-authenticate", CHALLENGE)
+            request.registerProducer(self, True)
+        if isinstance(body, bytes):
+            request.setHeader(b"content-length", b"%d" % len(body))
+            await self._write(body)
+        else:
+            try:
+                async for piece in body:
+                    await self._write(piece)
+                    if self._gone or request.method == b"HEAD":
+                        break
+            finally:
+                await body.aclose()
+        if not self._gone:
+            request.unregisterProducer()
+            request.finish()
+
+    async def _write(self, data: bytes) -> None:
+        for at in range(0, max(1, len(data)), AT_ONCE):
+            if not self._gone:
+                self._request.write(data[at : at + AT_ONCE])
+            if self._room is not None:
+                timer = self._reactor.callLater(STALLED_S, self.cut)
+                await self._room
+                if timer.active():
+                    timer.cancel()
+
+    def cut(self) -> None:
+        """End the connection at once."""
+        if not self._gone and self._request.channel is not None:
+            self._request.channel.forceAbortClient()
+        self.stopProducing()
+
+
+class RestLeaf(Resource):
+    """Everything below PATHS."""
+
+    isLeaf = True
+    log = Logger()
+
+    def __init__(self, answer: AnswerCall, reactor: IReactorTime) -> None:
+        super().__init__()
+        self._answer = answer
+        self._reactor = reactor
+
+    def mount(self, root: Resource) -> None:
+        for name in PATHS:
+            root.putChild(name, self)
+        root.putChild(
+            b"openapi.json", Data(files(__package__).joinpath("openapi.json").read_bytes(), "application/json")
+        )
+
+    def render(self, request: Request) -> int:
+        path = [part.decode("utf-8", "replace") for part in (*(request.prepath or ()), *(request.postpath or ()))]
+        headers = {
+            name.decode("latin-1").lower(): values[-1].decode("latin-1")
+            for name, values in request.requestHeaders.getAllRawHeaders()
+        }
+        method, body = request.method.decode().replace("HEAD", "GET"), cast(IO[bytes], request.content).read()
+        call = HttpCall(method, path if path[-1] else path[:-1], queried(request), headers, body, who(request))
+        Deferred.fromCoroutine(self._reply(call, PacedAnswer(request, self._reactor)))
+        return NOT_DONE_YET
+
+    async def _reply(self, call: HttpCall, answer: PacedAnswer) -> None:
+        try:
+            try:
+                reply = await self._answer(call)
+            except Exception:
+                self.log.failure("{method} /{path} failed", method=call.method, path=call.path[0])
+                reply = HttpReply(500, "application/json", b'{"error_code": 50001, "message": "Read the node\'s log."}')
+            await answer.send(reply)
+        except Exception as error:
+            if not isinstance(error, NebulaError):
+                self.log.failure("{method} /{path} failed", method=call.method, path=call.path[0])
+            answer.cut()

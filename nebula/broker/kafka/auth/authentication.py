@@ -1,0 +1,661 @@
+"""Logins: what all connections of a node share when their clients log in, and the way of each to a principal (`Login`)."""
+
+from __future__ import annotations
+
+import hmac
+import math
+import re
+import struct
+from base64 import b64encode
+from collections import Counter
+from collections.abc import Callable, Hashable, Iterable, Sequence
+from enum import Enum
+from functools import partial
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, cast
+
+from cryptography import x509
+from twisted.internet.defer import Deferred, fail, maybeDeferred
+from twisted.logger import Logger
+from twisted.python.failure import Failure
+
+from nebula import wire
+from nebula.broker.control.cluster_listener import ClusterListener
+from nebula.broker.control.view import ClusterView
+from nebula.broker.kafka.auth.authorizer import Authorizer
+from nebula.broker.kafka.auth.exchange import LONGEST, Exchange, LoginFailed, Proved, Reply
+from nebula.broker.kafka.auth.passwords import credential, fits
+from nebula.broker.kafka.auth.tokens import TokenKeys
+from nebula.broker.kafka.connection import KafkaConnection
+from nebula.broker.process.clock import Clock
+from nebula.broker.process.jobs import Job, JobRunner
+from nebula.broker.settings import NodeSettings
+from nebula.cluster.access.users import SetCredential
+from nebula.cluster.results import Result
+from nebula.model import NebulaError, StartRefused
+from nebula.wire import bodies, errors
+from nebula.wire.scram import HASHES, ITERATIONS
+
+if TYPE_CHECKING:
+    from nebula.broker.kafka.auth.bearer import Verifier
+    from nebula.broker.process.clock import Timer
+
+CAUGHT_UP_S = 5.0
+"""How long a login waits for a node that has just started and does not know the users yet; less than clients wait."""
+
+
+FIRST = "admin"
+"""The name of the first user."""
+
+
+class LoginClaim(NamedTuple):
+    """Who logs in, or says so, and from where."""
+
+    principal: str
+    host: str
+
+
+class Logins(ClusterListener):
+    """The mechanisms of one node, and what they are checked with."""
+
+    log = Logger()
+
+    def __init__(
+        self,
+        cluster: ClusterView,
+        rights: Authorizer,
+        settings: NodeSettings,
+        tokens: TokenKeys,
+        checks: Checks,
+        reactor: Clock,
+        wall_ms: Callable[[], int],
+        fetches: JobRunner,
+        optional: bool = False,
+    ) -> None:
+        """:param fetches: waits for an identity provider.
+        :param optional: may clients log in where they need not? So they can be changed one by one before they have to.
+        :raises StartRefused: a setting is not valid.
+        """
+        self._cluster, self._rights, self._settings, self._tokens = cluster, rights, settings, tokens
+        self.clock = reactor
+        self._failures = Failures(reactor.seconds)
+        self.checks = checks
+        self._verifier = self._bearers(fetches)
+        self._rules = parse_rules(self._settings.certificate_users)
+        self.wall_ms = wall_ms
+        self._first_on_way = False
+        """The first user is being made."""
+        self._optional = optional
+        self.served: set[Login] = set()
+        """Those whose clients have logged in, and are connected."""
+        self._cluster.listen(self)
+
+    def make_first(self, password: str) -> None:
+        """Make the user `admin` if the cluster has no users. Clients that come meanwhile wait for it."""
+        cluster = self._cluster
+
+        def made(outcome: Result) -> None:
+            if "error" not in outcome:
+                self.log.info("the cluster's first user is made: {user}", user=FIRST)
+                cluster.submit(credential(FIRST, password, "SCRAM-SHA-512")).addErrback(failed)
+
+        def failed(failure: Failure) -> None:
+            failure.trap(NebulaError)
+            text = "the first user, {user}, was not made: {error}. Start the node again"
+            self.log.warn(text, user=FIRST, error=failure.getErrorMessage())
+
+        def over(_none: None) -> None:
+            self._first_on_way = False
+            cluster.advanced()
+
+        if not cluster.state.access.users.credentials:
+            self._first_on_way = True
+            made_by = cluster.submit(credential(FIRST, password, first=True))
+            made_by.addCallbacks(made, failed).addBoth(over)
+
+    def first_with(self, known: Iterable[str]) -> list[str]:
+        """The mechanisms for which `admin` has one of these passwords."""
+        mine, known = self._passwords(FIRST), list(known)
+        return [mechanism for mechanism, made in mine.items() if any(fits(each, made) for each in known)]
+
+    def replace_first(self, mechanisms: Iterable[str], password: str) -> None:
+        """Give `admin` this password for these mechanisms. If that fails, whoever asks for it asks again."""
+        for mechanism in mechanisms:
+            replaced = self._cluster.submit(credential(FIRST, password, mechanism))
+            replaced.addErrback(lambda failure: failure.trap(NebulaError))
+
+    def logins_changed(self) -> None:
+        """A client whose password was changed or taken away has to log in again."""
+        for login in [login for login in self.served if not login.is_valid]:
+            login.end()
+
+    def restored(self) -> None:
+        self.logins_changed()
+
+    def key_of(self, proved: Proved, mechanism: str) -> str:
+        """What the password was checked with; nothing for logins without one, and for a token that ends before its login."""
+        if proved.token:
+            token = self._tokens.living(proved.token)
+            return token.id if token is not None and token.ends_ms >= (proved.until_ms or 0) else ""
+        user = proved.user
+        mine = self._passwords(user)
+        found = mine.get(self._any_mechanism(user) if mechanism == "PLAIN" else mechanism)
+        return found.stored_key if found is not None else ""
+
+    def begin(self, connection: KafkaConnection) -> Login | None:
+        """The login of a new connection; None if clients need not log in here."""
+        guarded = self._rights.guarded
+        return Login(connection, self, needed=guarded) if guarded or self._optional else None
+
+    def _bearers(self, fetches: JobRunner) -> Verifier | None:
+        """Who judges tokens; None if none are taken. :raises StartRefused: a setting is missing, or the keys cannot be had."""
+        s = self._settings
+        given = {"oauth_keys": s.oauth_keys, "oauth_issuer": s.oauth_issuer, "oauth_audience": s.oauth_audience}
+        missing = [name for name, value in given.items() if not value]
+        if len(missing) == len(given):
+            return None
+        if missing:
+            raise StartRefused(
+                f"NEB-1206 {missing[0]} is missing: with {', '.join(given)} together tokens can be checked"
+            )
+        # PyJWT takes long to import, and few nodes need it.
+        from nebula.broker.kafka.auth.bearer import Provider, Verifier
+
+        return Verifier(Provider(s.oauth_keys, fetches, self.clock.seconds), s.oauth_issuer, s.oauth_audience)
+
+    def mechanisms(self, connection: KafkaConnection) -> dict[str, Callable[[], Exchange]]:
+        """Those that a connection may use, by name. Passwords and tokens themselves are sent over TLS only."""
+        from nebula.broker.kafka.auth.scram import ScramExchange  # scramp takes long to import, and few nodes need it
+
+        credential = partial(self.credential_for, connection.address)
+        known: dict[str, Callable[[], Exchange]] = {
+            name: partial(ScramExchange, name, credential, self._tokens) for name in HASHES
+        }
+        if connection.certificate is not None:
+            known["PLAIN"] = partial(self.plain, connection.address)
+            verifier = self._verifier
+            if verifier is not None:
+                known["OAUTHBEARER"] = lambda: self._bearer(verifier)
+        return known
+
+    def plain(self, address: str) -> PlainExchange:
+        """A login by the password itself, from there."""
+        return PlainExchange(lambda user: self.credential_for(address, user, self._any_mechanism(user)), self.checks)
+
+    def by_password(self, address: str, user: str, password: str) -> Reply | Deferred[Reply]:
+        """A login by HTTP, as a user or with a delegation token's id and password. :raises LoginFailed: (perhaps as failure) no."""
+        token = self._tokens.living(user)
+        right = self._tokens.password(token) if token is not None else None
+        if right is not None and hmac.compare_digest(b64encode(right), password.encode()):
+            return Reply(b"", self._tokens.proved(user))
+        return self.plain(address).answer(f"\0{user}\0{password}".encode())
+
+    def by_bearer(self, token: str) -> Reply:
+        """A login by HTTP with a token of the identity provider. :raises LoginFailed: it is not to be trusted."""
+        if self._verifier is None:
+            raise LoginFailed("this node takes no bearer tokens")
+        return Reply(b"", self._verifier.verify(token))
+
+    def _bearer(self, verifier: Verifier) -> Exchange:
+        from nebula.broker.kafka.auth.bearer import BearerExchange
+
+        return BearerExchange(verifier)
+
+    def _any_mechanism(self, user: str) -> str:
+        """One for which the user has a password."""
+        return next(iter(sorted(self._passwords(user))), next(iter(HASHES)))
+
+    def by_certificate(self, connection: KafkaConnection) -> Proved | None:
+        """Who the client is by its certificate; None if it has shown none. :raises LoginFailed: the certificate names nobody."""
+        certificate = connection.certificate() if connection.certificate is not None else None
+        return user_of(certificate, self._rules) if certificate is not None else None
+
+    def failed(self, address: str, mechanism: str, failure: LoginFailed) -> None:
+        """Write it down, and count it."""
+        self._failures.count(address, self._tried(failure.user))
+        self._rights.audit.login(LoginClaim(f"User:{failure.user}", address), mechanism, str(failure))
+
+    def succeeded(self, address: str, mechanism: str, user: str) -> None:
+        """Write it down."""
+        self._rights.audit.login(LoginClaim(f"User:{user}", address), mechanism)
+
+    def credential_for(self, address: str, user: str, mechanism: str) -> SetCredential:
+        """The user's credential, for somebody who logs in from there. :raises LoginFailed: they failed too often."""
+        if self._failures.too_many(address, self._tried(user)):
+            raise LoginFailed("it has failed too often, and has to wait", user)
+        return self.credential(user, mechanism)
+
+    def _tried(self, user: str) -> tuple[str, ...]:
+        """What somebody tries to guess: the user's passwords as they are now."""
+        return user, *(each.stored_key for each in self._passwords(user).values())
+
+    def _passwords(self, user: str) -> dict[str, SetCredential]:
+        """What the user's passwords are checked with, by mechanism; nothing for who has none."""
+        return self._cluster.state.access.users.credentials.get(user, {})
+
+    def credential(self, user: str, mechanism: str) -> SetCredential:
+        """What a user's password is checked with. Who has none is given a made-up one, which is always the same and fits no password."""
+        users = self._cluster.state.access.users
+        found = self._passwords(user).get(mechanism)
+        if found is not None:
+            return found
+        salt, stored, server = (
+            hmac.digest(users.secret, f"{use} {mechanism} {user}".encode(), "sha256") for use in "abc"
+        )
+        return SetCredential(user, mechanism, ITERATIONS, salt.hex(), stored.hex(), server.hex())
+
+    async def informed(self) -> bool:
+        """Wait until this node knows all users that its clients may have heard of: a user who was made at another node just now is
+        not to be told that the password is wrong. False: the node does not know enough to judge."""
+        cluster = self._cluster
+        await cluster.wait_until(lambda: cluster.caught_up and not self._first_on_way, CAUGHT_UP_S)
+        await cluster.wait_for_seen_topics()
+        return cluster.caught_up
+
+
+# Users by certificate: which name in a client's certificate is the user's.
+#
+# A rule is written like the name itself, with ``{user}`` for the user: ``CN={user},OU=services`` or ``DNS={user}.clients.example``. Each
+# part of a rule must fit one name of the certificate from its first letter to its last, and a certificate that fits no rule is refused.
+# Rules see names that `cryptography` has parsed, never text in which a comma may belong to a name.
+
+SUBJECT = {
+    "CN": x509.NameOID.COMMON_NAME, "OU": x509.NameOID.ORGANIZATIONAL_UNIT_NAME, "O": x509.NameOID.ORGANIZATION_NAME,
+    "UID": x509.NameOID.USER_ID, "EMAIL": x509.NameOID.EMAIL_ADDRESS,
+}  # fmt: skip
+OTHERS: dict[str, type[x509.DNSName] | type[x509.UniformResourceIdentifier]] = {
+    "DNS": x509.DNSName, "URI": x509.UniformResourceIdentifier,
+}  # fmt: skip
+USER = "{user}"
+NameRule = tuple[tuple[str, re.Pattern[str]], ...]
+
+
+def parse_rules(texts: Sequence[str]) -> tuple[NameRule, ...]:
+    """:raises StartRefused: a rule is not valid."""
+    return tuple(map(_rule, texts))
+
+
+def _rule(text: str) -> NameRule:
+    parts = [part.strip().partition("=")[::2] for part in text.split(",")]
+    if text.count(USER) != 1 or any(name not in (*SUBJECT, *OTHERS) or not value for name, value in parts):
+        names = ", ".join((*SUBJECT, *OTHERS))
+        raise StartRefused(f"NEB-1206 certificate_users: {text!r} is not like CN={USER},OU=services; names are {names}")
+    return tuple((name, re.compile(re.escape(value).replace(re.escape(USER), "([^/,]+)"))) for name, value in parts)
+
+
+def user_of(certificate: x509.Certificate, rules: Sequence[NameRule]) -> Proved:
+    """Who a certificate belongs to. :raises LoginFailed: no rule fits."""
+    for rule in rules:
+        found = [_fit(pattern, _names(certificate, name)) for name, pattern in rule]
+        if None not in found:
+            (user,) = [group for groups in found if groups is not None for group in groups]
+            return Proved(user, int(certificate.not_valid_after_utc.timestamp() * 1000))
+    raise LoginFailed(f"no rule fits its certificate for {certificate.subject.rfc4514_string()[:200]}")
+
+
+def _names(certificate: x509.Certificate, name: str) -> list[str]:
+    if name in SUBJECT:
+        return [str(each.value) for each in certificate.subject.get_attributes_for_oid(SUBJECT[name])]
+    try:
+        others = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+    except x509.ExtensionNotFound:
+        return []
+    return [str(each) for each in others.get_values_for_type(OTHERS[name])]
+
+
+def _fit(pattern: re.Pattern[str], names: list[str]) -> tuple[str, ...] | None:
+    """What the only name that fits has for the user. Two that fit name two users: then nobody is meant."""
+    fits = [match.groups() for match in map(pattern.fullmatch, names) if match is not None]
+    return fits[0] if len(fits) == 1 else None
+
+
+EACH, ALL = 10, 100
+"""Failures a minute from one address: of one user, and of all."""
+PERIOD_S = 60.0
+MOST = 50_000
+"""Names that are counted in a period: some megabytes. Beyond, only addresses that are known already are."""
+
+
+class Failures:
+    """Who fails to log in again and again from one address has to wait, even with the right password.
+
+    The name counts with the address, so that one program with an old password does not lock out others on its machine. All names
+    together count too, for whoever tries one password with many names.
+
+    Each password has its own count. While it is replaced, a program that knows the new one already fails at nodes that do not: it must
+    not have to wait once they do.
+    """
+
+    def __init__(self, seconds: Callable[[], float]) -> None:
+        self._seconds = seconds
+        self._counts: Counter[tuple[str, int]] = Counter()
+        """By address and the hash of what was tried: whoever fails chooses how long the name is. 0 stands for all."""
+        self._until = 0.0
+
+    def count(self, address: str, tried: Hashable) -> None:
+        """A login has failed. `tried` is the user, and which password that user has now."""
+        self._renew()
+        for key in {(address, 0), (address, hash(tried))}:
+            if key in self._counts or len(self._counts) < MOST:
+                self._counts[key] += 1
+
+    def too_many(self, address: str, tried: Hashable) -> bool:
+        """Has this user to wait?"""
+        self._renew()
+        return self._counts[address, hash(tried)] >= EACH or self._counts[address, 0] >= ALL
+
+    def _renew(self) -> None:
+        if self._seconds() >= self._until:
+            self._counts.clear()
+            self._until = self._seconds() + PERIOD_S
+
+
+LOGIN_S = 30.0
+"""From the connection to the end of the login. A client on a busy machine may need long for TLS and SCRAM, and would begin anew each time.
+Whoever says nothing at all is closed earlier (see `connection_limits.py`)."""
+FAILED_S = 0.1
+"""Between the answer that a login failed and the end of the connection. The client reads it, and does not try again at once."""
+MAX_FRAME = 64 << 10
+"""Of a client that has not logged in yet."""
+SESSION_S = 3600.0
+"""How long a login lasts, if its proof does not end before."""
+WRONG = "The user name or the password is wrong, or there were too many failures: then wait a minute."
+"""The same for all causes: a stranger must not learn which names exist."""
+LONGEST_S = 30 * 86_400.0
+"""How long a client with a certificate is served on one connection, unless the certificate ends before."""
+CERTIFICATE = "certificate"
+"""How such a client logs in, for the audit log."""
+API_VERSIONS, HANDSHAKE, AUTHENTICATE = 18, 17, 36
+HEAD = struct.Struct(">h")
+
+
+class LoginStage(Enum):
+    """Where a login is, and which calls it takes there."""
+
+    NEW = frozenset({API_VERSIONS, HANDSHAKE})
+    CHOSEN = frozenset({API_VERSIONS, AUTHENTICATE})
+    """There is a mechanism."""
+    BARE = frozenset[int]()
+    """The same for old clients: frames are tokens without a header (SaslHandshake version 0)."""
+    SERVED = frozenset({HANDSHAKE})
+    FAILED = frozenset({-1})
+
+
+class Login:
+    """One connection's way from its first frame to a principal.
+
+    ::
+
+        ApiVersions* -> SaslHandshake -> SaslAuthenticate, as often as the mechanism wants -> served
+
+    Everything else before the end closes the connection. The order of a client's frames decides, not their time: what a client sends
+    behind a SaslAuthenticate is not even decoded before that is answered.
+
+    A session ends after a while. The client may log in again on the same connection, as the same user, and goes on as if nothing had
+    happened (KIP-368). What else it asks for after the end closes the connection.
+    """
+
+    def __init__(self, connection: KafkaConnection, logins: Logins, needed: bool = True) -> None:
+        """`needed`: is the client served only once it has logged in?"""
+        self._connection = connection
+        self._logins = logins
+        self._stage = LoginStage.NEW
+        self._exchange: Exchange | None = None
+        self._mechanism = ""
+        self._first: tuple[str, str] | None = None
+        """User and mechanism of the first login."""
+        self._timer: Timer | None = logins.clock.callLater(LOGIN_S, self._late) if needed else None
+        self._proved: Proved | None = None
+        """The latest proof."""
+        self._key = ""
+        """What its password was checked with."""
+        self._lasts_ms = 0
+        """How long the latest login lasts."""
+        self._ended = False
+        self._unseen = True
+        """Nobody has looked yet whether the client has a certificate."""
+        if needed:
+            connection.gate = self
+            connection.limit_frames(MAX_FRAME)
+
+    # ── frames ──────────────────────────────────────────────────────────────────────────────────────────────────────
+
+    def admits(self, frame: memoryview) -> bool:
+        """May this frame be carried out like any other? If not, it was dealt with here."""
+        if self._stage is LoginStage.BARE:
+            self._answer(bytes(frame)).addCallbacks(self._say, self._say_nothing)
+            return False
+        if self._stage is LoginStage.FAILED or not self._look_at_certificate():
+            return False
+        if self._connection.gate is None:
+            return True
+        api = HEAD.unpack_from(frame)[0] if len(frame) >= HEAD.size else -1
+        if api in self._stage.value:
+            return True
+        schema = wire.SCHEMAS.get(("request", api))
+        asked = schema.name if schema is not None else f"call {api}"
+        state = "its session is over" if self._first and self._stage is LoginStage.NEW else "it has not logged in"
+        self._refuse(f"asks for {asked}, but {state}")
+        return False
+
+    def _look_at_certificate(self) -> bool:
+        """With the first frame the TLS handshake is over. A client that has shown a certificate need not log in. False: it is refused."""
+        if not self._unseen:
+            return True
+        self._unseen = False
+        try:
+            proved = self._logins.by_certificate(self._connection)
+        except LoginFailed as nobody:
+            self._logins.failed(self._connection.address, CERTIFICATE, nobody)
+            self._refuse(f"cannot log in: {nobody}")
+            return False
+        if proved is not None:
+            self._begin_session(proved, CERTIFICATE, LONGEST_S)
+        return True
+
+    def _refuse(self, why: str) -> None:
+        self._stage = LoginStage.FAILED
+        self._connection.refuse(why)
+
+    # ── calls ───────────────────────────────────────────────────────────────────────────────────────────────────────
+
+    async def handshake(self, mechanism: str, version: int) -> bodies.SaslHandshakeAnswer:
+        """SaslHandshake: the client names its mechanism. A wrong one may be followed by another."""
+        known = self._logins.mechanisms(self._connection)
+        names = sorted(known, reverse=True)
+        if mechanism not in known:
+            self._connection.complain(f"wants to log in by {mechanism[:40]!r}; here are {', '.join(names)}")
+            return {"error_code": errors.UNSUPPORTED_SASL_MECHANISM, "mechanisms": names}
+        self._exchange, self._mechanism = known[mechanism](), mechanism
+        self._stage = LoginStage.BARE if version == 0 else LoginStage.CHOSEN
+        self._connection.gate = self
+        if not await self._alone(Deferred.fromCoroutine(self._logins.informed())):
+            self._refuse("wants to log in, but this node has just started and does not know the users yet")
+        return {"error_code": 0, "mechanisms": names}
+
+    async def authenticate(self, token: bytes) -> bodies.SaslAuthenticateAnswer:
+        """SaslAuthenticate: the next token of the mechanism."""
+        if self._exchange is None:
+            return answer(errors.ILLEGAL_SASL_STATE, "SaslHandshake comes first.")
+        try:
+            reply = await self._answer(token)
+        except LoginFailed:
+            return answer(errors.SASL_AUTHENTICATION_FAILED, WRONG)
+        return answer(0, None, reply.token, self._lasts_ms if reply.proved is not None else 0)
+
+    def _say(self, reply: Reply) -> None:
+        self._connection.say(reply.token)
+
+    def _say_nothing(self, failure: Failure) -> None:
+        """An old client has no way to hear why: it sees the connection end."""
+        failure.trap(LoginFailed)
+
+    # ── the outcome ─────────────────────────────────────────────────────────────────────────────────────────────────
+
+    def _answer(self, token: bytes) -> Deferred[Reply]:
+        """The reply to a token. What it means for the connection is settled before it is sent."""
+        assert self._exchange is not None
+        return self._alone(maybeDeferred(self._exchange.answer, token)).addCallbacks(self._judge, self._failed)
+
+    def _alone(self, outcome: Deferred[Any]) -> Deferred[Any]:
+        """Look at no further frame before `outcome`."""
+        held, over = False, False
+
+        def resume_requests(result: Any) -> Any:
+            nonlocal over
+            over = True
+            if held:
+                self._connection.resume_requests(_nothing)
+            return result
+
+        outcome.addBoth(resume_requests)
+        if not over:
+            held = True
+            self._connection.pause_requests(_nothing)
+        return outcome
+
+    def _judge(self, reply: Reply) -> Reply:
+        if reply.proved is not None:
+            who = reply.proved.user, self._mechanism
+            if self._first is not None and self._first[1] != CERTIFICATE and who != self._first:
+                other = LoginFailed(f"the connection belongs to {' by '.join(self._first)}", reply.proved.user)
+                return self._failed(Failure(other))
+            self._begin_session(reply.proved, self._mechanism, SESSION_S)
+        return reply
+
+    def _begin_session(self, proved: Proved, mechanism: str, longest_s: float) -> None:
+        """Serve the client from now on."""
+        self._first, self._exchange, self._stage = (proved.user, mechanism), None, LoginStage.SERVED
+        left_ms = proved.until_ms - self._logins.wall_ms() if proved.until_ms is not None else math.inf
+        self._lasts_ms = int(max(0, min(longest_s * 1000, left_ms)))
+        self._set_timer(self._lasts_ms / 1000, self.end)
+        self._connection.principal = f"User:{proved.user}"
+        self._connection.gate = None
+        self._connection.limit_frames()
+        self._proved, self._key = proved, self._logins.key_of(proved, mechanism)
+        self._logins.served.add(self)
+        self._logins.succeeded(self._connection.address, mechanism, proved.user)
+
+    def _failed(self, failure: Failure) -> Any:
+        """Every cause ends alike."""
+        self._exchange, self._stage = None, LoginStage.FAILED
+        self._connection.gate = self
+        self._set_timer(FAILED_S, self._connection.end)
+        failure.trap(LoginFailed)
+        error = failure.value
+        if isinstance(error, LoginFailed):
+            self._logins.failed(self._connection.address, self._mechanism, error)
+            self._connection.complain(f"could not log in as {error.user[:80]!r}: {error}")
+        return failure
+
+    # ── time ────────────────────────────────────────────────────────────────────────────────────────────────────────
+
+    def _set_timer(self, seconds: float, call: Any) -> None:
+        if self._timer is not None and self._timer.active():
+            self._timer.cancel()
+        self._timer = None if self._ended else self._logins.clock.callLater(seconds, call)
+
+    def connection_lost(self) -> None:
+        """Nobody logs in any more."""
+        self._ended = True
+        self._logins.served.discard(self)
+        self._set_timer(0, _nothing)
+
+    def _late(self) -> None:
+        self._refuse(f"has not logged in within {LOGIN_S:g} s")
+
+    @property
+    def is_valid(self) -> bool:
+        """Is the password still the one that the client has proved to know?"""
+        return (
+            self._first is None
+            or self._proved is None
+            or self._key == self._logins.key_of(self._proved, self._first[1])
+        )
+
+    @property
+    def may_have_tokens(self) -> bool:
+        """May the client ask for delegation tokens? Others on the way must not read them, and a token gives no further ones."""
+        return self._connection.certificate is not None and not (self._proved and self._proved.token)
+
+    def end(self) -> None:
+        """The session ends. The connection does so when the client asks for anything but another login."""
+        if self._stage is LoginStage.SERVED:
+            self._stage = LoginStage.NEW
+            self._connection.gate = self
+
+
+def answer(code: int, text: str | None, token: bytes = b"", lifetime_ms: int = 0) -> bodies.SaslAuthenticateAnswer:
+    """An answer to SaslAuthenticate."""
+    return {"error_code": code, "error_message": text, "auth_bytes": token, "session_lifetime_ms": lifetime_ms}
+
+
+def _nothing() -> None:
+    """Who waits for a login has nothing to tidy up."""
+
+
+# PLAIN (RFC 4616): the client sends its password. So it is taken only over TLS, and is checked like SCRAM's on a thread of its own.
+
+MOST_WAITING = 100
+"""Passwords that wait to be checked; each takes some milliseconds. More are refused, and their clients try again."""
+T = TypeVar("T")
+
+
+class Checks:
+    """Computes what takes some milliseconds, one after the other, where that keeps nobody waiting."""
+
+    def __init__(self, jobs: JobRunner) -> None:
+        self._jobs = jobs
+        self._waiting = 0
+
+    def compute(self, function: Callable[[], T]) -> Deferred[T]:
+        """What `function` returns. :raises LoginFailed: (as failure) too many wait already."""
+        if self._waiting >= MOST_WAITING:
+            return fail(LoginFailed("too many passwords wait to be checked"))
+        outcome: Deferred[T] = Deferred()
+
+        def job() -> Job[T]:
+            yield
+            return function()
+
+        def done(found: T | None, error: BaseException | None) -> None:
+            self._waiting -= 1
+            if error is not None:
+                outcome.errback(error)
+            else:
+                outcome.callback(cast(T, found))
+
+        self._waiting += 1
+        self._jobs.run(job(), done)
+        return outcome
+
+    def fits(self, password: str, credential: SetCredential) -> Deferred[bool]:
+        """Is it the password? :raises LoginFailed: (as failure) too many wait already."""
+        return self.compute(partial(fits, password, credential))
+
+
+class PlainExchange:
+    """One login: one token, and an empty answer."""
+
+    def __init__(self, credential: Callable[[str], SetCredential], checks: Checks) -> None:
+        self._credential = credential
+        self._checks = checks
+
+    def answer(self, token: bytes) -> Deferred[Reply]:
+        """What the client says: whom it acts for (itself, or empty), its name, and the password."""
+        try:
+            acts_for, user, password = token.decode().split("\0")
+        except ValueError:
+            raise LoginFailed("the token is not what PLAIN sends") from None
+        if not user or not password or len(token) > LONGEST:
+            raise LoginFailed("a name or a password is missing, or too long")
+        if acts_for not in ("", user):
+            raise LoginFailed(f"it wants to act for {acts_for}", user)
+
+        known = self._credential(user)
+
+        def judged(fits: bool) -> Reply:
+            if not fits or self._credential(user) != known:  # it may have been changed meanwhile
+                raise LoginFailed("the password is wrong, or there is no such user", user)
+            return Reply(b"", Proved(user))
+
+        return self._checks.fits(password, known).addCallback(judged)

@@ -1,0 +1,138 @@
+"""The authorizer: decides from the ACLs whether a principal may perform an operation on a resource."""
+
+from __future__ import annotations
+
+from nebula.addresses import plain_if_address
+from nebula.broker.control.identity import Identity
+from nebula.broker.control.view import ClusterView
+from nebula.broker.kafka.auth.audit import Audit
+from nebula.broker.kafka.connection import Caller
+from nebula.broker.kafka.refusals import CallRefused
+from nebula.broker.settings import NodeSettings, principals
+from nebula.cluster.access.acls import (
+    CLUSTER_NAME,
+    MAX_RULES,
+    AccessDecision,
+    Acls,
+    Operation,
+    Requester,
+    Resource,
+    Rule,
+    may,
+)
+from nebula.errors.rights import missing
+from nebula.wire import errors
+
+CODES = {
+    Resource.TOPIC: errors.TOPIC_AUTHORIZATION_FAILED,
+    Resource.GROUP: errors.GROUP_AUTHORIZATION_FAILED,
+    Resource.CLUSTER: errors.CLUSTER_AUTHORIZATION_FAILED,
+    Resource.TRANSACTIONAL_ID: errors.TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
+    Resource.DELEGATION_TOKEN: errors.DELEGATION_TOKEN_AUTHORIZATION_FAILED,
+    Resource.USER: errors.DELEGATION_TOKEN_AUTHORIZATION_FAILED,
+}
+NOT_ASKED = -(2**31)
+"""The field when nobody asked for it, or nobody can tell (gotcha 33)."""
+_CONFIGS = (Operation.DESCRIBE_CONFIGS, Operation.ALTER_CONFIGS)
+EXISTING = {
+    Resource.TOPIC: (
+        Operation.READ, Operation.WRITE, Operation.CREATE, Operation.DELETE, Operation.ALTER, Operation.DESCRIBE, *_CONFIGS,
+    ),
+    Resource.GROUP: (Operation.READ, Operation.DELETE, Operation.DESCRIBE, *_CONFIGS),
+    Resource.CLUSTER: (
+        Operation.CREATE, Operation.ALTER, Operation.DESCRIBE, Operation.CLUSTER_ACTION, Operation.IDEMPOTENT_WRITE, *_CONFIGS,
+    ),
+}  # fmt: skip
+"""The operations that exist for a kind of resource."""
+ALL = {kind: sum(1 << operation for operation in existing) for kind, existing in EXISTING.items()}
+MOST = 20_000
+"""Answers that are remembered. When there are more, all are forgotten; each takes some microseconds to find again."""
+LONGEST = 249
+"""Letters of a name whose answer is remembered: no topic has more, and strangers choose the names."""
+
+
+def requester(caller: Caller) -> Requester:
+    """A client as ACLs know it: rules name the plain address."""
+    return Requester(caller.principal, plain_if_address(caller.host.removeprefix("/")))
+
+
+class Authorizer:
+    """May this caller do that? Decided from this node's own copy of the ACLs, and remembered until they change."""
+
+    def __init__(self, cluster: ClusterView, settings: NodeSettings, identity: Identity, audit: Audit) -> None:
+        self.cluster, self.audit = cluster, audit
+        self._login, self._settings, self._identity = settings.login, settings, identity
+        self.super_users = frozenset(principals(settings.super_users))
+        self.needed: set[Rule] = set()
+        """Rules that decided a question since this node started."""
+        self._version = -1
+        self._known: dict[tuple[str, str, Operation, Resource, str | None], bool] = {}
+
+    @property
+    def guarded(self) -> bool:
+        """Must clients log in, and are their rights checked?"""
+        return self._login == "on" or (self._login == "auto" and self._identity.guarded)
+
+    @property
+    def auto_create(self) -> bool:
+        """Does using a topic create it? Not in a guarded cluster, unless a setting says so: there topics are made on purpose."""
+        return self._settings.auto_create and (not self.guarded or "auto_create" in self._settings.given)
+
+    def fresh(self) -> Acls:
+        """The rules of now. What was concluded from others is forgotten."""
+        acls = self.cluster.state.access.acls
+        if acls.version != self._version or len(self._known) > MOST:
+            self._version = acls.version
+            self._known.clear()
+            if len(self.needed) > MAX_RULES:
+                self.needed &= acls.rules
+        return acls
+
+    def may(self, caller: Caller, operation: Operation, resource: Resource, name: str) -> bool:
+        """Has the caller the right to do that? In an open cluster everybody has every right."""
+        if not self.guarded:
+            return True
+        acls = self.fresh()
+        key = caller.principal, caller.host, operation, resource, name
+        known = self._known.get(key)
+        if known is None:
+            known, rule = may(acls, self.super_users, requester(caller), operation, resource, name)
+            if rule is not None:
+                self.needed.add(rule)
+            if len(name) <= LONGEST:
+                self._known[key] = known
+        return known
+
+    def somewhere(self, caller: Caller, operation: Operation, resource: Resource) -> bool:
+        """Has the caller that right for any resource of this kind, whether it exists or not?"""
+        if not self.guarded:
+            return True
+        acls = self.fresh()
+        key = caller.principal, caller.host, operation, resource, None
+        known = self._known.get(key)
+        if known is None:
+            known = caller.principal in self.super_users or acls.somewhere(requester(caller), operation, resource)
+            self._known[key] = known
+        return known
+
+    def denied(self, caller: Caller, operation: Operation, resource: Resource, name: str) -> str:
+        """The caller is refused for want of this right: have that written down. Returns what to tell people."""
+        self.audit.denied(caller, operation.name, f"{resource.name}:{name}")
+        return missing(caller.principal, operation.name, resource.name, name)
+
+    def require(self, caller: Caller, operation: Operation, resource: Resource, *names: str) -> None:
+        """:raises CallRefused: the caller lacks this right for one of them. That is written down."""
+        for name in names:
+            if not self.may(caller, operation, resource, name):
+                raise CallRefused(CODES[resource], self.denied(caller, operation, resource, name))
+
+    def allowed(self, caller: Caller, resource: Resource, name: str = CLUSTER_NAME) -> int:
+        """What the caller may do to one resource, a bit for each operation (KIP-430). In an open cluster that is everything that exists for
+        it."""
+        if not self.guarded:
+            return ALL[resource]
+        return sum(1 << each for each in EXISTING[resource] if self.may(caller, each, resource, name))
+
+    def verdict(self, asked: Requester, operation: Operation, resource: Resource, name: str) -> AccessDecision:
+        """The answer with its reason, for people."""
+        return may(self.cluster.state.access.acls, self.super_users, asked, operation, resource, name)

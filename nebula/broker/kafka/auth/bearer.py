@@ -1,0 +1,184 @@
+"""OAUTHBEARER (RFC 7628): the client shows a token that an identity provider has signed.
+
+A token is taken only if all of this holds: one of the provider's published keys has signed it, by an algorithm of ALGORITHMS; it names that
+key, the issuer and the audience that the node was given; and it has not ended.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import urllib.request
+from collections.abc import Callable
+from typing import Any, Protocol
+
+import jwt
+from cryptography.hazmat.primitives.asymmetric.rsa import RSAPublicKey
+from twisted.logger import Logger
+
+from nebula import __version__
+from nebula.broker.kafka.auth.exchange import LoginFailed, Proved, Reply
+from nebula.broker.process.jobs import Job, JobRunner
+from nebula.model import StartRefused
+from nebula.text_files import decoded
+
+ALGORITHMS = ("RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512")
+"""Signatures by a private key. `none` is not among them, and neither are those by a shared secret: a public key would be taken for one."""
+SKEW_S = 30
+"""How far the provider's clock may be from ours."""
+REFUSED = json.dumps({"status": "invalid_token"}).encode()
+
+
+class ProviderKeys(Protocol):
+    def get(self, key_id: str) -> Any:
+        """The key of this id, as PyJWT takes it; None if there is none, or not yet."""
+
+
+class Verifier:
+    """Says who a token belongs to."""
+
+    def __init__(self, keys: ProviderKeys, issuer: str, audience: str) -> None:
+        self._keys = keys
+        self._issuer = issuer
+        self._audience = audience
+
+    def verify(self, token: str) -> Proved:
+        """The token's user, and when it ends. :raises LoginFailed: it is not to be trusted."""
+        try:
+            head = jwt.get_unverified_header(token)
+            key = self._keys.get(str(head.get("kid", "")))
+            if key is None:
+                raise LoginFailed(f"the token names no known key: {str(head.get('kid'))[:80]!r}")
+            claims: dict[str, Any] = jwt.decode(
+                token, key, list(ALGORITHMS), {"require": ["exp", "iss", "aud", "sub"]}, issuer=self._issuer,
+                audience=self._audience, leeway=SKEW_S,
+            )  # fmt: skip
+        except (jwt.PyJWTError, ValueError, TypeError) as wrong:
+            raise LoginFailed(f"the token is refused: {wrong}") from None
+        user = claims["sub"]
+        if not isinstance(user, str) or not user or not user.isprintable():
+            raise LoginFailed("the token's user has no name")
+        return Proved(user, int(claims["exp"]) * 1000)
+
+
+class BearerExchange:
+    """One login. A bad token is answered with a status; the client acknowledges that, and hears then that it failed."""
+
+    def __init__(self, verifier: Verifier) -> None:
+        self._verifier = verifier
+        self._refused: LoginFailed | None = None
+
+    def answer(self, token: bytes) -> Reply:
+        """The client's token, or its acknowledgement. :raises LoginFailed: the login is over."""
+        if self._refused is not None:
+            raise self._refused
+        try:
+            proved = self._verifier.verify(_bearer(token))
+        except LoginFailed as refused:
+            self._refused = refused
+            return Reply(REFUSED)
+        return Reply(b"", proved)
+
+
+def _bearer(message: bytes) -> str:
+    """The token in ``n,[a=USER],^Aauth=Bearer TOKEN^A...^A``."""
+    head, *pairs = message.split(b"\1")
+    if not head.startswith(b"n,") or head != b"n,,":
+        raise LoginFailed("the client wants to act for somebody, or sends no bearer token")
+    for pair in pairs:
+        name, _, value = pair.partition(b"=")
+        kind, _, token = value.partition(b" ")
+        if name == b"auth" and kind.lower() == b"bearer":
+            return token.decode("ascii", "replace").strip()
+    raise LoginFailed("the client sends no bearer token")
+
+
+AGAIN_S = 60.0
+"""Between two looks. A token with an unknown key asks for one at once: providers change keys. But anybody may send such tokens."""
+RENEWED_S = 3600.0
+LATE_S = 10.0
+"""How long the provider may take."""
+LONGEST = 1 << 20
+"""Bytes of its answer."""
+
+
+NAME = f"nebula/{__version__}"
+"""How the node introduces itself. Firewalls of web sites refuse the name of Python's own library."""
+Key = jwt.PyJWK | RSAPublicKey
+"""A key for one algorithm; or one for all of RSA, if the provider has not said for which it is (RFC 7517, 4.4)."""
+
+
+def parse(text: str | bytes) -> dict[str, Key]:
+    """Keys by id. :raises ValueError: it is no key set, or none of its keys can be used."""
+    table = json.loads(text if isinstance(text, str) else decoded(text))
+    if not isinstance(table, dict):
+        raise ValueError('it is no key set, which is an object with the member "keys"')
+    try:
+        found = jwt.PyJWKSet.from_dict(table)
+    except jwt.PyJWTError as wrong:
+        raise ValueError(str(wrong)) from wrong
+    for_one = {row.get("kid") for row in table["keys"] if row.get("alg")}
+    return {
+        str(key.key_id): key if key.key_id in for_one or key.key_type != "RSA" else key.key
+        for key in found.keys
+        if key.key_id and key.key_type != "oct"
+    }
+
+
+class Provider:
+    """The public keys of an identity provider, from a file or an https address in the node's settings."""
+
+    log = Logger()
+
+    def __init__(self, place: str, jobs: JobRunner, seconds: Callable[[], float]) -> None:
+        """:raises StartRefused: the place is neither a readable file with keys nor an https address."""
+        self._place = place
+        self._jobs = jobs
+        self._seconds = seconds
+        self._keys: dict[str, Key] = {}
+        self._asked = float("-inf")
+        self._remote = "://" in place
+        if self._remote and not place.startswith("https://"):
+            raise StartRefused(
+                f"NEB-1206 oauth_keys: {place} is no https address: anybody on the way could replace the keys"
+            )
+        if not self._remote:
+            try:
+                self._keys = parse(self._read())
+            except (OSError, ValueError) as error:
+                raise StartRefused(f"NEB-1206 oauth_keys: cannot take the keys in {place}: {error}") from error
+        self._look()
+
+    def get(self, key_id: str) -> Key | None:
+        """The key of this id. If it is unknown or the keys are old, the next login may know more."""
+        found = self._keys.get(key_id)
+        age = self._seconds() - self._asked
+        if age >= (AGAIN_S if found is None else RENEWED_S):
+            self._look()
+        return found
+
+    def _look(self) -> None:
+        self._asked = self._seconds()
+
+        def read() -> Job[dict[str, Key]]:
+            yield
+            return parse(self._read())
+
+        self._jobs.run(read(), self._found)
+
+    def _found(self, keys: dict[str, Key] | None, error: BaseException | None) -> None:
+        if keys:
+            self._keys = keys
+        else:
+            text = "no keys from {place}: {error}. Logins by token go on with those known before"
+            self.log.warn(text, place=self._place, error=error or "there are none")
+
+    def _read(self) -> bytes:
+        if not self._remote:
+            with open(os.path.expanduser(self._place), "rb") as file:
+                return file.read(LONGEST)
+        asked = urllib.request.Request(self._place, headers={"user-agent": NAME, "accept": "application/json"})
+        with urllib.request.urlopen(asked, timeout=LATE_S) as answer:
+            if not str(answer.url).startswith("https://"):
+                raise ValueError("it was redirected to an address without https")
+            return answer.read(LONGEST)

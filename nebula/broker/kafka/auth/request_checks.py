@@ -1,0 +1,297 @@
+"""Rights: what a call needs, and what is answered for the part of a request that its caller has no right to.
+
+`api_table.py` names the rights of each call. `judge` is the gate that every request passes, before anything in it is looked at. A refused
+part is taken out of the request and gets its own error in the answer; the others go on.
+
+Rules:
+
+1. Whether a refused topic exists is not told. So the name is judged, not the topic.
+2. A refused row repeats what the client said, and adds nothing: the row of a name has no id, and that of an id no name.
+3. Fetch sessions and questions about "all topics" name nothing that could be judged here. Such calls ask `Authorizer.may` themselves; the
+   table has their right as `CheckedByCall`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any
+
+from twisted.internet.defer import Deferred
+
+from nebula.broker.kafka.auth.authorizer import CODES, Authorizer
+from nebula.broker.kafka.connection import Caller
+from nebula.broker.kafka.refusals import CloseConnection
+from nebula.broker.kafka.rows import Refuse, Rows, parts, plain
+from nebula.cluster.access.acls import (
+    CLUSTER_NAME,
+    Operation,
+    Resource,
+)
+
+RightTarget = tuple[Resource, str]
+"""What is asked for."""
+IN_ROWS = None
+Finish = Callable[[Any], Any]
+"""Adds to an answer, or takes from it."""
+
+
+class RequestRefused(Exception):
+    """Nothing of the request is carried out. `answer` says so."""
+
+    def __init__(self, answer: Any) -> None:
+        super().__init__()
+        self.answer = answer
+
+
+@dataclass(slots=True)
+class CheckedRequest:
+    """One request at the gate."""
+
+    authorizer: Authorizer
+    caller: Caller
+    version: int
+    body: Any
+    rows: Rows
+
+    def may(self, operation: Operation, resource: Resource, name: str) -> bool:
+        return self.authorizer.may(self.caller, operation, resource, name)
+
+    def denied(self, operation: Operation, resource: Resource, name: str) -> str:
+        return self.authorizer.denied(self.caller, operation, resource, name)
+
+
+@dataclass(frozen=True, slots=True)
+class Right:
+    """The right to do something to what a request is about. Subclasses find out what that is."""
+
+    operation: Operation
+    resource: Resource
+
+    def judge(self, _asked: CheckedRequest) -> Finish | None:
+        """Take out of the request what is refused. Returns what is to be done with the answer.
+
+        :raises RequestRefused: nothing is left of it.
+        """
+        raise NotImplementedError
+
+
+@dataclass(frozen=True, slots=True)
+class CheckedByCall(Right):
+    """The call's own function asks, with `Authorizer.may`."""
+
+    def judge(self, _asked: CheckedRequest) -> Finish | None:
+        return None
+
+
+@dataclass(frozen=True, slots=True)
+class WholeRequest(Right):
+    """The request is about one thing: the cluster, or what a field names."""
+
+    field: str = ""
+    refuse: Refuse | None = plain
+    """IN_ROWS: each row has the error."""
+
+    def judge(self, asked: CheckedRequest) -> Finish | None:
+        name = asked.body.get(self.field) if self.field else CLUSTER_NAME
+        if name is not None and not asked.may(self.operation, self.resource, name):
+            text = asked.denied(self.operation, self.resource, name)
+            raise RequestRefused((self.refuse or asked.rows.refuse_all)(asked.body, CODES[self.resource], text))
+        return None
+
+
+@dataclass(frozen=True, slots=True)
+class EachRow(Right):
+    """Each of the call's rows is about something of its own."""
+
+    about: Callable[[CheckedRequest, Any], RightTarget] | None = None
+    """Says what that is, if it need not be of the right's kind."""
+    or_cluster: bool = False
+    """Whoever may do it to the cluster may do it to each."""
+
+    def judge(self, asked: CheckedRequest) -> Finish | None:
+        rows = asked.rows
+        field, listed = rows.listed(asked.body)
+        if not listed or (self.or_cluster and asked.may(self.operation, Resource.CLUSTER, CLUSTER_NAME)):
+            return None
+        left, refused = [], []
+        for row in listed:
+            thing = (self.about or self._named)(asked, row)
+            if thing is None or asked.may(self.operation, *thing):
+                left.append(row)
+            else:
+                refused.append(rows.refuse(row, CODES[thing[0]], asked.denied(self.operation, *thing)))
+        if not refused:
+            return None
+        asked.body = {**asked.body, field: left}
+        return lambda answer: {**answer, rows.answered: [*answer[rows.answered], *refused]}
+
+    def _named(self, asked: CheckedRequest, row: Any) -> RightTarget | None:
+        """What a row names. None: an id that no topic has, which the call refuses."""
+        if isinstance(row, str):
+            return self.resource, row
+        name = row.get(asked.rows.named[0])
+        if name or self.resource is not Resource.TOPIC:
+            return self.resource, name
+        topic = asked.authorizer.cluster.topic(None, row.get("topic_id"))
+        return (Resource.TOPIC, topic.name) if topic is not None else None
+
+
+@dataclass(frozen=True, slots=True)
+class ShownRows(Right):
+    """A list of all that there is shows what the caller may see."""
+
+    or_cluster: bool = False
+
+    def judge(self, asked: CheckedRequest) -> Finish | None:
+        if self.or_cluster and asked.may(self.operation, Resource.CLUSTER, CLUSTER_NAME):
+            return None
+
+        def seen(answer: Any) -> Any:
+            field, (name,) = asked.rows.answered, asked.rows.named
+            return {
+                **answer,
+                field: [row for row in answer[field] if asked.may(self.operation, self.resource, row[name])],
+            }
+
+        return seen
+
+
+def judge(rights: tuple[Right, ...], call: Callable[[Any], Any], asked: CheckedRequest) -> Any:
+    """What `call` answers to as much of a request as its caller has the rights for, and the refusals of the rest."""
+    try:
+        finishes = [finish for right in rights if (finish := right.judge(asked)) is not None]
+    except RequestRefused as refused:
+        return _unless_silent(asked.body, refused.answer)
+    outcome = call(asked.body)
+    if not finishes:
+        return outcome
+
+    def finished(answer: Any) -> Any:
+        for finish in finishes:
+            answer = finish(answer)
+        return answer
+
+    if isinstance(outcome, Deferred):
+        return outcome.addCallback(finished)
+    return finished(_unless_silent(asked.body, outcome))
+
+
+def _unless_silent(body: Any, answer: Any) -> Any:
+    """A producer that expects no answer (acks=0) learns of a refusal by the end of its connection (gotcha 8)."""
+    if body.get("acks") == 0:
+        raise CloseConnection
+    return answer
+
+
+# Short names for the table of calls, and the rights that only some calls need.
+
+READ, WRITE, CREATE, DELETE = Operation.READ, Operation.WRITE, Operation.CREATE, Operation.DELETE
+ALTER, DESCRIBE = Operation.ALTER, Operation.DESCRIBE
+DESCRIBE_CONFIGS, ALTER_CONFIGS = Operation.DESCRIBE_CONFIGS, Operation.ALTER_CONFIGS
+TOPIC, GROUP, CLUSTER, TRANSACTIONAL_ID = Resource.TOPIC, Resource.GROUP, Resource.CLUSTER, Resource.TRANSACTIONAL_ID
+
+CONFIGURED = {2: TOPIC, 32: GROUP}
+"""Resources of configs that are no part of the cluster itself, as the calls about configs number them."""
+TRANSACTIONS = 1
+"""The kind of key under which FindCoordinator takes transactional ids."""
+
+
+def configured(_asked: CheckedRequest, row: Any) -> RightTarget:
+    """What has the configs that a row is about. Those of brokers are the cluster's."""
+    kind = CONFIGURED.get(row["resource_type"])
+    return (kind, row["resource_name"]) if kind is not None else (CLUSTER, CLUSTER_NAME)
+
+
+def coordinated(asked: CheckedRequest, key: Any) -> RightTarget:
+    """What a coordinator is looked for."""
+    return (TRANSACTIONAL_ID if asked.body.get("key_type") == TRANSACTIONS else GROUP), key
+
+
+class TransactionTopics(Right):
+    """AddPartitionsToTxn is for producers before version 4, and for brokers since."""
+
+    __slots__ = ()
+
+    def judge(self, asked: CheckedRequest) -> Finish | None:
+        if asked.version >= 4:
+            return WholeRequest(Operation.CLUSTER_ACTION, CLUSTER).judge(asked)
+        WholeRequest(WRITE, TRANSACTIONAL_ID, "v3_and_below_transactional_id", IN_ROWS).judge(asked)
+        return EachRow(self.operation, self.resource).judge(asked)
+
+
+def unadded(topic: Any, code: int, _text: str | None) -> Any:
+    """A topic that is not added to a transaction."""
+    partitions = [{"partition_index": index, "partition_error_code": code} for index in topic["partitions"]]
+    return {"name": topic["name"], "results_by_partition": partitions}
+
+
+def no_markers(body: Any, code: int, text: str | None) -> Any:
+    """WriteTxnMarkers has topics below each transaction."""
+    refuse = parts("partition_indexes")
+    return {
+        "markers": [
+            {"producer_id": row["producer_id"], "topics": [refuse(topic, code, text) for topic in row["topics"]]}
+            for row in body["markers"]
+        ]
+    }
+
+
+class CoordinatorLookup(EachRow):
+    """FindCoordinator asks for one key before version 4, and for a list since."""
+
+    __slots__ = ()
+
+    def judge(self, asked: CheckedRequest) -> Finish | None:
+        if asked.version >= 4:
+            return EachRow.judge(self, asked)
+        thing = coordinated(asked, asked.body["key"])
+        if not asked.may(self.operation, *thing):
+            text = asked.denied(self.operation, *thing)
+            raise RequestRefused({"error_code": CODES[thing[0]], "error_message": text, "node_id": -1, "port": -1})
+        return None
+
+
+class Idempotence(Right):
+    """An idempotent producer needs to be allowed to write some topic. A transaction needs its own right."""
+
+    __slots__ = ()
+
+    def judge(self, asked: CheckedRequest) -> Finish | None:
+        name = asked.body["transactional_id"]
+        if name is not None:
+            return WholeRequest(WRITE, TRANSACTIONAL_ID, "transactional_id", _no_producer).judge(asked)
+        if not asked.authorizer.somewhere(asked.caller, WRITE, TOPIC):
+            WholeRequest(Operation.IDEMPOTENT_WRITE, CLUSTER, refuse=_no_producer).judge(asked)
+        return None
+
+
+def _no_producer(_body: Any, code: int, _text: str | None) -> Any:
+    return {"error_code": code, "producer_id": -1, "producer_epoch": -1}
+
+
+def no_offsets(body: Any, code: int, text: str | None) -> Any:
+    """OffsetFetch has the error of a group in its partitions before version 2."""
+    refuse = parts("partition_indexes", committed_offset=-1)
+    return {"error_code": code, "topics": [refuse(row, code, text) for row in body["topics"] or ()]}
+
+
+def no_moves(body: Any, code: int, text: str | None) -> Any:
+    """AlterReplicaLogDirs has topics below each directory, and is answered with a list of topics."""
+    refuse = parts(name="topic_name")
+    topics = [{**topic, "topic_name": topic["name"]} for where in body["dirs"] for topic in where["topics"]]
+    return {"results": [refuse(topic, code, text) for topic in topics]}
+
+
+def no_users(body: Any, code: int, text: str | None) -> Any:
+    """AlterUserScramCredentials is answered once for each user."""
+    users = dict.fromkeys(row["name"] for row in (*body["deletions"], *body["upsertions"]))
+    return {"results": [{"user": name, "error_code": code, "error_message": text} for name in users]}
+
+
+FREE: tuple[Right, ...] = ()
+"""For everybody: how to talk to a broker, and who one is."""
+ADMINISTER = (WholeRequest(ALTER, CLUSTER),)
+ADMINISTER_ROWS = (WholeRequest(ALTER, CLUSTER, refuse=IN_ROWS),)
+LOOK = (WholeRequest(DESCRIBE, CLUSTER),)
+MEMBER = (WholeRequest(READ, GROUP, "group_id"),)

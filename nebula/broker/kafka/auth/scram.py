@@ -1,0 +1,120 @@
+"""SCRAM (RFC 5802): the password itself is never sent, and the client learns that the broker knows it too.
+
+A client with a delegation token says ``tokenauth=true`` at the end of its first message. Its name is the token's id then.
+"""
+
+from __future__ import annotations
+
+from base64 import b64encode
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import Protocol
+
+from scramp import ScramException, ScramMechanism
+from twisted.internet.defer import Deferred
+
+from nebula.broker.kafka.auth.exchange import LONGEST, LoginFailed, Proved, Reply
+from nebula.cluster.access.users import SetCredential
+from nebula.wire.scram import USUAL_SALT, is_refused
+
+BY_TOKEN = ",tokenauth=true"
+
+
+class TokenCredentials(Protocol):
+    """What SCRAM needs to know of delegation tokens."""
+
+    def credential(self, token_id: str, mechanism: str) -> Deferred[SetCredential | None]:
+        """What the proof is checked with; None if there is no such token."""
+
+    def proved(self, token_id: str) -> Proved:
+        """Whom a token stands for. :raises LoginFailed: it has ended."""
+
+
+class ScramExchange:
+    """One login. `scramp` checks the messages, the nonce and the proof."""
+
+    def __init__(
+        self, mechanism: str, credential: Callable[[str, str], SetCredential], tokens: TokenCredentials
+    ) -> None:
+        """`credential` has one for every user's name and mechanism, made up if need be: a stranger must not learn who exists."""
+        self._mechanism = mechanism
+        self._credential = credential
+        self._tokens = tokens
+        self._user = ""
+        self._server = ScramMechanism(mechanism).make_server(self._look_up)
+        self._begun = False
+        self._known: SetCredential | None = None
+        """What the proof is checked with."""
+        self._of_token: SetCredential | None = None
+        self._by_token = False
+        self._refused_name = ""
+        """The user's name, if `scramp` refuses it."""
+
+    def _look_up(self, user: str) -> tuple[bytes, bytes, bytes, int]:
+        self._user = user = self._refused_name or user
+        found = self._known = self._of_token or self._credential(user, self._mechanism)
+        salt, stored, server = (bytes.fromhex(key) for key in (found.salt, found.stored_key, found.server_key))
+        return salt.ljust(USUAL_SALT), stored, server, found.iterations  # `_begin` tells the real salt
+
+    def answer(self, token: bytes) -> Reply | Deferred[Reply]:
+        """Both messages of the client. :raises LoginFailed: (perhaps as failure) one is not valid, or the proof is wrong."""
+        if len(token) > LONGEST:
+            raise LoginFailed("its message is too long", self._user)
+        step, self._begun = (self._finish if self._begun else self._begin), True
+        with self._judging():
+            message = token.decode()
+            if step == self._begin and message.endswith(BY_TOKEN):
+                return self._begin_by_token(message.removesuffix(BY_TOKEN))
+            return step(message)
+
+    @contextmanager
+    def _judging(self) -> Iterator[None]:
+        try:
+            yield
+        except (ScramException, ValueError) as wrong:
+            raise LoginFailed(str(wrong), self._user) from None
+
+    def _begin(self, message: str) -> Reply:
+        header, named, rest = message.partition(",n=")
+        escaped, comma, end = rest.partition(",")
+        name = escaped.replace("=2C", ",").replace("=3D", "=")
+        if is_refused(name):  # `scramp` sees another name, and the proof covers this one
+            self._refused_name = name
+            self._server.set_client_first(f"{header}{named}user{comma}{end}")
+            self._server.client_first_bare = f"n={rest}"
+        else:
+            self._server.set_client_first(message)
+        assert self._known is not None
+        self._server.salt = b64encode(bytes.fromhex(self._known.salt)).decode()
+        return Reply(self._server.get_server_first().encode())
+
+    def _begin_by_token(self, message: str) -> Deferred[Reply]:
+        """`scramp` takes no extension whose name has several letters. So it sees the message without it, and the proof covers all of it."""
+        self._by_token = True
+        token_id = message.partition(",n=")[2].partition(",")[0]
+        self._credential(token_id, self._mechanism)  # whoever has failed too often has to wait here, too
+
+        def found(made: SetCredential | None) -> Reply:
+            self._of_token = made
+            with self._judging():
+                reply = self._begin(message)
+            if self._user != token_id:
+                raise LoginFailed("it names two tokens", token_id)
+            self._server.client_first_bare += BY_TOKEN
+            return reply
+
+        return self._tokens.credential(token_id, self._mechanism).addCallback(found)
+
+    def _finish(self, message: str) -> Reply:
+        nonce = next((part[2:] for part in message.split(",") if part.startswith("r=")), "")
+        # A librdkafka before 2.6.1 says its own part twice. Kafka takes that, too.
+        if nonce.endswith(str(self._server.nonce)):
+            self._server.nonce = type(self._server.nonce)(nonce)
+        self._server.set_client_final(message)
+        if self._by_token:
+            proved = self._tokens.proved(self._user)
+        elif self._credential(self._user, self._mechanism) != self._known:  # a client may take its time for the proof
+            raise LoginFailed("the password was changed or taken away meanwhile", self._user)
+        else:
+            proved = Proved(self._user)
+        return Reply(self._server.get_server_final().encode(), proved)

@@ -1,0 +1,105 @@
+"""Delegation tokens at the door: their passwords, and whom they stand for.
+
+A token's password is computed from its id and the cluster's secret (KIP-48). So each node knows the passwords of all tokens, and whoever
+reads a node's data directory knows none.
+"""
+
+from __future__ import annotations
+
+import hmac
+from base64 import b64encode
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+
+from twisted.internet.defer import Deferred, succeed
+
+from nebula.broker.control.view import ClusterView
+from nebula.broker.kafka.auth.exchange import LoginFailed, Proved
+from nebula.broker.kafka.auth.passwords import credential
+from nebula.broker.trust.secret import Secret
+from nebula.cluster.access.tokens import MAX_TOKENS, DelegationToken
+from nebula.cluster.access.users import SetCredential
+
+Compute = Callable[[Callable[[], SetCredential]], Deferred[SetCredential]]
+MOST_KNOWN = 1000
+"""Credentials that are remembered, since each takes some milliseconds to compute. When there are more, all are forgotten."""
+
+
+class TokenKeys:
+    """What a node knows of tokens beside the cluster's state."""
+
+    def __init__(
+        self,
+        cluster: ClusterView,
+        wall_ms: Callable[[], int],
+        secrets: Callable[[], Sequence[Secret]],
+        compute: Compute,
+    ) -> None:
+        """:param secrets: the cluster's, the one to use first. Without one there are no tokens.
+        :param compute: calls a function that takes some milliseconds."""
+        self._cluster = cluster
+        self._wall_ms = wall_ms
+        self.secrets = secrets
+        self.compute = compute
+        self._made_of: Sequence[Secret] = ()
+        self._keys: dict[str, bytes] = {}
+        self._indexed_with: Mapping[str, bytes] = {}
+        self._ids: set[str] = set()
+        self._by_password: dict[bytes, str] = {}
+        """The ids of those tokens."""
+        self._credentials: dict[tuple[DelegationToken, str], SetCredential] = {}
+
+    def keys(self) -> Mapping[str, bytes]:
+        """What passwords are computed with, by the names of the secrets, the one to use first."""
+        if self.secrets() != self._made_of:
+            self._made_of = self.secrets()
+            self._keys = {secret.name: secret.derive("delegation tokens", 64) for secret in self._made_of}
+        return self._keys
+
+    def password(self, token: DelegationToken) -> bytes | None:
+        """What the token's owner was given; None if the secret that it was made with is no longer accepted."""
+        key = self.keys().get(token.secret)
+        return hmac.digest(key, token.id.encode(), "sha512") if key is not None else None
+
+    def find(self, password: bytes) -> DelegationToken | None:
+        """The token that has this password. Everybody may ask, with any password, so no token is looked at twice."""
+        rows = self._cluster.state.access.tokens.rows
+        if len(self._ids) > 2 * MAX_TOKENS or self.keys() is not self._indexed_with:
+            self._ids.clear()
+            self._by_password.clear()
+            self._indexed_with = self.keys()
+        for token_id in rows.keys() - self._ids:
+            self._ids.add(token_id)
+            mine = self.password(rows[token_id])
+            if mine is not None:
+                self._by_password[mine] = token_id
+        return rows.get(self._by_password.get(password, ""))
+
+    def living(self, token_id: str) -> DelegationToken | None:
+        """The token of this id, if it has not ended."""
+        token = self._cluster.state.access.tokens.rows.get(token_id)
+        return token if token is not None and token.ends_ms > self._wall_ms() else None
+
+    def credential(self, token_id: str, mechanism: str) -> Deferred[SetCredential | None]:
+        token = self.living(token_id)
+        password = self.password(token) if token is not None else None
+        if token is None or password is None:
+            return succeed(None)
+        key = token, mechanism
+        if key in self._credentials:
+            return succeed(self._credentials[key])
+
+        def made(found: SetCredential) -> SetCredential:
+            if len(self._credentials) >= MOST_KNOWN:
+                self._credentials.clear()
+            self._credentials[key] = found
+            return found
+
+        return self.compute(partial(credential, token_id, b64encode(password).decode(), mechanism)).addCallback(made)
+
+    def proved(self, token_id: str) -> Proved:
+        """Who logs in with a token. :raises LoginFailed: it has ended meanwhile."""
+        token = self.living(token_id)
+        if token is None:
+            raise LoginFailed("the token has ended", token_id)
+        return Proved(token.owner.partition(":")[2], token.ends_ms, token_id)

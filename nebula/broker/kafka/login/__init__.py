@@ -1,9 +1,0 @@
-"""How a client says who it is, before anything else is done for it (SASL: KIP-43, 152, 255, 368).
-
-- `logins`: one connection's way from its first frame to a principal, and what all connections of a node share: the mechanisms, and what
-  they are checked with. Who fails too often has to wait. Begin here.
-- `passwords`: what a cluster keeps of them.
-- `exchange`: what every mechanism does. `scram` is the one that clients should use.
-- `bearer`: tokens of an identity provider, and its keys.
-- `tokens`: delegation tokens, with which programs log in as a user.
-"""

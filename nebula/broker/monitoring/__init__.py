@@ -1,0 +1,7 @@
+"""Monitoring: the metrics, health checks and events of a node.
+
+- `observer`: collects the samples of all packages, and keeps recent events. `health`: liveness and readiness.
+- `health_checks`: problems that need an operator. `clocks`: the date according to a majority of the nodes.
+- `metrics`: names, labels and help texts of the metrics. `metrics_reference`: their page in the manual.
+- `types`: the types that the HTTP server and the CLI share with this package.
+"""

@@ -1,0 +1,239 @@
+"""Troubles: what somebody has to see to although the node runs, in words for whoever is woken by it.
+
+This is the one judge of them. `nebula doctor` and the console show its sentences, the metric `nebula_trouble` has a series for each, and
+`nebula generate prometheus --alerts` an alert for each kind. A node judges what it knows best: its disk, its certificates, the partitions
+that it leads and the groups that it coordinates. Clocks and topics are known to all, so several nodes may say the same of them.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import suppress
+from datetime import UTC, datetime
+from itertools import islice
+from shlex import quote
+from typing import NamedTuple
+
+from twisted.internet.defer import Deferred
+
+from nebula.broker.control.links import Links
+from nebula.broker.control.view import ClusterView
+from nebula.broker.coordinators.consumer_groups import AnyGroup, Coordinators
+from nebula.broker.coordinators.lag import LagWatch, PartitionLag
+from nebula.broker.coordinators.transaction_coordinators import TIMEOUT_MOST_MS
+from nebula.broker.monitoring.clocks import ALIKE_S, ClusterClock
+from nebula.broker.monitoring.types import Trouble, TroubleKind
+from nebula.broker.process.counters import Sample
+from nebula.broker.process.stalls import LongTurns
+from nebula.broker.process.turns import Pace, Turns
+from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.trust.own_certificates import SOON, OwnCertificates, name_of
+from nebula.errors.words import counted, span
+from nebula.model import NodeName, Offset, TopicPartition
+
+MOST = 20
+"""Troubles of one kind that a node names."""
+LOOK_S = 10.0
+FILLS = 0.9
+"""From here on a disk is said to fill up."""
+PACE_S, LEAST_PACE_S, FULL_SOON_S = 3 * 3600, 3600, 12 * 3600
+"""The pace at which a disk fills is that of the last three hours, and is believed after one. Half a day's warning is enough."""
+UNREAD_S = 300.0
+HANGS_S = TIMEOUT_MOST_MS / 1000 + 300
+"""A coordinator would have ended the transaction long before."""
+STANDS_S = 0.5
+"""A turn that takes half as long as the others wait for a leader."""
+
+
+class HeldPartition(NamedTuple):
+    """A partition in which a transaction is open."""
+
+    place: TopicPartition
+    producer_id: int
+    first: Offset
+
+
+def _trouble(kind: TroubleKind, about: str, text: str, todo: str, bad: bool = False) -> Trouble:
+    return {"kind": kind, "about": about, "status": "bad" if bad else "warn", "text": text, "todo": todo}
+
+
+def filling(node: NodeName, free: int, size: int, full_in_s: float = FULL_SOON_S) -> Iterator[Trouble]:
+    """The trouble with a disk that fills up, if it does."""
+    used = 1 - free / max(1, size)
+    if used >= FILLS or full_in_s < FULL_SOON_S:
+        pace = f": at this pace it is full in {span(full_in_s)}" if full_in_s < FULL_SOON_S else ""
+        text = f"The disk of {node} ({used:.0%}) fills up{pace}."
+        yield _trouble("disk", node, text, "Free space, or let retention delete more, before it is full.")
+
+
+def unread(group: AnyGroup, lags: Sequence[PartitionLag], now_ms: int) -> str | None:
+    """What is to be said of a group that nobody reads for while records wait. Readers that are no members show by their commits."""
+    oldest = max((lag.seconds for lag in lags if lag.records), default=0.0)
+    if group.members or oldest < UNREAD_S:
+        return None
+    idle = (now_ms - max([group.since_ms, *(row.time_ms for row in group.offsets.values())])) / 1000
+    waiting = counted(sum(lag.records for lag in lags), "record")
+    return f"nobody reads for it: {waiting} unread, the oldest {span(oldest)} old" if idle >= UNREAD_S else None
+
+
+class Troubles:
+    """Those of one node. `look` is to be called about once a second."""
+
+    def __init__(
+        self,
+        clock: ClusterClock,
+        cluster: ClusterView,
+        replicas: Replicas,
+        links: Links,
+        groups: Coordinators,
+        lag: LagWatch,
+        turns: LongTurns,
+        certificates: Callable[[], Iterable[OwnCertificates]],
+        room: Callable[[], tuple[int, int]],
+    ) -> None:
+        """`room` gives the free bytes of the disk, and all."""
+        self._clock = clock
+        self._cluster = cluster
+        self._replicas = replicas
+        self._links = links
+        self._groups = groups
+        self._lag = lag
+        self.turns = turns
+        self._certificates = certificates
+        self._room = room
+        self._me = cluster.me.node
+        self._next = 0.0
+        self._free: deque[tuple[float, int]] = deque(maxlen=int(PACE_S / LOOK_S))
+        self._open: dict[HeldPartition, int] = {}
+        """When each was first seen. Followers note it too, so that a new leader knows."""
+
+    def look(self) -> None:
+        """Note what is judged by how long it lasts."""
+        self._clock.look(self._links, self._cluster.state.nodes)
+        now = self._clock.seconds()
+        if now >= self._next:
+            self._next = now + LOOK_S
+            with suppress(OSError):  # a disk that fails ends the node at its next write
+                self._free.append((now, self._room()[0]))
+            Deferred.fromCoroutine(self.note_open())
+
+    async def note_open(self) -> None:
+        """Go through the partitions for transactions that are open."""
+        now_ms, found = self._clock.wall_ms(), list[HeldPartition]()
+        async for place, replica in Pace(Turns(self._clock)).through(self._replicas.by_name.items(), 4):
+            found += [HeldPartition(place, *each) for each in replica.producers.state.transactions.open.items()]
+        self._open = {each: self._open.get(each, now_ms) for each in found}
+
+    def held(self) -> list[tuple[HeldPartition, float]]:
+        """The noted transactions that are still open in partitions that this node leads, and for how many seconds it has known each."""
+        now_ms, replicas = self._clock.wall_ms(), self._replicas.by_name
+        return [
+            (each, (now_ms - since) / 1000)
+            for each, since in self._open.items()
+            if (replica := replicas.get(each.place)) is not None
+            and replica.serving
+            and replica.producers.state.transactions.open.get(each.producer_id) == each.first
+        ]
+
+    def all(self) -> list[Trouble]:
+        """What is wrong now."""
+        kinds = self._ending, self._clocks, self._restores, self._hanging, self._disk, self._unread, self._standing
+        return [trouble for kind in kinds for trouble in islice(kind(), MOST)]
+
+    def samples(self) -> Iterator[Sample]:
+        """A series for each trouble, and the numbers that they are judged by."""
+        for labels in dict.fromkeys((trouble["kind"], trouble["about"]) for trouble in self.all()):
+            yield "nebula_trouble", labels, 1
+        yield "nebula_clock_ahead_seconds", (), round(next(iter(self._clock.ahead_s().values())), 2)
+        yield "nebula_transaction_open_seconds_max", (), max((seconds for _, seconds in self.held()), default=0.0)
+        ends = [each.end.timestamp() for each in self._certificates()]
+        if ends:
+            yield "nebula_certificate_left_seconds", (), round(min(ends) - self._clock.wall_ms() / 1000)
+
+    def refusals(self) -> list[str]:
+        """Why no client gets through one of the node's listeners, for /readyz."""
+        now = self._now()
+        return [
+            f"the certificate in {own.place} has ended: clients refuse it"
+            for own in self._certificates()
+            if all(end < now for end in own.ends.values())
+        ]
+
+    def _now(self) -> datetime:
+        return datetime.fromtimestamp(self._clock.wall_ms() / 1000, UTC)
+
+    # ── the kinds ───────────────────────────────────────────────────────────────────────────────────────────────────
+
+    def _ending(self) -> Iterator[Trouble]:
+        now = self._now()
+        for own in self._certificates():
+            for certificate, end in own.ends.items():
+                if end - now < SOON:
+                    left, day = span(abs((end - now).total_seconds())), f"{end:%Y-%m-%d %H:%M} UTC"
+                    how = f"ended {left} ago, at {day}: clients refuse it" if end < now else f"ends in {left}, at {day}"
+                    text = f"The certificate of {self._me} for {name_of(certificate)} {how}."
+                    todo = f"Replace {own.place} on {self._me}. No restart is needed."
+                    yield _trouble("certificate", self._me, text, todo, bad=end < now)
+
+    def _clocks(self) -> Iterator[Trouble]:
+        (here, own), *others = self._clock.ahead_s().items()
+        undecided = self._clock.doubt_ms() > 0
+        for name, ahead in [(here, own), *(each for each in others if self._links.up(each[0]))]:
+            if abs(ahead) > ALIKE_S and undecided:
+                both = " and ".join(sorted((here, name)))
+                text = f"The clocks of {both} differ by {span(abs(ahead))}, and no majority says which is right."
+                todo = "Set the wrong one, and turn on NTP. Until then, what expires is kept that much longer."
+                yield _trouble("clock", both, text, todo)
+            elif abs(ahead) > ALIKE_S:
+                text = f"The clock of {name} is {span(abs(ahead))} {'ahead of' if ahead > 0 else 'behind'} the others."
+                yield _trouble(
+                    "clock", name, text, f"Set the clock of {name}, and turn on NTP there. No restart is needed."
+                )
+
+    def _restores(self) -> Iterator[Trouble]:
+        for name, topic in self._cluster.state.topics.topics.items():
+            if topic.own.get("nebula.restoring") == "true":
+                todo = (
+                    "Wait if `nebula backup restore` still runs; else type it again. "
+                    f"To give it up, delete the topic: `nebula topic delete {name} --yes`."
+                )
+                yield _trouble(
+                    "restore", name, f"The topic {name} takes no records until its restore is finished.", todo
+                )
+
+    def _hanging(self) -> Iterator[Trouble]:
+        for (place, producer_id, first), seconds in self.held():
+            if seconds >= HANGS_S:
+                text = (
+                    f"A transaction of producer {producer_id} has hung for {span(seconds)}: "
+                    f"readers of committed records wait in {place} at offset {first}."
+                )
+                todo = "Find it with `nebula txn list`, and end it with `nebula txn abort`."
+                yield _trouble("transaction", str(place), text, todo)
+
+    def _disk(self) -> Iterator[Trouble]:
+        (free, size), now = self._room(), self._clock.seconds()
+        began, before = self._free[0] if self._free else (now, free)
+        shrinks = now - began >= LEAST_PACE_S and free < before
+        return filling(self._me, free, size, free * (now - began) / (before - free) if shrinks else FULL_SOON_S)
+
+    def _unread(self) -> Iterator[Trouble]:
+        lags: dict[str, list[PartitionLag]] = {}
+        for row in self._lag.rows():
+            if row.records:
+                lags.setdefault(row.group, []).append(row)
+        now_ms = self._clock.wall_ms()
+        for shard in self._groups.shards():
+            for name in sorted(lags.keys() & shard.groups.keys()):
+                if said := unread(shard.groups[name], lags[name], now_ms):
+                    todo = (
+                        f"Start its consumers. If it is not needed any more: `nebula group delete {quote(name)} --yes`."
+                    )
+                    yield _trouble("group", name, f"The group {name} stands still, and {said}.", todo)
+
+    def _standing(self) -> Iterator[Trouble]:
+        worst = max(self.turns.lately(), key=lambda turn: turn.seconds, default=None)
+        if worst is not None and worst.seconds >= STANDS_S:
+            text = f"{self._me} answered nobody for {worst.seconds:.1f} s lately, because it computed in {worst.doing}."
+            yield _trouble("turn", self._me, text, "Please report this line. If it repeats, ask less of that at once.")

@@ -1,0 +1,194 @@
+"""Observer: what this node shows of itself, gathered when somebody asks. It fits `nebula.broker.http`'s `NodeSource` by shape.
+
+Each wing offers its own samples; they are joined here. What the metrics mean and how they are labelled is in `monitoring/metrics.py`.
+Label values of clients' choosing (topics, groups) are bounded by what the cluster's state may hold, and by MAX_ROWS.
+"""
+
+from __future__ import annotations
+
+import time
+from collections import Counter, deque
+from collections.abc import Callable, Iterable, Iterator
+from time import monotonic
+from typing import Literal
+
+from twisted.internet.defer import Deferred
+from twisted.logger import Logger
+
+from nebula.broker.monitoring.health import Health
+from nebula.broker.monitoring.types import Event
+from nebula.broker.process.counters import Sample
+from nebula.broker.replicas.replica import Replica, ReplicaListener
+from nebula.cluster.groups import Rebalance
+from nebula.errors.words import counted
+from nebula.model import NodeName, Term, Voter
+
+SOON_S = 30.0
+MAX_ROWS = 20_000
+"""Samples of one metric: ten thousand partitions on three nodes; more would stop the reactor for too long."""
+
+
+class Observer(ReplicaListener):
+    """One node's events, health and metrics."""
+
+    def __init__(
+        self,
+        node: NodeName,
+        silence: Callable[[NodeName], float | None],
+        health: Callable[[], Health],
+        parts: Callable[[], Iterable[Callable[[], Iterable[Sample]]]],
+    ) -> None:
+        """Whoever shows a node is attached before the node begins. So `health` and `parts` are asked for when somebody looks.
+
+        :param silence: seconds since a node was last heard.
+        :param parts: what gives samples. The node goes on between two of them, so each goes through copies of what may change.
+        """
+        self.events = EventLog(node)
+        self._silence = silence
+        self._health = health
+        self._parts = parts
+
+    # ── what is reported ────────────────────────────────────────────────────────────────────────────────────────────
+
+    def leader_changed(self, replica: Replica, before: tuple[Term, Voter | None]) -> None:
+        term, old, leader = replica.term, before[1], replica.leader
+        kind = "leaderless" if leader is None else "elected" if replica.leads else "follows"
+        self.events.tell(
+            "raft", kind, group=replica.name, from_=old.node if old is not None else None,
+            to=leader.node if leader is not None else None, term=term, offset=replica.end.offset,
+            cause=self._silent(old.node) if old is not None and leader is None else None,
+        )  # fmt: skip
+        if replica.leads and replica.place is not None:
+            replica.watch(FirstPublish(replica, self.events))
+
+    def _silent(self, name: NodeName) -> str | None:
+        silence = self._silence(name)
+        if silence == float("inf"):
+            return f"the process of {name} has ended"
+        return None if silence is None else f"{silence:.3f} s since {name} was heard"
+
+    def gossiped(self, name: NodeName, what: str) -> None:
+        """Gossip reports a change of a member."""
+        self.events.tell("gossip", what, to=name)
+
+    def rebalanced(self, rebalance: Rebalance) -> None:
+        """A consumer group's rebalance begins, or is over."""
+        over, generation = rebalance.over is not None, rebalance.generation
+        self.events.tell(
+            "group", "rebalanced" if over else "rebalance", group=rebalance.group,
+            from_=counted(rebalance.members, "member"), to=counted(rebalance.ended_with, "member") if over else None,
+            term=generation + over, cause=rebalance.text,
+        )  # fmt: skip
+
+    # ── what is asked ───────────────────────────────────────────────────────────────────────────────────────────────
+
+    def alive(self) -> str:
+        return self._health().alive()
+
+    def ready(self) -> Deferred[list[str]]:
+        """What is missing until the node is ready; empty when it is."""
+        return self._health().ready()
+
+    @property
+    def recent(self) -> list[Event]:
+        return list(self.events.recent)
+
+    def listen(self, listener: Callable[[Event], None]) -> Callable[[], None]:
+        return self.events.listen(listener)
+
+    def samples(self) -> Iterator[Sample]:
+        """All metrics, as they are now."""
+        counts: Counter[str] = Counter()
+        for part in self._parts():
+            for sample in part():
+                counts[sample[0]] += 1
+                if counts[sample[0]] <= MAX_ROWS:
+                    yield sample
+
+
+class FirstPublish:
+    """Tells of the first record that a new leader commits, if it comes soon: for clients the change of leaders is over then."""
+
+    __slots__ = ("_began", "_end", "_events", "_replica", "_term")
+
+    def __init__(self, replica: Replica, events: EventLog) -> None:
+        self._replica, self._events = replica, events
+        self._term, self._began = replica.term, monotonic()
+        self._end = max(replica.log.epoch_end(self._term - 1)[1], replica.log_start)
+        """Where the term begins. A record may have come in the turn of the election."""
+
+    def __call__(self) -> None:
+        replica = self._replica
+        in_vain = monotonic() - self._began > SOON_S or not replica.leads or replica.term != self._term
+        if in_vain or replica.high_watermark > self._end:
+            replica.unwatch(self)
+            if not in_vain:
+                self._events.tell("node", "publishes", group=replica.name, term=self._term, offset=self._end)
+
+
+EventKind = Literal["node", "raft", "gossip", "group", "console"]
+
+EVENTS = 1000
+"""Events that are kept for those who connect later: enough for the failure of a node with some hundred groups, and what led to it."""
+MAX_TEXT = 200
+"""Characters. Clients choose names and causes, and may choose long ones."""
+
+
+class EventLog:
+    """What happened on this node, for /events and `nebula raft -w`.
+
+    Rule: `tell` never waits and never fails. The newest EVENTS are kept. A listener that fails hears nothing more.
+    """
+
+    log = Logger()
+
+    def __init__(self, node: str, wall_s: Callable[[], float] = time.time) -> None:
+        self._node = node
+        self._wall_s = wall_s
+        self._serial = 0
+        self.recent: deque[Event] = deque(maxlen=EVENTS)
+        self._listeners: list[Callable[[Event], None]] = []
+
+    def restore(self, events: list[Event]) -> None:
+        """Begin with events of an earlier life of this node, and count on from them."""
+        self.recent.extend(events)
+        self._serial = max([self._serial, *(event["id"] for event in events)])
+
+    def tell(
+        self,
+        kind: EventKind,
+        type_: str,
+        *,
+        group: str | None = None,
+        from_: str | None = None,
+        to: str | None = None,
+        term: int | None = None,
+        offset: int | None = None,
+        cause: str | None = None,
+    ) -> None:
+        self._serial += 1
+        event: Event = {
+            "id": self._serial, "ts": round(self._wall_s(), 3), "node": self._node, "kind": kind, "group": _cut(group),
+            "type": type_, "from": _cut(from_), "to": _cut(to), "term": term, "offset": offset, "cause": _cut(cause),
+        }  # fmt: skip
+        self.recent.append(event)
+        for listener in list(self._listeners):
+            try:
+                listener(event)
+            except Exception:
+                self._listeners.remove(listener)
+                self.log.failure("a listener of events failed, and hears nothing more")
+
+    def listen(self, listener: Callable[[Event], None]) -> Callable[[], None]:
+        """Call `listener` with every event from now on, until what this returns is called."""
+        self._listeners.append(listener)
+
+        def stop() -> None:
+            if listener in self._listeners:
+                self._listeners.remove(listener)
+
+        return stop
+
+
+def _cut(text: str | None) -> str | None:
+    return text if text is None or len(text) <= MAX_TEXT else text[: MAX_TEXT - 1] + "…"

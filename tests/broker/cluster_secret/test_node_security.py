@@ -1,0 +1,22 @@
+"""What `NodeSecurity` looks after each second."""
+
+from __future__ import annotations
+
+from typing import Any
+from unittest.mock import Mock
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.broker.cluster_secret.node_security import NodeSecurity
+
+
+class LookTests(SynchronousTestCase):
+    """A node with a secret, and with `client_tls = "off"`: it shows clients no certificate."""
+
+    def test_the_first_login_is_looked_after(self) -> None:
+        """If this failed, the password of `admin` could stay the one of the old secret after a rotation."""
+        security: Any = NodeSecurity.__new__(NodeSecurity)
+        security._listeners, security._rotation, security._distrust, security._first = (Mock() for _ in range(4))
+        security._rekeying = security._changeover = security._previous_certificate = None
+        security.look()
+        security._first.look.assert_called_once_with()

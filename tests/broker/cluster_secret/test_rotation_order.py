@@ -1,0 +1,88 @@
+"""What a node looks at before the secret is replaced."""
+
+from __future__ import annotations
+
+import os
+from typing import Any
+
+from twisted.internet.defer import Deferred, fail, succeed
+from twisted.internet.task import Clock
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.broker.cluster_secret.rotation import LEAVES_S, Rotation, RotationOrder
+from nebula.broker.control.change_refusals import ConfigRefused
+from nebula.broker.trust.secret import Secret, read_secrets, successor, write_secrets
+from nebula.model import NebulaError
+
+OLD = Secret(b"0123456789abcdef" * 4)
+
+
+class RotationOrderTests(SynchronousTestCase):
+    """n1 of three nodes, which is given the order."""
+
+    def setUp(self) -> None:
+        self.directory = os.path.abspath(self.mktemp())
+        os.mkdir(self.directory)
+        self.path = os.path.join(self.directory, "secret")
+        write_secrets(self.path, [OLD])
+        self.obstacles = {"n2": "", "n3": ""}
+        self.up = {"n2", "n3"}
+        self.told: list[tuple[str, str]] = []
+        self.clock = Clock()
+        self.rotation = Rotation(
+            "n1", self.path, self.directory, lambda: read_secrets(self.path), lambda: None, lambda: ["n2", "n3"], self.ask
+        )  # fmt: skip
+        self.stops: list[float] = []
+        self.replacing = RotationOrder(
+            "n1", self.rotation, self.ask, self.up.__contains__, self.clock, lambda: self.stops.append(self.clock.seconds())
+        )  # fmt: skip
+
+    def ask(self, node: str, call: str, _what: Any) -> Deferred[Any]:
+        """Another node answers, if it is up."""
+        self.told.append((node, call))
+        if node not in self.up:
+            return fail(NebulaError(f"{node} is away"))
+        return succeed(self.obstacles[node] if call == "secrets_writable" else 0)
+
+    def order(self, *expelled: str) -> Deferred[None]:
+        """A person orders it."""
+        return Deferred.fromCoroutine(self.replacing.run(successor([0]), ["n2", "n3"], expelled))
+
+    def test_files_that_cannot_be_written(self) -> None:
+        """If this failed, some nodes would have the new secret, and one whose file is read-only could never follow."""
+        self.obstacles["n3"] = "n3 cannot write /etc/secret: Read-only file system"
+        self.assertIn("n3 cannot write", str(self.failureResultOf(self.order(), ConfigRefused).value))
+        self.obstacles["n3"] = ""
+        os.mkdir(f"{self.path}.new")  # there its next version would be written
+        self.assertIn("n1 cannot write", str(self.failureResultOf(self.order(), ConfigRefused).value))
+        self.assertEqual(read_secrets(self.path), (OLD,))
+
+    def test_it_is_expelled_itself(self) -> None:
+        """If this failed, a node that was told twice to leave would fail on its way out, and hand nothing over."""
+        served: dict[str, Any] = {}
+        self.replacing.serve_peers(lambda name, answer, _form: served.update({name: answer}))
+        for _ in range(2):
+            served["expelled"]()
+            self.clock.advance(1)
+        self.assertEqual(len(self.stops), 1)
+
+    def test_whom_it_tells(self) -> None:
+        """If this failed, an expelled node could not hand over what it leads, or would hold the others up for long."""
+        self.failureResultOf(self.order("n2", "n3"), ConfigRefused)  # n1 alone could decide nothing
+        self.told.clear()
+        ordered = self.order("n3")
+        self.assertEqual(self.told, [("n2", "secrets_writable"), ("n3", "expelled")])
+        self.assertNoResult(ordered)
+        self.clock.pump([0.1] * round(LEAVES_S / 0.1 + 1))
+        self.successResultOf(ordered)
+        self.assertIn(("n2", "rotate"), self.told)
+        self.assertNotIn(("n3", "rotate"), self.told)
+        self.assertEqual(len(read_secrets(self.path)), 2)
+
+    def test_ordered_again(self) -> None:
+        """If this failed, who orders a second secret while a node is being expelled would be locked out: a third one would count."""
+        self.up.clear()
+        self.successResultOf(self.order("n3"))
+        second = successor([1])
+        self.successResultOf(Deferred.fromCoroutine(self.replacing.run(second, ["n2", "n3"], ())))
+        self.assertEqual((self.rotation.new, self.rotation.expelled), (second, {"n3"}))

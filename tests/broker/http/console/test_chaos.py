@@ -1,0 +1,88 @@
+"""Nodes of a demo that are broken on purpose: orders go through a real socket, to processes that are made up."""
+
+from __future__ import annotations
+
+import shutil
+import tempfile
+import time
+from types import SimpleNamespace
+from typing import Any, cast
+
+from twisted.internet.defer import Deferred, succeed
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.broker.http.console.chaos import Chaos
+from nebula.broker.http.console.injected_faults import InjectedFault, current, note
+from nebula.broker.http.console.tables import BadQuestion
+from nebula.testing.breaking import Breaker
+from nebula.testing.processes import ProcessCluster
+
+
+class ChaosTests(SynchronousTestCase):
+    """One node, n1, that runs."""
+
+    def setUp(self) -> None:
+        self.directory = tempfile.mkdtemp(prefix="nebula-")
+        self.addCleanup(shutil.rmtree, self.directory)
+        self.signals: list[Any] = []
+        self.settings: dict[str, str] = {}
+        self.code: int | None = None
+        process = SimpleNamespace(poll=lambda: self.code, pid=7, send_signal=lambda how: self.signals.append(how.name))
+        cluster = SimpleNamespace(
+            directory=self.directory,
+            processes={"n1": process},
+            spawn=self.signals.append,
+            add_settings=self.settings.update,
+        )
+        breaker = Breaker(cast(ProcessCluster, cluster))
+        breaker.__enter__()
+        self.addCleanup(breaker.__exit__, None, None, None)
+        self.path = self.settings["CHAOS"]
+        self.chaos = Chaos(lambda: self.path, lambda call, *args: succeed(call(*args)))
+
+    def act(self, do: str, node: str = "n1", **more: Any) -> Deferred[Any]:
+        body = {"node": node, "do": do, **more}
+        return Deferred.fromCoroutine(self.chaos.act(body, ["n1", "n2"], "preview" not in more))
+
+    def test_deeds(self) -> None:
+        """Broken: the demo's nodes cannot be killed and brought back from the console."""
+        self.successResultOf(self.act("kill", preview=True))
+        self.assertEqual(self.signals, [])
+        done = self.successResultOf(self.act("freeze"))
+        self.assertEqual((done.text, done.command), ("n1 is frozen.", "kill -STOP 7"))
+        for do in ("thaw", "freeze", "start", "kill"):
+            done = self.successResultOf(self.act(do))
+        self.code = -9
+        self.successResultOf(self.act("start"))
+        self.assertEqual(self.signals, ["SIGSTOP", "SIGCONT", "SIGSTOP", "SIGCONT", "SIGKILL", "n1"])
+
+    def test_what_ends_by_itself(self) -> None:
+        """Broken: a link that was cut for a minute stays cut for ever, or the button that heals everything forgets something."""
+        for do, more in (("cut", {"other": "n2"}), ("slow", {}), ("slow", {"seconds": 5}), ("fill", {"preview": True})):
+            self.successResultOf(self.act(do, **more))
+        told = self.chaos.told()
+        self.assertEqual([row["text"].partition(" ")[0] for row in told["mishaps"]], ["n1", "each"])
+        self.assertLess(told["mishaps"][1]["until"], time.time() + 6)
+        note(self.path, [each._replace(until=time.time() - 1) for each in current(self.path)])
+        self.assertEqual(self.chaos.told()["mishaps"], [])
+        self.successResultOf(self.act("cut"))
+        self.code = -9
+        self.successResultOf(self.act("heal"))
+        self.assertEqual((self.chaos.told()["mishaps"], self.signals), ([], ["n1"]))
+
+    def test_who_is_apart(self) -> None:
+        """Broken: only one end of a link is cut, so that a node hears others who do not hear it."""
+        link, around = InjectedFault("cut", "n1", "n2", 0), InjectedFault("cut", "n1", "", 0)
+        self.assertEqual([link.parts(me, ["n1", "n2", "n3"]) for me in ("n2", "n3")], [{"n1"}, set()])
+        self.assertEqual([around.parts(me, ["n2", "n3"]) for me in ("n1", "n3")], [{"n2", "n3"}, {"n1"}])
+
+    def test_refused(self) -> None:
+        """Broken: a second click kills what is dead, or a node that is no demo's can be broken."""
+        for do, node in (("start", "n1"), ("kill", "n9"), ("burn", "n1"), ("cut", "n9")):
+            self.failureResultOf(self.act(do, node), BadQuestion)
+        self.failureResultOf(self.act("slow", seconds=0), BadQuestion)
+        self.path += "x"
+        self.failureResultOf(self.act("kill"), BadQuestion)
+        self.path = ""
+        self.failureResultOf(self.act("kill"), BadQuestion)
+        self.assertEqual(self.signals, [])

@@ -1,0 +1,631 @@
+"""The console of a node that is a cluster by itself. Its answers have the types that the manual tells of."""
+
+from __future__ import annotations
+
+import base64
+import json
+import time
+from collections import Counter
+from collections.abc import Callable
+from functools import partial
+from typing import Any
+from unittest import mock
+
+from twisted.internet.defer import Deferred, succeed
+from twisted.python.failure import Failure
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.broker.control.controller import ControllerUnreachable
+from nebula.broker.coordinators.lag import LagWatch
+from nebula.broker.http.console import node_report
+from nebula.broker.http.console.chaos import Chaos
+from nebula.broker.http.console.console import Console
+from nebula.broker.http.console.console_users import ConsoleUsers, LoginNeeded
+from nebula.broker.http.console.event_archive import EventArchive, led_by
+from nebula.broker.http.console.group_reports import GroupReports, series, trend
+from nebula.broker.http.console.groups import GroupAnswers
+from nebula.broker.http.console.node_report import PRODUCE, NodeReporter, about
+from nebula.broker.http.console.partition_search import PartitionSearcher
+from nebula.broker.http.console.responses.changes import ACTIONS, ActionAnswer
+from nebula.broker.http.console.responses.records import SearchLine
+from nebula.broker.http.console.tables import BadQuestion
+from nebula.broker.http.console.traffic_history import TrafficHistory, TrafficSample, joined
+from nebula.broker.kafka.auth.authentication import EACH, PERIOD_S
+from nebula.broker.kafka.auth.passwords import credential
+from nebula.broker.monitoring.observer import EventLog
+from nebula.broker.process.turns import Pace
+from nebula.cluster.access.acls import CLUSTER_NAME, AddRules, Filter, Operation, Pattern, RemoveRules, Resource, Rule
+from nebula.model import TopicPartition
+from nebula.records.batch import read_header
+from nebula.records.control import TransactionEnd, end_batch
+from nebula.records.record import build_batch
+from nebula.storage.background import ImmediateBackground
+from tests.broker.http.responses import misfits, unlike
+from tests.simulator.broker import BrokerInHand
+from tests.simulator.threads import JobsAtOnce
+
+
+class ConsoleCase(SynchronousTestCase):
+    """One node, n1, with the topic orders."""
+
+    settings: dict[str, Any] = {}
+
+    def setUp(self) -> None:
+        self.node = node = BrokerInHand(group_initial_delay=0.0, **self.settings)
+        self.events = EventLog("n1")
+        lag = LagWatch(node.groups, node.shares.states, node.cluster, node.replicas, node, node.clock)
+        group_reports = GroupReports(node.groups, lag, node.clock.wall_ms)
+        self.traffic = TrafficHistory(node.replicas, node.server.timings[PRODUCE])
+        gauges = {
+            "at": 1.0, "ready": True, "clients": 1, "stall_ms": 1.0, "disk_free": 50, "disk_size": 100, "disk_full": False,
+            "memory": 1, "histograms": {"sync": [0, 9], "ack": [0, 9]}, "links": {},
+        }  # fmt: skip
+        reporter = NodeReporter(
+            node.replicas,
+            node.clock,
+            node.broker.turns,
+            self.events,
+            about(node.settings, ["127.0.0.1:7001"]),
+            lambda: gauges,
+            group_reports.rows,
+            self.traffic,
+        )
+        self.memory = EventArchive(
+            self.mktemp(), self.events, ImmediateBackground(), JobsAtOnce(), partial(led_by, node.replicas), time.time
+        )
+        searcher = PartitionSearcher(node.replicas, JobsAtOnce(), hide=False)
+        readers = ConsoleUsers(node.broker.rights, node.broker.logins)
+        self.console = Console(
+            reporter, group_reports, searcher, readers, node.peer_calls, node, node.calls, node.broker.publisher, cluster=node.cluster,
+            identity=node.broker.identity, settings=node.settings, rights=node.broker.rights, turns=node.broker.turns,
+            wall_ms=node.broker.wall_ms, hand_over=node.replicas.hand_over, past=self.memory.past, chaos=Chaos(str),
+            tell=lambda what, text: self.events.tell("console", what, cause=text),
+        )  # fmt: skip
+        if "login" not in self.settings:
+            self.me = self.console.reader("", "127.0.0.1")
+        node.create("orders", 3)
+        node.create("__consumer_offsets")
+        self.wait(node.cluster.wait_until(lambda: bool(node.groups.shards()), 9))
+
+    def wait(self, outcome: Deferred[Any]) -> Any:
+        """Let time pass until it fires."""
+        for _ in range(100):
+            if outcome.called:
+                break
+            self.node.step_on(0.01)
+        return self.successResultOf(outcome)
+
+    def get(self, *path: str, **query: str) -> Any:
+        answer = self.console.answer([*path], {name: [value] for name, value in query.items()}, self.me)
+        return json.loads(json.dumps(self.wait(Deferred.fromCoroutine(answer))))
+
+    def fired(self, *path: str) -> Deferred[Any]:
+        asked = Deferred.fromCoroutine(self.console.answer([*path], {}, self.me))
+        for _ in range(100):
+            self.node.step_on(0.01)
+        return asked
+
+    def act(self, name: str, /, **body: Any) -> Any:
+        return self.wait(Deferred.fromCoroutine(self.console.act(name, body, self.me)))
+
+    def refused(self, name: str, /, **body: Any) -> BadQuestion:
+        acted = Deferred.fromCoroutine(self.console.act(name, body, self.me))
+        for _ in range(100):
+            self.node.step_on(0.01)
+        return self.failureResultOf(acted, BadQuestion).value
+
+
+class ConsoleTests(ConsoleCase):
+    """What is read once."""
+
+    settings = {"console": "write"}
+
+    def join(self) -> None:
+        """A member that reads orders-0, and has committed an offset."""
+        subscription = b"\0\0\0\0\0\1\0\6orders\xff\xff\xff\xff"
+        ask = {
+            "group_id": "billing", "session_timeout_ms": 45000, "rebalance_timeout_ms": 60000, "member_id": "", "protocol_type": "consumer",
+            "protocols": [{"name": "range", "metadata": subscription}],
+        }  # fmt: skip
+        joined = self.wait(self.node.ask("JoinGroup", 2, ask))
+        generation = joined["generation_id"]
+        place = {"group_id": "billing", "generation_id": generation, "member_id": joined["member_id"]}
+        mine = b"\0\0\0\0\0\1\0\6orders\0\0\0\1\0\0\0\0\xff\xff\xff\xff"
+        self.wait(
+            self.node.ask(
+                "SyncGroup", 1, place | {"assignments": [{"member_id": joined["member_id"], "assignment": mine}]}
+            )
+        )
+        row = {"partition_index": 0, "committed_offset": 0, "committed_leader_epoch": -1, "committed_metadata": ""}
+        topics = [{"name": "orders", "partitions": [row]}]
+        self.wait(
+            self.node.ask(
+                "OffsetCommit",
+                2,
+                place | {"generation_id_or_member_epoch": generation, "retention_time_ms": -1, "topics": topics},
+            )
+        )
+
+    def test_the_manual(self) -> None:
+        """Broken: scripts and pages that were written by the manual find other names in the answers."""
+        self.join()
+        self.traffic.beat()
+        self.events.tell("raft", "elected", group="orders-0", to="n1", term=5, offset=850)
+        found = list[str]()
+        for path, names in {
+            "cluster": {},
+            "me": {}, "stop": {"node": "n1"}, "map": {}, "raft": {"topic": "orders"}, "topics": {}, "topics/NAME": {}, "groups": {},
+            "groups/NAME": {}, "transactions": {}, "nodes": {}, "history": {}, "events": {}, "chaos": {}, "rights": {}, "users": {},
+            "may": {"user": "a", "name": "b"},
+        }.items():  # fmt: skip
+            thing = {"topics/NAME": "orders", "groups/NAME": "billing"}.get(path)
+            answer = self.get(path.split("/")[0], *([thing] if thing else []), **names)
+            self.assertTrue(answer["last_event"])
+            found += unlike(path, answer)
+        self.assertEqual(found, [])
+
+    def test_what_it_says(self) -> None:
+        """Broken: the numbers are those of another topic or group, or of another moment."""
+        self.join()
+        self.assertEqual(self.get("cluster")["cluster"], self.node.broker.identity.cluster)
+        self.assertEqual(self.get("cluster")["verdict"]["text"], "Everything works. With 1 node, none may fail.")
+        mine = sum(row["partitions"] for row in self.get("topics")["rows"])
+        self.assertEqual(self.get("cluster")["partitions"]["total"], mine, "the map shows no others")
+        self.assertEqual(self.get("map")["topics"], {"orders": {"leaders": "111", "states": "+++"}})
+        group = self.get("groups", "billing")
+        self.assertEqual((group["state"], group["lag"], group["topics"]), ("Stable", 0, ["orders"]))
+        (member,) = group["members"]
+        self.assertEqual((member["reads"], member["connected"]), ([{"topic": "orders", "partitions": [0]}], True))
+        self.node.client.open = False
+        self.assertEqual(self.get("groups", "billing")["members"][0]["connected"], False)
+        self.assertEqual(self.get("topics", "orders")["groups"], [{"group": "billing", "lag": 0, "seconds": 0.0}])
+        self.assertEqual(self.get("stop", node="n1")["ok"], False)
+
+    def test_one_lag(self) -> None:
+        """Broken: a group is behind at the top of its page, and in none of its partitions."""
+        self.join()
+        batch = build_batch([(b"k", b"v", [], 1000)] * 3)
+        self.node.replicas.by_name[TopicPartition("orders", 0)].append(batch, read_header(batch))
+        self.node.step_on(11)
+        self.get("groups")
+        self.node.step_on(1)
+        self.assertEqual(self.get("groups", "billing")["lag"], 3)
+        group = next(group for shard in self.node.groups.shards() for group in shard.groups.values())
+        place = ("orders", 0)
+        group.offsets[place] = group.offsets[place]._replace(offset=2)
+        self.node.step_on(1)
+        found = self.get("groups", "billing")
+        lags = (
+            found["lag"],
+            found["partitions"][0]["lag"],
+            found["members"][0]["lag"],
+            self.get("groups")["rows"][0]["lag"],
+        )
+        self.assertEqual(lags, (1, 1, 1, 1))
+
+    def test_a_group_that_is_newer_than_the_snapshot(self) -> None:
+        """Broken: a program that commits offsets, and asks for its group at once, hears that there is none."""
+        self.assertEqual(self.get("groups")["rows"], [])
+        topics = [
+            {"name": "orders", "partitions": [{"partition_index": 0, "committed_offset": 0, "committed_metadata": ""}]}
+        ]
+        body = {"group_id": "new", "member_id": "", "generation_id_or_member_epoch": -1, "topics": topics}
+        self.wait(self.node.ask("OffsetCommit", 7, body))
+        self.assertEqual((self.get("groups")["rows"], self.get("groups", "new")["coordinator"]), ([], "n1"))
+
+    def test_many_groups(self) -> None:
+        """Broken: for seconds the list has some of the groups, or none, and looks as if it were whole."""
+        for number in range(5):
+            self.act("group-reset", group=f"g{number}", topic="orders", to="latest")
+        with mock.patch.object(node_report, "ROWS", 2):
+            answer = self.get("groups")
+        self.assertEqual((answer["total"], answer["incomplete"]), (5, None))
+        snapshot = self.console._snapshot
+        snapshot.news["n1"].whole = False  # it still tells
+        answers = GroupAnswers(snapshot, mock.Mock())
+        self.assertEqual(answers.incomplete(), "n1 has not told of all groups yet.")
+        snapshot.heard = frozenset()
+        listed = Deferred.fromCoroutine(answers.rows({}, lambda _name: True, Pace(self.node.broker.turns)))
+        self.assertEqual(self.wait(listed)["incomplete"], "n1 has not told of all groups yet.")
+        snapshot.health = {}  # the first round is over, and nobody has told of a replica
+        self.assertEqual(answers.incomplete(), "Not all nodes have told of their groups yet.")
+
+    def test_a_lag_that_is_not_measured(self) -> None:
+        """Broken: during a fail-over the overview says that no group is behind."""
+        self.join()
+        with mock.patch.object(LagWatch, "here", lambda _self, asks: [None] * len(asks)):
+            self.assertEqual(self.get("cluster")["groups_incomplete"], "The lag of billing is not measured yet.")
+            self.assertEqual(
+                self.get("topics", "orders")["groups"], [{"group": "billing", "lag": None, "seconds": None}]
+            )
+        for _ in range(12):
+            self.node.step_on(1)
+            answer = self.get("cluster")
+        self.assertEqual((answer["groups_incomplete"], answer["worst_lag"]), (None, None))
+
+    def test_groups_that_are_equally_late(self) -> None:
+        """Broken: the overview names another group each time that one of the coordinators has measured."""
+        for seconds in ((100, 105, 50), (110, 105, 60)):
+            rows = {
+                name: {"group": name, "lag": lag, "seconds": late}
+                for name, lag, late in zip("abc", (7, 5, 9), seconds, strict=True)
+            }
+            answers = GroupAnswers(mock.Mock(heard={"n1"}, news={"n1": mock.Mock(groups=rows)}), mock.Mock())
+            self.assertEqual(answers.worst()["group"], "a")
+
+    def test_what_there_is_not(self) -> None:
+        """Broken: a misspelt name is a traceback, or an empty page without a hint."""
+        for path, hint in ((("xyz",), "lists"), (("topics", "ordres"), "'orders'"), (("groups", "x"), "")):
+            failure = self.failureResultOf(self.fired(*path), BadQuestion)
+            self.assertEqual((failure.value.status, hint in failure.value.remedy), (404, True))
+
+    def test_nobody_looks(self) -> None:
+        """Broken: a cluster that nobody looks at is gone through every second for ever."""
+        self.get("cluster")
+        calls = [call for call in self.node.clock.getDelayedCalls() if call.active()]
+        for _ in range(80):
+            self.node.step_on(0.1)
+        self.assertLess(len([call for call in self.node.clock.getDelayedCalls() if call.active()]), len(calls))
+
+
+class SearchTests(ConsoleCase):
+    """Searches through the records of orders."""
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.sequences: Counter[int] = Counter()
+        for number in range(60):
+            value = f'{{"order": {number}, "status": "{"failed" if number % 10 == 3 else "paid"}"}}'
+            rows = [(f"k{number % 7}".encode(), value.encode(), [("trace", b"\x00\xff")], 1000 * number)]
+            replica = self.node.replicas.by_name[TopicPartition("orders", number % 3)]
+            batch = build_batch(rows, codec=number % 2)
+            replica.append(batch, read_header(batch))
+            self.node.step_on(0.001)
+
+    def find(self, **query: str) -> tuple[list[int], dict[str, Any]]:
+        """The numbers of the orders that were found, and the last line."""
+
+        async def search() -> list[dict[str, Any]]:
+            said = {"topic": ["orders"], **{name.rstrip("_"): [value] for name, value in query.items()}}
+            return [line async for line in self.console.records(said, self.me)]
+
+        lines = json.loads(json.dumps(self.wait(Deferred.fromCoroutine(search()))))
+        self.rows = [line["record"] for line in lines if "record" in line]
+        return [round(row["ts"]) for row in self.rows], lines[-1]["searched"]
+
+    def test_order(self) -> None:
+        """Broken: the newest record is not on top, or partitions come one after the other."""
+        found, last = self.find(limit="5")
+        self.assertEqual((found, last["done"], last["why"]), ([59, 58, 57, 56, 55], True, "limit"))
+        found, last = self.find()
+        self.assertEqual((found, last["why"], last["records"]), (list(range(59, -1, -1)), "end", 60))
+        self.assertEqual(self.find(order="oldest", limit="3")[0], [0, 1, 2])
+        self.assertEqual(self.find(offset="19")[0], [57, 58, 59])
+
+    def test_filters(self) -> None:
+        """Broken: a record is there, and nobody finds it."""
+        for query, expected in (
+            ({"value": "status=failed"}, [53, 43, 33, 23, 13, 3]), ({"value": "order=13"}, [13]), ({"value": "failed", "key": "=k3"}, [3]),
+            ({"key": "k3", "partition": "0"}, [45, 24, 3]), ({"header": "trace"}, None), ({"header": "other"}, []),
+            ({"from_": "50", "to": "53"}, [52, 51, 50]), ({"value": "=paid"}, []),
+        ):  # fmt: skip
+            self.assertEqual(self.find(**query)[0], list(range(59, -1, -1)) if expected is None else expected, query)
+
+    def test_form(self) -> None:
+        """Broken: the page shows other fields than the manual, or bytes as broken text."""
+        self.find(value="order=13")
+        self.assertEqual(misfits(SearchLine, {"record": self.rows[0]}, "line"), [])
+        self.assertEqual(self.rows[0]["headers"][0]["value"]["kind"], "hex")
+
+    def append(self, second: int, producer_id: int = -1, count: int = 1) -> None:
+        """Records of this time in orders-0; with a producer, in its transaction."""
+        rows = [(b"late", b"v", [], 1000 * second)] * count
+        self.sequences[producer_id] += count
+        more = {
+            "producer_id": producer_id,
+            "producer_epoch": 0,
+            "base_sequence": self.sequences[producer_id] - count,
+            "attributes": 0x10,
+        }
+        batch = build_batch(rows, **(more if producer_id > 0 else {}))
+        self.node.replicas.by_name[TopicPartition("orders", 0)].append(batch, read_header(batch))
+        self.node.step_on(0.001)
+
+    def end(self, producer_id: int, committed: bool) -> None:
+        batch = end_batch(producer_id, 0, TransactionEnd(committed, 0), 0)
+        self.node.replicas.by_name[TopicPartition("orders", 0)].appends.end_transaction(batch, lambda *_done: None)
+        self.node.step_on(0.001)
+
+    def test_transactions(self) -> None:
+        """Broken: a search or its download shows records as valid that no reader of committed records gets."""
+        for second, producer_id, committed in (
+            (100, 1, True),
+            (101, 1, False),
+            (102, 1, True),
+            (103, 2, None),
+            (104, -1, None),
+        ):
+            self.append(second, producer_id)
+            if committed is not None:
+                self.end(producer_id, committed)
+        self.assertEqual(self.find(key="late")[0], [104, 102, 100])
+        self.assertEqual(self.find(key="late", download="1", uncommitted="1")[0], [100, 102, 104])
+        self.find(key="late", uncommitted="1")
+        self.assertEqual([row["transaction"] for row in self.rows], [None, "open", None, "aborted", None])
+
+    def test_live_with_transactions(self) -> None:
+        """Broken: a live search never shows records whose transaction was open when it passed them."""
+        self.append(100, 1)
+        self.append(101, 2)
+        lines, found = (
+            self.console.records({"topic": ["orders"], "key": ["late"], "live": ["1"], "limit": ["2"]}, self.me),
+            [],
+        )
+
+        async def follow() -> None:
+            found.extend([line["record"]["ts"] async for line in lines if "record" in line])
+
+        following = Deferred.fromCoroutine(follow())
+        for step in (partial(self.append, 102), partial(self.end, 1, False), partial(self.end, 2, True)):
+            step()
+            for _ in range(20):
+                self.node.step_on(0.1)
+        self.wait(following)
+        self.assertEqual(found, [102, 101])
+
+    def test_many_small_records(self) -> None:
+        """Broken: a download lacks records, without a word, where a piece of the log has very many."""
+        for second in range(5):
+            self.append(100 + second, count=700)
+        for query in ({"download": "1"}, {"limit": "10000"}):
+            _found, last = self.find(key="late", partition="0", **query)
+            self.assertEqual(sorted(row["offset"] for row in self.rows), list(range(20, 3520)))
+            self.assertEqual(last["records"], last["of_records"])
+
+    def test_bad_questions(self) -> None:
+        """Broken: a slip in a filter looks like a topic without such records."""
+        for query in ({"topic": "x"}, {"from_": "x"}, {"partition": "3"}, {"limit": "0"}, {"order": "x"}):
+            said = {"topic": ["orders"], **{name.rstrip("_"): [value] for name, value in query.items()}}
+            self.assertRaises(BadQuestion, self.console.records, said, self.me)
+
+
+class ActionTests(ConsoleCase):
+    """Changes."""
+
+    settings = {"console": "write"}
+
+    def test_topics(self) -> None:
+        """Broken: a preview already changes something, or the command beside an action does another thing."""
+        made = self.act("topic-create", topic="new", partitions=2, configs={"retention.ms": 5}, preview=True)
+        self.assertEqual((made["done"], made["text"]), (False, "The topic new would be created."))
+        self.assertEqual(made["command"], "nebula topic create new -p 2 -c retention.ms=5")
+        self.assertNotIn("new", self.node.cluster.state.topics.topics)
+        self.act("topic-create", topic="new", partitions=2)
+        changed = self.act("topic-configure", topic="new", configs={"retention.ms": "7ms"})
+        self.assertEqual(changed["changes"], [{"what": "retention.ms", "from": None, "to": "7"}])
+        self.assertEqual(self.node.cluster.state.topics.topics["new"].own, {"retention.ms": "7"})
+        self.act("topic-delete", topic="new", preview=True)
+        self.assertEqual(self.act("topic-delete", topic="new")["command"], "nebula topic delete new --yes")
+        self.assertNotIn("new", self.node.cluster.state.topics.topics)
+        told = [event["type"] for event in self.events.recent]
+        self.assertEqual(told, ["topic-create", "topic-configure", "topic-delete"])
+
+    def test_publish_and_reset(self) -> None:
+        """Broken: a record goes elsewhere than somebody said, or a group jumps to another place than the preview showed."""
+        for value in ("a", "b", None):
+            done = self.act(
+                "publish", topic="orders", key="k", value=value, partition=1, headers=[{"name": "h", "value": "x y"}]
+            )
+        self.assertEqual(done["text"], "Published to orders-1 at offset 2.")
+        self.assertEqual(done["command"], "echo '' | nebula topic produce orders -k k -p 1 -H 'h=x y' -Z")
+        self.act("group-reset", group="g", topic="orders", to={"1": 3})
+        for preview in (True, False):
+            reset = self.act("group-reset", group="g", topic="orders", to="earliest", preview=preview)
+            self.assertEqual(reset["changes"][1], {"what": "orders-1", "from": 3, "to": 0})
+        self.assertEqual(reset["text"], "g reads 3 records of orders again.")
+        self.assertEqual({row["committed"] for row in self.get("groups", "g")["partitions"]}, {0})
+        self.assertEqual(
+            self.act("group-reset", group="g", topic="orders", to="latest", preview=True)["changes"][1]["to"], 3
+        )
+        beyond = self.act("group-reset", group="g", topic="orders", to={"0": 77, "1": 500})
+        self.assertEqual([row["to"] for row in beyond["changes"]], [0, 3])
+        self.assertIn(
+            "g skips 3 records of orders. Not all offsets are there: it goes on in orders-0 at 0, orders-1 at 3.",
+            beyond["text"],
+        )
+        self.act("group-delete", group="g")
+        self.assertEqual(self.get("groups")["rows"], [])
+
+    def test_the_manual(self) -> None:
+        """Broken: an action that the manual lists is not there, or answers otherwise."""
+        for name in ACTIONS:
+            self.assertNotIn("There is no action", str(self.refused(name)))
+        answer = self.act("topic-configure", topic="orders", configs={"retention.ms": "3d"}, preview=True)
+        self.assertEqual(misfits(ActionAnswer, json.loads(json.dumps(answer)), "action"), [])
+
+    def test_refused(self) -> None:
+        """Broken: a slip is a traceback, or an error without a remedy."""
+        for name, body in (
+            ("topic-creat", {}), ("topic-create", {"topic": 5}), ("topic-create", {"topic": "orders"}), ("topic-create", {"topic": "a/b"}),
+            ("topic-configure", {"topic": "orders", "configs": {"retention": "1"}}), ("topic-configure", {"topic": "orders", "configs": 3}),
+            ("topic-delete", {"topic": "x"}),
+            ("publish", {"topic": "orders", "value": 1}), ("publish", {"topic": "orders", "partition": 3}),
+            ("group-reset", {"group": "g", "topic": "orders", "to": "noon"}), ("group-delete", {"group": "x"}),
+            ("node-drain", {"node": "n1"}), ("node-remove", {"node": "n1"}), ("node-yield", {"node": "n7"}),
+            ("chaos", {"node": "n1", "do": "kill"}),
+        ):  # fmt: skip
+            self.assertTrue(str(self.refused(name, **body)), name)
+        self.assertEqual(list(self.events.recent), [])
+
+    def test_parameters_of_the_wrong_kind(self) -> None:
+        """Broken: a slip in a script is answered with a traceback, or with "done" though nothing was."""
+        for to in ({"x": 1}, {"3": 1}, {}, {"0": None}, {"0": "1"}, 1e300, -5, [1]):
+            self.assertEqual(self.refused("group-reset", group="g", topic="orders", to=to).status, 400, to)
+        for more in ({"headers": "a"}, {"headers": ["a"]}, {"headers": 1}, {"partition": 1.0}, {"partition": True}):
+            self.assertEqual(self.refused("publish", topic="orders", value="v", **more).status, 400, more)
+        for more in ({"partitions": 1 << 40}, {"replicas": 1 << 15}):
+            self.assertEqual(self.refused("topic-create", topic="new", **more).status, 400, more)
+
+    def test_a_controller_that_moves(self) -> None:
+        """Broken: who acts meanwhile is refused, or hears that the topic which this very action has made is there already."""
+        submit, faults = self.node.cluster.submit, list[str]()
+
+        def unsteady(command: Any) -> Deferred[Any]:
+            fault = faults.pop() if faults else ""
+            done = submit(command) if fault != "nothing was done" else succeed(None)
+            return done.addCallback(lambda result: Failure(ControllerUnreachable(fault)) if fault else result)
+
+        self.patch(self.node.cluster, "submit", unsteady)
+        for name, body in (
+            ("topic-create", {"topic": "new"}), ("topic-configure", {"topic": "new", "configs": {"retention.ms": "1d"}}),
+            ("topic-delete", {"topic": "new"}),
+        ):  # fmt: skip
+            faults += ["it was done, and nobody heard", "nothing was done"]
+            self.assertTrue(self.act(name, **body)["done"])
+        self.assertEqual((faults, "new" in self.node.cluster.state.topics.topics), ([], False))
+
+    def test_read_only(self) -> None:
+        """Broken: a console that may only read deletes topics."""
+        self.settings = {"console": "read"}
+        self.setUp()
+        self.assertEqual(self.refused("topic-delete", topic="orders").status, 403)
+
+
+class RightsTests(ConsoleCase):
+    """A cluster whose clients log in. Alice may read orders, and nothing else."""
+
+    settings = {"login": "on", "super_users": "User:root", "console": "write"}
+
+    def setUp(self) -> None:
+        super().setUp()
+        rule = Rule("User:alice", "*", Operation.READ, Resource.TOPIC, Pattern.LITERAL, "orders", True)
+        self.node.submit(credential("alice", "secret"), credential("root", "a:b"), AddRules((rule,)))
+        self.node.create("salaries")
+
+    def enter(self, name: str, password: str) -> None:
+        self.said = f"Basic {base64.b64encode(f'{name}:{password}'.encode()).decode()}"
+        self.console.prove(self.said, "127.0.0.1")
+        self.me = self.console.reader(self.said, "127.0.0.1")
+
+    def test_logins(self) -> None:
+        """Broken: whoever reaches the port reads everything, though clients have to log in."""
+        for name, password in (("alice", "wrong"), ("nobody", "secret"), ("", "")):
+            self.assertRaises(LoginNeeded, self.enter, name, password)
+        for said in ("", "Basic", "Basic !", "Bearer YTpi"):
+            self.assertRaises(LoginNeeded, self.console.reader, said, "127.0.0.1")
+        self.enter("root", "a:b")
+        self.assertEqual(self.get("cluster")["console"]["user"], "root")
+
+    def test_passwords_are_computed_elsewhere(self) -> None:
+        """Broken: each login in a browser stops the node for some milliseconds; or who has logged in does so again for each page."""
+        held = list[Callable[[], object]]()
+        run = JobsAtOnce.run
+        with mock.patch.object(JobsAtOnce, "run", lambda jobs, *job: held.append(partial(run, jobs, *job))):
+            self.assertRaises(LoginNeeded, self.enter, "alice", "secret")
+            held.pop()()
+            self.enter("alice", "secret")
+            self.node.submit(credential("bob", "other"))
+            self.enter("alice", "secret")
+            self.assertEqual(held, [])
+            self.node.submit(credential("alice", "new"))
+            self.assertRaises(LoginNeeded, self.enter, "alice", "secret")
+
+    def test_no_more_than_clients(self) -> None:
+        """Broken: somebody reads in the browser what their programs may not read."""
+        self.enter("alice", "secret")
+        self.assertEqual([row["topic"] for row in self.get("topics")["rows"]], ["orders"])
+        for path in (("cluster",), ("raft",), ("topics", "salaries"), ("groups", "x")):
+            failure = self.failureResultOf(self.fired(*path), BadQuestion)
+            self.assertEqual(failure.value.status, 403)
+            self.assertIn("nebula acl add alice", str(failure.value))
+        self.assertRaises(BadQuestion, self.console.records, {"topic": ["salaries"]}, self.me)
+        self.console.records({"topic": ["orders"]}, self.me)
+        self.assertRaises(BadQuestion, self.console.admit, self.said, "127.0.0.1", True)
+        self.assertIn("nebula acl add alice", str(self.refused("chaos", node="n1", do="kill")))
+
+    def test_pages_of_a_user_with_few_rights(self) -> None:
+        """Broken: whoever may not see the cluster cannot learn how to connect, or is offered to publish what would be refused."""
+        self.enter("alice", "secret")
+        me = self.get("me")
+        self.assertEqual(unlike("me", me), [])
+        self.assertEqual(
+            (me["user"], me["open"], me["addresses"], me["tls"]), ("alice", False, ["127.0.0.1:7001"], False)
+        )
+        self.assertEqual(self.get("topics", "orders")["may_publish"], False)
+        rule = Rule("User:alice", "*", Operation.WRITE, Resource.TOPIC, Pattern.LITERAL, "orders", True)
+        self.node.submit(AddRules((rule,)))
+        self.assertEqual(self.get("topics", "orders")["may_publish"], True)
+
+    def test_names(self) -> None:
+        """Broken: somebody learns the names of topics and groups that they may not see, from hints and lists."""
+        self.enter("root", "a:b")
+        self.act("group-reset", group="billing", topic="orders", to={"0": 0})
+        self.node.step_on(5)
+        self.assertEqual([row["group"] for row in self.get("topics", "orders")["groups"]], ["billing"])
+        self.assertIn("salaries", self.refused("topic-delete", topic="salarie").remedy)
+        rule = Rule("User:alice", "*", Operation.ALL, Resource.TOPIC, Pattern.LITERAL, "salarie", True)
+        self.node.submit(AddRules((rule,)))
+        self.enter("alice", "secret")
+        self.assertEqual(self.get("topics", "orders")["groups"], [])
+        self.assertEqual(self.refused("topic-delete", topic="salarie").remedy, "")
+        self.assertEqual(self.failureResultOf(self.fired("topics", "salarie"), BadQuestion).value.remedy, "")
+        for name in ("salaries", "nothing"):
+            self.assertEqual(self.refused("topic-configure", topic=name, preview=True).status, 403, name)
+
+    def test_guesses(self) -> None:
+        """Broken: passwords can be tried here without an end, and nobody hears of it, though clients have to wait after ten failures."""
+        for _ in range(EACH):
+            self.assertRaises(LoginNeeded, self.enter, "alice", "wrong")
+        self.assertRaises(LoginNeeded, self.enter, "alice", "secret")
+        self.node.step_on(PERIOD_S)
+        self.enter("alice", "secret")
+
+    def test_a_right_that_is_taken_away(self) -> None:
+        """Broken: somebody goes on to see new records and events after losing the right, for as long as the page is open."""
+        rule = Rule("User:alice", "*", Operation.DESCRIBE, Resource.CLUSTER, Pattern.LITERAL, CLUSTER_NAME, True)
+        self.node.submit(AddRules((rule,)))
+        self.enter("alice", "secret")
+
+        async def search() -> list[dict[str, Any]]:
+            return [line async for line in self.console.records({"topic": ["orders"], "live": ["1"]}, self.me)]
+
+        found, told = Deferred.fromCoroutine(search()), list[Any]()
+        self.console.follow({}, "", self.me)(lambda _name, _place, data: told.append(data["type"]))
+        for event in ("ready", "stopping"):
+            self.events.tell("node", event)
+            for _ in range(50):
+                self.node.step_on(0.1)
+            self.assertEqual(told, ["ready"])
+            self.node.submit(RemoveRules((Filter(),)))
+        self.assertIn("nebula acl add alice", self.successResultOf(found)[-1]["searched"]["why"])
+
+
+class HistoryTests(SynchronousTestCase):
+    """What is made of numbers that were noted now and then."""
+
+    def test_trends(self) -> None:
+        """Broken: a consumer that falls behind looks as if it caught up, or a guess is shown as known."""
+        nothing = {"trend": None, "caught_up_in_s": None}
+        self.assertEqual([trend([]), trend([(0, 5)]), trend([(0, 5), (10, 900)])], [nothing] * 3)
+        self.assertEqual(trend([(0, 900), (60, 300)]), {"trend": "falling", "caught_up_in_s": 30.0})
+        self.assertEqual(trend([(0, 1), (60, 300)])["trend"], "rising")
+        self.assertEqual(trend([(0, 1000), (60, 1010)])["trend"], "steady")
+        self.assertEqual(series([(60, 1), (71, 2), (106, 3)]), {"step_s": 15, "lag": [2, None, None, 3]})
+        self.assertEqual(series([(60, 1), (70, 2), (185, 3), (1000, 4)])["lag"][:3], [2, None, 3])
+
+    def test_traffic(self) -> None:
+        """Broken: the traffic of three nodes is shown as that of one, or a time that nobody noted as one without traffic."""
+        one, other = (
+            [TrafficSample(5, 10.0, 1.0, 2.5), TrafficSample(7, 20.0, 2.0, None)],
+            [TrafficSample(7, 5.0, 3.0, 4.5)],
+        )
+        self.assertEqual(
+            joined([one, other, []]),
+            {
+                "step_s": 10,
+                "published_per_s": [10.0, None, 25.0],
+                "read_per_s": [1.0, None, 5.0],
+                "ack_ms": [2.5, None, 4.5],
+            },
+        )
+        self.assertEqual(joined([])["ack_ms"], [])

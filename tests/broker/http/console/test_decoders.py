@@ -1,0 +1,52 @@
+"""Keys and values as people see them."""
+
+from __future__ import annotations
+
+import json
+from importlib.metadata import EntryPoint
+from typing import Any
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.broker.http import decoders
+from nebula.broker.http.decoders import hidden, installed, shown
+
+
+def avro(topic: str, part: str, data: bytes) -> Any:
+    """Somebody's decoder: it knows values that begin with a zero."""
+    if data == b"\0broken":
+        raise ValueError("no schema")
+    return {"topic": topic, "size": len(data)} if part == "value" and data[:1] == b"\0" else None
+
+
+class DecoderTests(SynchronousTestCase):
+    """What is recognised, and what other packages add."""
+
+    def kind(self, data: bytes | None, **more: Any) -> tuple[str, str] | None:
+        found = shown(data, **more)
+        return None if found is None else (found["kind"], found["text"])
+
+    def test_recognised(self) -> None:
+        """Broken: bytes are shown as broken letters, or a text as bytes."""
+        for data, expected in (
+            (None, None), (b"", ("text", "")), ("grüß\tdich\n".encode(), ("text", "grüß\tdich\n")), (b'{"a": 1}', ("json", '{"a": 1}')),
+            (b"{a}", ("text", "{a}")), (b"\xff\x00", ("hex", "ff00")), (b"a\x1b[2J", ("hex", "611b5b324a")),
+        ):  # fmt: skip
+            self.assertEqual(self.kind(data), expected)
+        long = shown(b"x" * 100_000)
+        assert long is not None
+        self.assertEqual((len(long["text"]), long["bytes"], long["cut"]), (decoders.CUT, 100_000, True))
+        self.assertEqual(hidden(b"secret"), {"kind": "hidden", "text": "", "bytes": 6, "cut": False})
+        self.assertIsNone(hidden(None))
+
+    def test_other_formats(self) -> None:
+        """Broken: records of a company's own format stay hex, or one that its decoder cannot read ends the search."""
+        points = [EntryPoint("avro", f"{__name__}:avro", decoders.GROUP)]
+        self.patch(decoders, "entry_points", lambda group: points if group == "nebula.decoders" else [])
+        found = installed()
+        kind, text = self.kind(b"\0abc", topic="t", decoders=found) or ("", "")
+        self.assertEqual((kind, json.loads(text)), ("avro", {"topic": "t", "size": 4}))
+        self.assertEqual(self.kind(b"\0abc", part="key", decoders=found), ("hex", "00616263"))
+        kind, text = self.kind(b"\0broken", decoders=found) or ("", "")
+        self.assertEqual(kind, "hex")
+        self.assertIn("no schema", text)

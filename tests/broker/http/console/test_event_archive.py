@@ -1,0 +1,82 @@
+"""Events that outlive the process, and the past that is made of them."""
+
+from __future__ import annotations
+
+import os
+from typing import Any
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.broker.http.console import event_archive
+from nebula.broker.http.console.event_archive import ArchivedPeriod, EventArchive, past
+from nebula.broker.monitoring.observer import EventLog
+from nebula.storage.background import ImmediateBackground
+from tests.simulator.threads import JobsAtOnce
+
+
+class MemoryTests(SynchronousTestCase):
+    """One node that leads a-0 and a-1, and is started twice."""
+
+    def setUp(self) -> None:
+        self.now = 1000.0
+        self.path = self.mktemp()
+        self.led = {"a": [0, 1]}
+        self.begin()
+
+    def begin(self) -> None:
+        self.events = EventLog("n1", lambda: self.now)
+        self.memory = EventArchive(
+            self.path, self.events, ImmediateBackground(), JobsAtOnce(), lambda: self.led, lambda: self.now
+        )
+
+    def past(self, since: float, until: float) -> ArchivedPeriod:
+        return self.successResultOf(self.memory.past(int(since * 1000), int(until * 1000)))
+
+    def test_another_life(self) -> None:
+        """Broken: after a restart nobody sees what led to it, or two events have one number."""
+        self.events.tell("node", "one")
+        self.memory.flush()
+        self.events.tell("node", "two")
+        self.memory.stop()
+        self.begin()
+        self.events.tell("node", "three")
+        self.assertEqual(
+            [(event["id"], event["type"]) for event in self.events.recent], [(1, "one"), (2, "two"), (3, "three")]
+        )
+
+    def test_the_past(self) -> None:
+        """Broken: the snapshot that is wound back shows leaders of another time, or a time without memory as a quiet one."""
+        self.memory.flush()
+        for at, kind, group in ((1005, "elected", "a-2"), (1010, "follows", "a-0"), (1020, "elected", "a-0")):
+            self.now = float(at)
+            self.events.tell("raft", kind, group=group)
+        found = self.past(1012, 1030)
+        self.assertEqual(
+            (found.led, [event["ts"] for event in found.events], found.gaps), ({"a": [1, 2]}, [1020.0], [])
+        )
+        self.memory.stop()
+        self.now = 1100.0
+        self.begin()
+        self.memory.flush()
+        self.assertEqual(self.past(1015, 1200).gaps, [(1020.0, 1100.0)])
+        self.assertIsNone(self.past(1050, 1200).led)
+        self.assertEqual(self.past(1101, 1200).led, {"a": [0, 1]})
+        self.assertEqual(self.past(500, 600), ArchivedPeriod(None, [], [], 1000.0))
+
+    def test_bounds_and_damage(self) -> None:
+        """Broken: events fill the disk, or a torn line takes the whole memory."""
+        self.patch(event_archive, "HALF", 5000)
+        for number in range(200):
+            self.events.tell("node", "x", cause=f"{number} \n")
+            self.memory.flush()
+        self.assertLess(os.path.getsize(self.path) + os.path.getsize(f"{self.path}.old"), 11_000)
+        with open(self.path, "ab") as file:
+            file.write(b'1000.000 e {"id": 7, "ts\n\xff\xff 1\nx')
+        self.begin()
+        self.assertEqual(self.events.recent[-1]["id"], 200)
+        self.assertEqual(self.past(990, 2000).kept_from, 1000.0)
+
+    def test_cost(self) -> None:
+        """Broken: a long memory is read in one piece, and the reactor waits for it."""
+        job: Any = past(["1.000 s {}"] * 2000, 0.0, 9.0)
+        self.assertEqual(len(list(job)), 4)

@@ -1,0 +1,157 @@
+"""The console's work with ten times the topics, partitions or groups: it grows no faster, and no turn gets longer."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from types import SimpleNamespace
+from unittest import mock
+
+from twisted.internet.defer import Deferred, succeed
+from twisted.internet.task import Clock
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.broker.coordinators import lag
+from nebula.broker.coordinators.lag import PartitionLag
+from nebula.broker.http.console.group_reports import GroupReports
+from nebula.broker.http.console.node_report import ROWS, VersionedRows
+from nebula.broker.http.console.search import Search, asked
+from nebula.broker.http.console.tables import near
+from nebula.broker.monitoring.metrics import SLICE, MetricsSnapshot
+from nebula.broker.process.turns import Pace, Turns
+from nebula.cluster.groups import Group, GroupSettings
+from nebula.cluster.groups.consumer import TopicIdPartition
+from nebula.cluster.groups.records import Committed
+from nebula.cluster.groups.share import NewState, ShareGroup, ShareGroupSettings
+from tests.broker.http.console.test_console import ConsoleCase
+from tests.work import Name, growth, lines_run
+
+LINEAR, CONSTANT = 13, 3
+
+
+def names(size: int) -> list[str]:
+    return [Name(f"orders-{number:05}") for number in range(size)]
+
+
+class GrowthTests(SynchronousTestCase):
+    def row(self, group: object, lags: list[PartitionLag]) -> Callable[[], None]:
+        """What makes the row of a group."""
+        shard = SimpleNamespace(groups={"g": group})
+        watch = SimpleNamespace(settled=lambda _seconds: succeed(None), rows=lambda: lags, measured_at=0.0)
+        reports = GroupReports(SimpleNamespace(shards=lambda: [shard], now=float), watch, int)
+
+        def make() -> None:
+            rows = self.successResultOf(reports.rows(Pace(SimpleNamespace(next=lambda: succeed(None)))))
+            self.assertEqual(rows["g"]["lag"], len(lags))
+
+        return make
+
+    def test_a_group_with_many_topics(self) -> None:
+        """If this failed, an open console would stop the coordinator of a group that reads thousands of topics."""
+
+        def prepare(size: int) -> Callable[[], None]:
+            group = Group("g", GroupSettings(), mock.Mock(now=float, wall_ms=int))
+            dict.update(group.offsets, {(name, 0): Committed(0, 0, "", 0) for name in names(size)})
+            return self.row(group, [PartitionLag("g", name, 0, 0, 1, 0.0) for name in names(size)])
+
+        self.assertLess(growth(prepare, 50), LINEAR)
+
+    def test_a_queue_with_many_partitions(self) -> None:
+        """If this failed, an open console would stop the coordinator of a share group on thousands of partitions."""
+
+        def prepare(size: int) -> Callable[[], None]:
+            group = ShareGroup(
+                "g", ShareGroupSettings(), mock.Mock(now=float, wall_ms=int, configured=lambda _group, usual: usual)
+            )
+            group.set_begun([NewState("t", TopicIdPartition(b"1" * 16, index), 0) for index in range(size)])
+            return self.row(group, [PartitionLag("g", "t", index, 0, 1, 0.0) for index in range(size)])
+
+        self.assertLess(growth(prepare, 50), LINEAR)
+
+    def test_a_search_through_many_partitions(self) -> None:
+        """If this failed, a search would go through all partitions of its topic for each of them."""
+
+        def ask(index: int, call: str, _params: object) -> Deferred[object]:
+            return succeed(
+                (0, 1, 100) if call == "span" else ([{"ts": index, "partition": index}], 1, 1, 0, index * 1000)
+            )
+
+        def search(size: int) -> None:
+            clock = Clock()
+
+            async def found() -> list[int]:
+                lines = Search(ask, Turns(clock), asked({"limit": ["3"]}, size, 0)).lines()
+                return [line["record"]["partition"] async for line in lines if "record" in line]
+
+            done = Deferred.fromCoroutine(found())
+            clock.advance(0)
+            self.assertEqual(self.successResultOf(done), [size - 1, size - 2, size - 3])
+
+        self.assertLess(growth(lambda size: partial(search, size), 100), LINEAR)
+
+    def test_a_misspelt_name(self) -> None:
+        """If this failed, one slip would stop a node with ten thousand topics for a second, or get no hint."""
+        self.assertLess(growth(lambda size: partial(near, "ordres-00042", names(size)), 200), CONSTANT)
+        self.assertEqual(
+            [near(slip, names(2000)) for slip in ("ordres-01042", "orders-01042x")],
+            ["Did you mean 'orders-01042'?"] * 2,
+        )
+
+    def test_groups_that_come_and_go(self) -> None:
+        """If this failed, a node would remember the name of each group for ever that the console has once seen."""
+        rows = VersionedRows()
+        for number in range(3 * ROWS):
+            rows.put(number, "row")
+            rows.keep([number])
+            rows.forget_gone()
+        self.assertLessEqual(len(rows.since(1, ROWS)[2]), ROWS + 1)
+
+    def test_metrics(self) -> None:
+        """If this failed, a node with ten thousand partitions would stand still for a third of a second at each scrape."""
+        taken, rests = MetricsSnapshot(), []
+        source = SimpleNamespace(samples=lambda: [("nebula_ready", (), 1)] * (2 * SLICE + 1))
+        self.successResultOf(taken.take(source, lambda: succeed(rests.append(len(taken.values)))))
+        self.assertEqual((rests, len(taken.values)), ([SLICE, 2 * SLICE], 2 * SLICE + 1))
+
+
+class TurnTests(ConsoleCase):
+    settings = {"console": "write"}
+
+    def longest(self, path: str, **query: str) -> int:
+        """The most lines that a turn runs for an answer."""
+        self.get(path, **query)
+        answers: list[Deferred[object]] = []
+        ask = self.console._answer([path], {name: [value] for name, value in query.items()}, self.me)
+        turns = [lines_run(lambda: answers.append(Deferred.fromCoroutine(ask)))]
+        while not answers[0].called:
+            turns.append(lines_run(self.node.clock.turn))
+        self.successResultOf(answers[0])
+        return max(turns)
+
+    def test_lists_come_in_slices(self) -> None:
+        """If this failed, each open page would stop a node with ten thousand topics for a tenth of a second, once a second."""
+        self.patch(Pace, "SLICE", 100)
+        found = []
+        for first, last in ((0, 15), (15, 150)):
+            for number in range(first, last):
+                self.node.create(f"t{number}")
+            self.node.step_on(2)
+            self.console._rounds.look_again()
+            found.append(
+                [self.longest("topics", rows="5"), self.longest("topics", sort="-records"), self.longest("map")]
+            )
+        self.assertEqual([many / few < CONSTANT for few, many in zip(*found, strict=True)], [True] * 3, found)
+
+    def test_lags_are_measured_in_slices(self) -> None:
+        """If this failed, each scrape would stop the coordinator of ten thousand groups for a quarter of a second."""
+        for number in range(4):
+            self.wait(
+                Deferred.fromCoroutine(
+                    self.console.act("group-reset", {"group": f"g{number}", "topic": "orders", "to": "latest"}, self.me)
+                )
+            )
+        self.patch(lag, "ASKED", 5)
+        with mock.patch.object(lag.LagWatch, "here", autospec=True, side_effect=lag.LagWatch.here) as here:
+            self.node.step_on(lag.ROUND_S)
+            self.assertEqual([row["partitions"] for row in self.get("groups")["rows"]], [3] * 4)
+        self.assertEqual([len(call.args[1]) for call in here.call_args_list], [5, 5, 2])

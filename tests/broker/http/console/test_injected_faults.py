@@ -1,0 +1,104 @@
+"""Mishaps, as a real cluster in this process suffers them."""
+
+from __future__ import annotations
+
+import os
+import time
+from typing import Any
+
+from twisted.internet.defer import Deferred
+from twisted.trial.unittest import TestCase
+
+from nebula.broker.http.console.injected_faults import InjectedFault, InjectedFaults, note
+from nebula.broker.process.clock import pause
+from nebula.broker.replicas.environment import CONTROLLER
+from nebula.model import TopicPartition
+from nebula.testing.embedded import EmbeddedCluster
+
+
+class InjectedFaultTests(TestCase):
+    """Three nodes that look at one file."""
+
+    timeout = 240
+
+    def wrong(self, *mishaps: tuple[str, str, str]) -> None:
+        note(self.path, [InjectedFault(*each, time.time() + 60) for each in mishaps])
+        for each in self.attached:
+            each.look()
+
+    async def until(self, what: Any) -> Any:
+        while not what():
+            await pause(self.cluster.node.clock, 0.02)
+        return what()
+
+    async def until_told(self, node: str, todo: str) -> None:
+        """Wait until a node's console says what is to be done."""
+        console = self.cluster.nodes[node].console
+        while (await console.report("cluster", console.reader("", "127.0.0.1")))["verdict"]["todo"] != todo:
+            await pause(self.cluster.node.clock, 0.1)
+
+    def leaders(self) -> list[str]:
+        """The nodes that lead orders-0 by their own opinion."""
+        place = TopicPartition("orders", 0)
+        found = ((name, node.replicas.by_name.get(place)) for name, node in self.cluster.nodes.items())
+        return [name for name, replica in found if replica is not None and replica.leads]
+
+    def test_what_a_full_node_hears(self) -> Deferred[None]:
+        """Broken: a node with a full disk says for minutes that there is no such topic, and lets in who has lost the right."""
+        from twisted.internet import reactor
+
+        async def test() -> None:
+            await self.begin(reactor)
+            leader = str(self.cluster.node.view.leader(CONTROLLER)[0])
+            full = self.cluster.nodes[leader]
+            self.wrong(("fill", leader, ""))
+            other = next(node for name, node in self.cluster.nodes.items() if name != leader)
+            await other.publish("new", None, "one")
+            await self.until(lambda: full.data.space.full and "new" in full.view.state.topics.topics)
+
+        return Deferred.fromCoroutine(test())
+
+    async def begin(self, reactor: Any) -> None:
+        """Start the nodes."""
+        self.cluster = cluster = EmbeddedCluster(reactor, 3, partitions=1)
+        self.addCleanup(cluster.stop)
+        await cluster.start()
+        self.path = os.path.join(cluster.directory, "chaos")
+        self.attached = [InjectedFaults(node) for node in cluster.nodes.values()]
+        for node in cluster.nodes.values():
+            node.breaker = self.path
+
+    def test_links_and_disks(self) -> Deferred[None]:
+        """Broken: the buttons for chaos do nothing, or what they did stays when it should be over."""
+
+        from twisted.internet import reactor
+
+        async def test() -> None:
+            await self.begin(reactor)
+            cluster = self.cluster
+            await cluster.node.publish("orders", None, "one")
+            (first,) = await self.until(self.leaders)
+            self.wrong(("cut", first, ""))
+            (second,) = await self.until(lambda: [name for name in self.leaders() if name != first])
+            await cluster.nodes[second].publish("orders", None, "two")
+            recent = cluster.nodes[second].observer.events.recent
+            self.assertTrue(any(event["kind"] == "raft" and event["from"] == first for event in recent))
+            await self.until(lambda: any(event["type"] == "publishes" for event in recent))
+            self.assertFalse(any(cluster.nodes[first].peers.up(name) for name in cluster.names))
+            (third,) = {*cluster.names} - {first, second}
+            self.wrong(("cut", first, second))
+            await self.until(lambda: cluster.nodes[third].peers.up(first) and cluster.nodes[first].peers.up(third))
+            await self.until_told(
+                second, f"Mend the network between {second} and {first}, which runs. Stop no other node."
+            )
+            self.wrong(("fill", second, ""), ("slow", second, ""))
+            await self.until(
+                lambda: all(cluster.nodes[first].peers.up(name) for name in cluster.names if name != first)
+            )
+            data = cluster.nodes[second].data
+            self.assertEqual((data.space.full, data.log_syncs.slower_s), (True, 0.3))
+            self.wrong()
+            await self.until(lambda: not data.space.full)
+            await cluster.node.publish("orders", None, "three")
+
+        return Deferred.fromCoroutine(test())

@@ -1,0 +1,81 @@
+"""Streams: each reader gets what is new to it, once."""
+
+from __future__ import annotations
+
+from typing import Any, cast
+
+from twisted.internet.defer import Deferred
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.broker.http.console.console import MOST_WATCHED, LiveStream, LiveStreams, split
+from nebula.broker.http.console.merged_events import MergedEvents
+from nebula.broker.http.console.tables import BadQuestion
+from nebula.broker.kafka.connection import Caller, KafkaConnection
+
+READER = Caller(cast(KafkaConnection, None))
+
+
+class FollowerTests(SynchronousTestCase):
+    """Streams of one node."""
+
+    def setUp(self) -> None:
+        self.events = MergedEvents()
+        self.answers: dict[str, Any] = {"cluster": {"at": 1, "nodes": {"n1": "up", "n2": "up"}}}
+        self.asked: list[list[str]] = []
+        self.followers = LiveStreams(self.events, self.answer)
+
+    async def answer(self, path: list[str], _query: Any, _reader: Any) -> dict[str, Any]:
+        self.asked.append(path)
+        if path[0] not in self.answers:
+            raise BadQuestion("It is gone.")
+        return dict(self.answers[path[0]])
+
+    def told(self) -> bool:
+        return self.successResultOf(Deferred.fromCoroutine(self.followers.told()))
+
+    def follow(self, *watched: str, kinds: tuple[str, ...] = ()) -> tuple[LiveStream, list[Any]]:
+        follower, told = LiveStream(READER, "", list(kinds), list(watched)), list[Any]()
+        follower.tell = lambda name, _place, data: told.append((name, data))
+        self.followers.add(follower)
+        return follower, told
+
+    def test_changes(self) -> None:
+        """Broken: a page is sent whole every second, or misses what changed."""
+        follower, told = self.follow("/api/cluster")
+        self.assertEqual(told.pop()[1]["patch"], self.answers["cluster"])
+        self.answers["cluster"] = {"at": 2, "nodes": {"n1": "up", "n2": "up"}}
+        self.told()
+        self.assertEqual(told.pop()[1]["patch"], {"at": 2}, "the page sees that the stream lives")
+        self.answers["cluster"] = {"at": 3, "nodes": {"n1": "up", "n2": "away"}}
+        self.told()
+        self.assertEqual(told, [("answer", {"path": "/api/cluster", "patch": {"at": 3, "nodes": {"n2": "away"}}})])
+        self.followers.remove(follower)
+        self.assertFalse(self.told())
+
+    def test_one_answer_for_all(self) -> None:
+        """Broken: ten viewers cost ten times the work."""
+        for _ in range(10):
+            self.follow("/api/cluster")
+        self.asked.clear()
+        self.assertTrue(self.told())
+        self.assertEqual(self.asked, [["cluster"]])
+
+    def test_what_is_gone(self) -> None:
+        """Broken: a topic's deletion ends the stream of everybody who looks at something else, too."""
+        _, told = self.follow("/api/topics/a%2Fb?q=x")
+        self.assertEqual(told[0][1]["error"]["text"], "It is gone.")
+        self.assertEqual(split("/api/topics/a%2Fb?q=x"), (["topics", "a/b"], {"q": ["x"]}))
+
+    def test_events(self) -> None:
+        """Broken: whoever asked for one kind of events gets all, or one event twice."""
+        empty = dict.fromkeys(("group", "type", "from", "to", "term", "offset", "cause"))
+        _, told = self.follow(kinds=("raft",))
+        for number, kind in ((1, "raft"), (2, "gossip"), (3, "raft")):
+            self.events.add({"events": [{"id": number, "ts": 1.0, "node": "n1", "kind": kind, **empty}]})
+            self.told()
+        self.assertEqual([data["id"] for _, data in told], [1, 3])
+
+    def test_refused(self) -> None:
+        """Broken: one page has a node make answers without end."""
+        self.assertRaises(BadQuestion, LiveStream, READER, "", [], ["/api/cluster"] * (MOST_WATCHED + 1))
+        self.assertRaises(BadQuestion, LiveStream, READER, "", [], ["/metrics"])

@@ -1,0 +1,266 @@
+"""Partitions judged by made-up replicas, and what is made of that: letters, a verdict, and whether a node may be stopped."""
+
+from __future__ import annotations
+
+import time
+from collections import Counter
+from itertools import pairwise
+from types import SimpleNamespace
+from typing import Any, cast
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.broker.http.console.cluster import ClusterAnswers, NodeSeen, may_stop, remedy, verdict
+from nebula.broker.http.console.node_report import ReplicaRow
+from nebula.broker.http.console.partition_health import (
+    ExpectedPartition,
+    PartitionHealth,
+    Totals,
+    judge,
+    letters,
+    partitions_in_words,
+)
+from nebula.broker.monitoring.health_checks import filling
+
+NODES = ("n1", "n2", "n3")
+PLACES = {name: place for place, name in enumerate(NODES)}
+HERE = ExpectedPartition("orders-3", "orders", 3, 7, NODES)
+UP = [NodeSeen(name, "up") for name in NODES]
+
+
+def replica(role: str = "follower", **more: Any) -> ReplicaRow:
+    """A replica with 100 records, all of them committed."""
+    matches = (("n1", 100), ("n3", 100)) if role == "leader" else ()
+    row = ReplicaRow(7, role, 5, "n2", 100, 100, 0, 10, (0, 0), (0, 0), NODES, matches, True)
+    return row._replace(**more)
+
+
+def health(place: ExpectedPartition = HERE, before: int | None = None, **rows: ReplicaRow | None) -> PartitionHealth:
+    """Of a partition that n2 leads, but for what is said here. None: its node is not heard."""
+    told = {"n1": replica(), "n2": replica("leader"), "n3": replica(), **rows}
+    heard = {name: row for name, row in told.items() if row is not None}
+    return judge(place, heard, heard, {} if before is None else {"n2": before})
+
+
+class PartitionHealthTests(SynchronousTestCase):
+    """What is made of replicas' words."""
+
+    def test_states(self) -> None:
+        """Broken: the map shows a partition as well that nobody leads, or as led by a node that was not heard for minutes."""
+        two = (("n1", 40), ("n3", 100))
+        for found, state, two_letters in (
+            (health(), "ok", "2+"),
+            (health(n1=None), "silent", "2-"),
+            (health(n2=replica("leader", matches=two)), "behind", "2."),
+            (health(HERE._replace(settled=False)), "moving", "2~"),
+            (health(n2=None), "leaderless", "!!"),
+            (health(n1=None, n2=None, n3=None), "silent", "?-"),
+            (health(n1=replica("leader", term=4)), "disputed", "xx"),
+        ):
+            self.assertEqual((found.state, "".join(letters(found, PLACES))), (state, two_letters))
+
+    def test_a_leader_beyond_a_cut_link(self) -> None:
+        """Broken: the console says that a partition takes no records, when only the console's node is cut off from its leader."""
+        rows = {"n1": replica(), "n3": replica(end=90, commit=90)}
+        for follows, state, two_letters in (("n2", "silent", "2-"), ("", "leaderless", "!!")):
+            told = {name: row._replace(follows=follows) for name, row in rows.items()}
+            found = judge(HERE, rows, told, {}, {"n2"})
+            self.assertEqual((found.state, "".join(letters(found, PLACES))), (state, two_letters))
+            self.assertEqual((found.spare, found.in_step), (0, {"n1", "n2"}) if follows else (-2, frozenset()))
+
+    def test_two_leaders(self) -> None:
+        """Broken: of two nodes that claim to lead only one is shown, or the older term is believed."""
+        found = health(n1=replica("leader", term=4), n2=replica("leader", term=6))
+        self.assertEqual((found.leader, found.claims), ("n2", (("n2", 6), ("n1", 4))))
+
+    def test_what_is_on_its_way(self) -> None:
+        """Broken: under load every follower is said to be behind, since a record is always on its way."""
+        late = replica("leader", end=200, commit=190, matches=(("n1", 150), ("n3", 190)))
+        self.assertEqual(health(n2=late).state, "behind")
+        self.assertEqual(health(n2=late, before=150).state, "ok")
+
+    def test_a_rotten_or_new_disk(self) -> None:
+        """Broken: a replica that does not count is taken for one that does, and the next stop takes the majority."""
+        self.assertEqual(health(n1=replica(sound=False)).in_step, {"n2", "n3"})
+        self.assertEqual(health(n2=replica("leader", voters=("n2", "n3"))).in_step, {"n2", "n3"})
+
+
+class TotalsTests(SynchronousTestCase):
+    """Sums that are kept as partitions change."""
+
+    def test_changes(self) -> None:
+        """Broken: after a fail-over the overview counts a partition twice, or says for ever that nobody leads it."""
+        totals, states = Totals(), (health(), health(n1=None), health(n2=None), health())
+        for before, after in pairwise(states):
+            totals.count(before, 1)
+            totals.count(before, -1)
+            totals.count(after, 1)
+            self.assertEqual(totals.states, Counter({after.state: 1}))
+            self.assertEqual((bool(totals.dead), bool(totals.tight)), (after.leader is None, after.state == "silent"))
+            totals.count(after, -1)
+        self.assertEqual([+totals.leads, +totals.needed, totals.dead, totals.tight], [{}, {}, {}, {}])
+
+    def test_internal_partitions(self) -> None:
+        """Broken: of 26 partitions 42 are behind, for some counts have the cluster's own partitions and others have not."""
+        totals = Totals()
+        for name, topic in (
+            ("orders-3", "orders"),
+            ("__consumer_offsets-0", "__consumer_offsets"),
+            ("controller", None),
+        ):
+            totals.count(health(HERE._replace(name=name, topic=topic), n1=None), 1)
+        self.assertEqual((totals.states, totals.leads), ({"silent": 1}, {"n2": 1}))
+        self.assertEqual(totals.needed["n2"], 3, "they are needed all the same")
+        names = ["orders-3", "a-1", "__consumer_offsets-0", "controller"]
+        for number, words in (
+            (1, "1 partition"),
+            (3, "2 partitions and 1 internal one"),
+            (4, "2 partitions and 2 internal ones"),
+        ):
+            self.assertEqual(partitions_in_words(names[:number]), words)
+        self.assertEqual(partitions_in_words(names[2:]), "2 internal partitions")
+
+
+class VerdictTests(SynchronousTestCase):
+    """One sentence, and what to do."""
+
+    def said(self, nodes: list[NodeSeen], *health: PartitionHealth) -> tuple[str, str, str | None]:
+        totals = Totals()
+        for each in health:
+            totals.count(each, 1)
+        found = verdict(nodes, *(list(listed.values()) for listed in (totals.dead, totals.tight, totals.few)))
+        return found["status"], found["text"], found["todo"]
+
+    def test_well(self) -> None:
+        """Broken: a healthy cluster worries people."""
+        self.assertEqual(self.said(UP, health()), ("ok", "Everything works. Any one node may fail.", None))
+        alone = replica("leader", voters=("n2",), matches=())
+        found = self.said(UP[1:2], health(HERE._replace(hosts=("n2",)), n2=alone, n1=None, n3=None))
+        self.assertEqual(found, ("ok", "Everything works. With 1 node, none may fail.", None))
+
+    def test_few_replicas(self) -> None:
+        """Broken: "any one node may fail", and then one fails and takes a topic with it."""
+        alone = replica("leader", voters=("n2",), matches=())
+        few = {name: ExpectedPartition(f"{name}-0", name, 0, group, ("n2",)) for group, name in enumerate("abcde", 10)}
+        rows = [judge(place, ["n2"], {"n2": alone._replace(group=place.group)}, {}) for place in few.values()]
+        for number, named in (
+            (1, "a, which has a single replica"), (2, "a or b, which have a single replica"),
+            (5, "a, b, c or 2 more topics, which have a single replica"),
+        ):  # fmt: skip
+            said = self.said(UP, health(), *rows[:number])
+            self.assertEqual(said, ("ok", f"Everything works. A node that fails may stop {named}.", None))
+        two = judge(
+            few["a"]._replace(hosts=("n1", "n2")), ["n1", "n2"], {"n2": alone._replace(voters=("n1", "n2"))}, {}
+        )
+        self.assertIn("which has fewer than three replicas", self.said(UP, two)[1])
+        nodes = [*UP, NodeSeen("n4", "away", ended=True)]
+        self.assertIn("One more failure may stop a, which has", self.said(nodes, health(), rows[0])[1])
+
+    def test_one_node_away(self) -> None:
+        """Broken: whoever is woken up does not learn that it can wait, or stops the next node."""
+        nodes = [NodeSeen("n1", "away", 1766223594.0, ended=True), *UP[1:]]
+        text = "Everything works. One more failure stops publishing: n1 is away since 09:39:54 UTC."
+        self.assertEqual(self.said(nodes, health(n1=None)), ("warn", text, "Start n1. Stop no other node."))
+
+    def test_a_drained_node_is_stopped(self) -> None:
+        """Broken: whoever takes a node off, as the manual says, is told to start it again, and that publishing is in danger."""
+        controller = health(HERE._replace(name="controller", topic=None), n1=None)
+        snapshot: Any = SimpleNamespace(
+            state=SimpleNamespace(nodes={"n1"}),
+            health={0: controller},
+            me="n2",
+            news={"n1": None},
+            heard=("n2", "n3", "n4"),
+            reached=lambda _name: False,
+        )
+        links: Any = SimpleNamespace(up=lambda _name: False, ended=lambda _name: True, silence=lambda _name: 1.0)
+        answers = ClusterAnswers(snapshot, links, lambda _name: 1766223594.0)
+        _status, text, todo = self.said([*answers.seen(), *UP[1:]], controller)
+        self.assertIn("One more failure stops the controller: n1 is away", text)
+        self.assertIn("Or take n1 off, for it has no replicas: nebula members remove n1.", str(todo))
+        snapshot.heard = ("n2", "n3")
+        self.assertFalse(answers.seen()[0].empty, "nobody else can take its vote")
+        snapshot.state.nodes.clear()
+        self.assertEqual(answers.seen(), [], "it was removed since the latest news")
+
+    def test_no_majority(self) -> None:
+        """Broken: a cluster that takes no records is said to work."""
+        nodes = [NodeSeen("n1", "away", ended=True), NodeSeen("n2", "silent"), UP[2]]
+        status, text, todo = self.said(nodes, health(n1=None, n2=None))
+        self.assertEqual((status, todo), ("bad", "Start n1. Look at the process of n2."))
+        self.assertEqual(text, "Nobody leads orders-3: it takes no records. n1 is away, n2 does not answer.")
+
+    def test_an_upgrade(self) -> None:
+        """Broken: whoever upgrades the first node is told that the others hang, and looks at their processes."""
+        nodes = [UP[0], NodeSeen("n2", "silent", is_older=True), NodeSeen("n3", "silent", is_older=True)]
+        text = "An upgrade is under way: n2 and n3 still run the first release of Nebula."
+        self.assertEqual(self.said(nodes, health(n2=None, n3=None))[:2], ("warn", text))
+
+    def test_a_network_that_fails(self) -> None:
+        """Broken: whoever is woken up starts a node that runs, and does not look for the cable."""
+        unsure, cut = NodeSeen("n1", "away"), NodeSeen("n3", "away", cut_from="n2")
+        for nodes, said in (
+            (
+                [NodeSeen("n4", "away", ended=True, empty=True)],
+                "Start n4. Or take n4 off, for it has no replicas: nebula members remove n4.",
+            ),
+            ([unsure], "Start n1; if it runs, mend its network."),
+            ([unsure, NodeSeen("n3", "away")], "Start n1 and n3; if they run, mend their network."),
+            ([cut], "Mend the network between n2 and n3, which runs."),
+            ([NodeSeen("n1", "away", ended=True), cut], "Start n1. Mend the network between n2 and n3, which runs."),
+        ):
+            self.assertEqual(remedy(nodes), said)
+
+    def test_since_when(self) -> None:
+        """Broken: a node that died a minute ago is said to be away since somebody last looked at the console, which may be days."""
+        snapshot: Any = SimpleNamespace(
+            state=SimpleNamespace(nodes={"n2"}),
+            health={},
+            me="n1",
+            news={"n2": None},
+            heard=(),
+            reached=lambda _name: False,
+            age=lambda _name: 9999.0,
+        )
+        links: Any = SimpleNamespace(up=lambda _name: False, ended=lambda _name: True, silence=lambda _name: 60.0)
+        answers = ClusterAnswers(snapshot, links, lambda _name: None)
+        (seen,) = answers.seen()
+        self.assertLess(abs(time.time() - 60 - cast(float, seen.since)), 30)
+        links.silence = lambda _name: float("inf")  # its process has ended, and gossip has not said so yet
+        (seen,) = answers.seen()
+        self.assertEqual((seen.since, seen.ended), (None, True))
+
+    def test_killed_or_cut_off(self) -> None:
+        """Broken: right after a node was killed the network is blamed, for another node's news still say that it reaches it."""
+        snapshot: Any = SimpleNamespace(
+            state=SimpleNamespace(nodes={"n2"}),
+            health={},
+            me="n1",
+            news={"n2": None},
+            heard=(),
+            reached=lambda _name: True,
+            age=lambda _name: 1.0,
+        )
+        for refuses, said in ((True, "Start n2."), (False, "Mend the network between n1 and n2, which runs.")):
+            links: Any = SimpleNamespace(
+                up=lambda _name: False, ended=lambda _name, it=refuses: it, silence=lambda _name: 1.0
+            )
+            (seen,) = ClusterAnswers(snapshot, links, lambda _name: 5.0).seen()
+            self.assertEqual(remedy([seen._replace(empty=False)]), said)
+
+    def test_disks(self) -> None:
+        """Broken: publishes are refused for want of room, and nobody is told where."""
+        full = [NodeSeen("n1", "up", None, 1.0, True), *UP[1:]]
+        self.assertIn("The disk of n1 is full: other nodes lead", self.said(full, health())[1])
+        said = verdict(UP, [], [], [], [*filling("n1", 5, 100)])
+        self.assertEqual((said["status"], said["text"]), ("warn", "Everything works. The disk of n1 (95%) fills up."))
+
+    def test_what_may_be_stopped(self) -> None:
+        """Broken: the console allows the stop that takes the majority."""
+        self.assertTrue(may_stop(["n2"], UP, [health()])["ok"])
+        both = may_stop(["n1", "n2"], UP, [health()])
+        self.assertEqual(
+            (both["ok"], both["partitions"], both["first"]), (False, ["orders-3"], "Stop one node at a time.")
+        )
+        nodes = [NodeSeen("n1", "away", ended=True), *UP[1:]]
+        self.assertEqual(may_stop(["n2"], nodes, [health(n1=None)])["first"], "Start n1.")

@@ -1,0 +1,109 @@
+"""Who may do what, as the console tells and changes it."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from nebula.broker.kafka.auth.passwords import credential
+from nebula.cluster.access.acls import AddRules, Operation, Pattern, Resource, Rule
+from nebula.cluster.access.quotas import AlterQuotas
+from tests.broker.http.console.test_console import ConsoleCase
+from tests.broker.http.responses import unlike
+
+READ = Rule("User:alice", "*", Operation.READ, Resource.TOPIC, Pattern.LITERAL, "orders", True)
+NEVER = Rule("User:alice", "*", Operation.WRITE, Resource.TOPIC, Pattern.PREFIXED, "ord", False)
+
+
+class PermissionTests(ConsoleCase):
+    """Alice may read orders and not write to what begins with ord. Root may do everything."""
+
+    settings = {"login": "on", "super_users": "User:root", "console": "write"}
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.node.submit(
+            credential("alice", "secret"), credential("root", "r"), AddRules((READ, NEVER)),
+            AlterQuotas((("user", "alice"),), (("producer_byte_rate", 5.0),)),
+            AlterQuotas((("client-id", None),), (("consumer_byte_rate", 7.0),)),
+        )  # fmt: skip
+        for said in ("Basic YWxpY2U6c2VjcmV0", "Basic cm9vdDpy"):
+            self.console.prove(said, "127.0.0.1")
+        self.alice = self.console.reader("Basic YWxpY2U6c2VjcmV0", "127.0.0.1")
+        self.me = self.console.reader("Basic cm9vdDpy", "127.0.0.1")
+
+    def rights(self, **query: str) -> dict[str, Any]:
+        return {row["right"]: row["used"] for row in self.get("rights", **query)["rows"]}
+
+    def test_the_manual(self) -> None:
+        """Broken: scripts and pages that were written by the manual find other names in the answers."""
+        for path, query in (("rights", {}), ("users", {}), ("may", {"user": "alice", "name": "orders"})):
+            self.assertEqual(unlike(path, self.get(path, **query)), [])
+
+    def test_what_nobody_needs(self) -> None:
+        """Broken: somebody removes a right that is in use, because the console says that nobody needs it."""
+        reads, writes = "alice may read topic orders", "alice may not write topic ord…"
+        self.assertEqual(self.rights(), {reads: False, writes: False})
+        self.assertEqual([row["topic"] for row in self.topics(self.alice)], ["orders"])
+        self.node.step_on(6)
+        self.assertEqual(self.rights(), {reads: True, writes: False})
+        self.assertEqual(self.rights(unused="1"), {writes: False})
+        self.node.meet("n2")  # it may have needed them, and has not said so
+        self.node.step_on(6)
+        self.assertEqual(self.rights(), {reads: True, writes: None})
+
+    def topics(self, reader: Any) -> Any:
+        before, self.me = self.me, reader
+        rows = self.get("topics")["rows"]
+        self.me = before
+        return rows
+
+    def test_who_decides(self) -> None:
+        """Broken: the page says that somebody may do what their program is refused, or names another rule as the reason."""
+        nothing = Rule("User:eve", "*", Operation.ALL, Resource.TOPIC, Pattern.LITERAL, "orders", False)
+        self.node.submit(AddRules((nothing,)))
+        for query, allowed, why in (
+            ({"user": "alice", "name": "orders"}, True, "alice may read topic orders."),
+            ({"user": "root", "name": "x"}, True, "super user"),
+            ({"user": "alice", "name": "orders", "do": "write"}, False, "may not write topic ord…"),
+            ({"user": "bob", "name": "x"}, False, "No rule"),
+            ({"user": "bob", "name": "x", "do": "all"}, False, "bob may not do everything with topic x."),
+            ({"user": "eve", "name": "orders", "do": "all"}, False, "eve may do nothing with topic orders."),
+            ({"user": "alice", "kind": "cluster", "do": "create"}, False, "alice may not create topics."),
+            ({"user": "alice", "kind": "cluster", "do": "describe"}, False, "No rule"),
+        ):  # fmt: skip
+            answer = self.get("may", **query)
+            self.assertEqual(answer["allowed"], allowed)
+            self.assertIn(why, f"{answer['text']} {answer['why']}")
+        self.assertEqual(answer["command"], "nebula acl check alice describe cluster")
+
+    def test_users(self) -> None:
+        """Broken: a user is missing, or has the quota of another one."""
+        found = {row["user"]: (row["super"], row["rights"], row["quotas"]) for row in self.get("users")["rows"]}
+        self.assertEqual(found, {"alice": (False, 2, {"producer_byte_rate": 5.0}), "root": (True, 0, {})})
+        self.assertEqual(
+            self.get("users")["other_quotas"], [{"for": "client id *", "quotas": {"consumer_byte_rate": 7.0}}]
+        )
+
+    def test_changes(self) -> None:
+        """Broken: the button removes another rule than the one beside it, or the command that is shown does."""
+        row = {"user": "alice", "do": "write", "kind": "topic", "name": "ord", "prefix": True, "allow": False}
+        self.assertEqual(self.refused("right-add", **row).status, 409)
+        like = self.act("right-add", **{**row, "prefix": False})
+        self.assertEqual(like["command"], "nebula acl add alice write topic ord --deny")
+        gone = self.act("right-remove", **row)
+        self.assertEqual(gone["text"], "Removed: alice may not write topic ord….")
+        self.assertEqual(gone["command"], "nebula acl remove alice write topic ord --prefix --deny --exact --yes")
+        self.assertEqual([*self.rights()], ["alice may not write topic ord", "alice may read topic orders"])
+        self.assertEqual(self.refused("right-remove", **row).status, 404)
+        self.assertIn("no kind", str(self.refused("right-add", **{**row, "kind": "x"})))
+        self.me = self.alice
+        self.assertEqual(self.refused("right-remove", **row).status, 403)
+
+
+class OpenTests(ConsoleCase):
+    """A cluster whose clients do not log in."""
+
+    def test_everybody(self) -> None:
+        """Broken: the page of an open cluster looks as if something were protected."""
+        self.assertEqual((self.get("rights")["open"], self.get("cluster")["console"]["open"]), (True, True))
+        self.assertEqual(self.get("may", user="alice", name="orders")["allowed"], True)

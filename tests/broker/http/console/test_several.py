@@ -1,0 +1,107 @@
+"""The console of one node asks the others: what is only there travels between them as JSON."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from twisted.trial.unittest import TestCase
+
+from nebula.broker.http.console.tables import BadQuestion
+from nebula.broker.process.clock import pause
+from nebula.testing.embedded import EmbeddedCluster
+
+
+class SeveralTests(TestCase):
+    """Two real nodes in this process, looked at through the first."""
+
+    timeout = 600
+
+    async def setUp(self) -> None:  # type: ignore[override]
+        from twisted.internet import reactor
+
+        self.cluster = EmbeddedCluster(reactor, 2, console="write")
+        self.addCleanup(self.cluster.stop)
+        await self.cluster.start()
+        self.console = self.cluster.node.console
+        self.me = self.console.reader("", "127.0.0.1")
+
+    async def act(self, name: str, **body: Any) -> Any:
+        """Do it, and go on once this node knows of it."""
+        done = await self.console.act(name, body, self.me)
+        controllers = [node.broker.cluster.controller for node in self.cluster.nodes.values()]
+        while len({controller.applied for controller in controllers if controller is not None}) > 1:
+            await pause(self.cluster.node.clock, 0.05)
+        return done
+
+    async def get(self, *path: str, **query: str) -> Any:
+        return await self.console.answer([*path], {name: [value] for name, value in query.items()}, self.me)
+
+    async def have_groups(self) -> None:
+        """Make the topic where groups are stored."""
+        while self.cluster.node.broker.cluster.topic("__consumer_offsets") is None:
+            await self.cluster.node.broker.topics.ensure("__consumer_offsets")
+            await pause(self.cluster.node.clock, 0.05)
+
+    async def coordinator(self, group: str) -> str:
+        """Who coordinates a group, once that node has told of it: a page does not wait for one that is late."""
+        while True:
+            try:
+                return (await self.get("groups", group))["coordinator"]
+            except BadQuestion:
+                await pause(self.cluster.node.clock, 0.05)
+
+    async def test_what_is_elsewhere(self) -> None:
+        """Broken: a node's console knows only what is on that node: its records, its groups, its past."""
+        await self.act("topic-create", topic="one", partitions=2, replicas=1)
+        for index in (0, 1):
+            await self.act("publish", topic="one", value=f"v{index}", partition=index)
+        partitions = (await self.get("topics", "one"))["partitions"]
+        self.assertEqual({row["leader"] for row in partitions}, {"n1", "n2"})
+        lines = [line async for line in self.console.records({"topic": ["one"], "value": ["v"]}, self.me)]
+        self.assertEqual(sorted(line["record"]["value"]["text"] for line in lines if "record" in line), ["v0", "v1"])
+        await self.have_groups()
+        coordinators = set()
+        for name in "abcdefgh":  # their coordinators are on both nodes
+            await self.act("group-reset", group=name, topic="one", to="latest")
+            coordinators.add(await self.coordinator(name))
+        self.assertEqual(coordinators, {"n1", "n2"})
+        past = await self.get("history", at="-1")
+        self.assertEqual((past["gaps"], past["map"]["nodes"]), ([], ["n1", "n2"]))
+        while (await self.get("cluster"))["verdict"]["text"] != "Everything works. With 2 nodes, none may fail.":
+            await pause(self.cluster.node.clock, 0.05)  # a replica may be late for a moment
+
+    async def test_a_node_that_leaves(self) -> None:
+        """Broken: nobody sees how far a drain is and what comes after it, or a preview promises a removal that is then refused."""
+        await self.act("topic-create", topic="one", partitions=4, replicas=1)
+
+        async def n2() -> tuple[int, int]:
+            (row,) = (row for row in (await self.get("nodes"))["nodes"] if row["node"] == "n2")
+            return row["partitions"], row["leaving"]
+
+        async def refused() -> str:
+            with self.assertRaises(BadQuestion) as caught:
+                await self.act("node-remove", node="n2", preview=True)
+            return str(caught.exception)
+
+        self.assertEqual(await n2(), (2, 0))
+        self.assertEqual(await refused(), "n2 has copies of 2 partitions.")
+        await self.act("node-drain", node="n2")
+        seen = [await n2()]
+        while seen[-1] != (0, 0):
+            await pause(self.cluster.node.clock, 0.05)
+            seen.append(await n2())
+        self.assertEqual({partitions for partitions, _ in seen}, {0}, "where they shall be, at once")
+        self.assertEqual(await refused(), "n2 runs.")
+
+    async def test_while_leaders_move(self) -> None:
+        """Broken: who acts while the controller or a coordinator moves is refused, and has to press the button again."""
+        await self.act("topic-create", topic="one", partitions=2)
+        await self.have_groups()
+        for name, body in (
+            ("topic-create", {"topic": "two"}), ("topic-configure", {"topic": "two", "configs": {"retention.ms": "1d"}}),
+            ("group-reset", {"group": "g", "topic": "one", "to": "latest"}), ("group-delete", {"group": "g"}),
+            ("node-yield", {"node": "n2"}), ("topic-delete", {"topic": "two"}),
+        ):  # fmt: skip
+            for node in self.cluster.nodes.values():
+                node.broker.replicas.hand_over()
+            self.assertTrue((await self.act(name, **body))["done"])

@@ -1,0 +1,99 @@
+"""Time lines of fail-overs and rebalances."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.broker.http.console.console import timeline
+from nebula.broker.http.console.merged_events import lately
+from nebula.broker.http.console.tables import BadQuestion
+
+
+def event(ts: float, node: str, kind: str, what: str, **more: Any) -> dict[str, Any]:
+    empty = dict.fromkeys(("group", "from", "to", "term", "offset", "cause"))
+    return {"ts": ts, "node": node, "kind": kind, "type": what, **empty, **more}
+
+
+FAILOVER = [
+    event(9.9, "n2", "console", "chaos", cause="n1 is killed."),
+    event(10.2, "n2", "raft", "leaderless", group="a-0", term=3, cause="0.250 s since n1 was heard", **{"from": "n1"}),
+    event(10.3, "n2", "raft", "leaderless", group="a-0", term=4),
+    event(10.4, "n2", "raft", "elected", group="a-0", term=4, to="n2"),
+    event(10.5, "n3", "raft", "elected", group="b-0", term=9, to="n3", **{"from": "n1"}),
+    event(10.6, "n2", "node", "publishes", group="a-0", term=4),
+    event(11.0, "n3", "gossip", "suspect", to="n1"),
+    event(12.0, "n3", "gossip", "dead", to="n1"),
+    event(12.1, "n2", "gossip", "dead", to="n1"),
+    event(12.2, "n1", "gossip", "dead", to="n3"),
+]
+
+
+class TimelineTests(SynchronousTestCase):
+    """Rows of "lately", opened."""
+
+    def steps(self, events: list[dict[str, Any]]) -> list[str]:
+        row = lately(events)[0]
+        answer = timeline(events, {"ts": [str(row["ts"])], "node": [row["node"]]})
+        self.assertEqual(answer["text"], row["text"])
+        self.assertEqual([step["ts"] for step in answer["steps"]], sorted(step["ts"] for step in answer["steps"]))
+        return [step["text"] for step in answer["steps"]]
+
+    def test_a_failover(self) -> None:
+        """Broken: nobody can see why publishing stood still for a second: the silence, the votes, or the first publish."""
+        self.assertEqual(
+            self.steps(FAILOVER),
+            [
+                "By the console: n1 is killed.", "n1 is heard for the last time", "n2 misses it, the first of the others",
+                "The first vote begins", "n2 leads a-0", "All 2 partitions are led: n2 1, n3 1",
+                "The first publish after that is acknowledged: a-0", "n3, by gossip: n1 is suspect", "n3, by gossip: n1 is dead",
+                "n2, by gossip: n1 is dead",
+            ],
+        )  # fmt: skip
+
+    def test_a_killed_node(self) -> None:
+        """Broken: what happened to a killed node is an empty page, for nobody can say when it was heard for the last time."""
+        for cause in ("the process of n1 has ended", "inf s since n1 was heard"):
+            events = [each | {"cause": cause} if each["group"] == "a-0" and each["from"] else each for each in FAILOVER]
+            steps = self.steps(events)
+            self.assertEqual(steps[1], "n2 notices that the process of n1 has ended")
+            self.assertNotIn("n1 is heard for the last time", steps)
+
+    def test_a_lead_that_is_given_away(self) -> None:
+        """Broken: a node that gave its leadership away is told to have been heard for the last time."""
+        events = [each for each in FAILOVER if each["kind"] == "raft"]
+        self.assertEqual(self.steps(events)[:2], ["n1 gives up the lead", "The first vote begins"])
+
+    def test_who_was_lost(self) -> None:
+        """Broken: a node whose links were cut is told to have lost all others, as if they had failed."""
+        self.assertEqual(
+            [row["text"].partition(",")[0] for row in lately(FAILOVER)], ["n1 is killed.", "n1 lost"][::-1]
+        )
+
+    def test_a_rebalance(self) -> None:
+        """Broken: nobody sees how long a group stood still, and for whom."""
+        events = [
+            event(
+                1.0,
+                "n2",
+                "group",
+                "rebalance",
+                group="g",
+                term=4,
+                cause="member m silent for 45.0 s",
+                **{"from": "3 members"},
+            ),
+            event(2.0, "n2", "group", "rebalanced", group="other", term=5, to="9 members", cause="x"),
+            event(
+                37.0, "n2", "group", "rebalanced", group="g", term=5, to="2 members", cause="member m silent for 45.0 s"
+            ),
+        ]
+        begun = "member m silent for 45.0 s: g rebalances, which had 3 members"
+        self.assertEqual(self.steps(events), [begun, "2 members have their partitions"])
+        events[-1]["to"] = "1 member"
+        self.assertEqual(self.steps(events), [begun, "1 member has its partitions"])
+
+    def test_forgotten(self) -> None:
+        """Broken: a link that was sent to a colleague is a traceback a day later."""
+        self.assertRaises(BadQuestion, timeline, FAILOVER, {"ts": ["5"], "node": ["n1"]})

@@ -1,0 +1,50 @@
+"""Whether an answer of the console's API has the type that the manual's page is made from."""
+
+from __future__ import annotations
+
+from types import NoneType, UnionType
+from typing import Any, Literal, Union, get_args, get_origin, get_type_hints, is_typeddict
+
+from nebula.broker.http.console.responses.events import EventsAnswer
+from nebula.broker.http.console.responses.lists import AnswerMoment
+from nebula.broker.http.console.responses.reference import answers
+
+TYPES = {path.removeprefix("/api/"): answer for path, answer, _takes in answers()} | {"events": EventsAnswer}
+"""The type of each answer that is read once, by its path: `topics/NAME`, say."""
+MOMENT = get_type_hints(AnswerMoment)
+
+
+def misfits(kind: Any, value: Any, where: str) -> list[str]:
+    """What a value, as it comes from JSON, has otherwise than its type says. `where` names it."""
+    origin, parts = get_origin(kind), get_args(kind)
+    if origin in (Union, UnionType):
+        return min((misfits(part, value, where) for part in parts), key=len)
+    if origin is Literal:
+        return [] if value in parts else [f"{where}: {value!r} is none of {parts}"]
+    if is_typeddict(kind):
+        if not isinstance(value, dict):
+            return [f"{where}: {value!r} is no object"]
+        hints = get_type_hints(kind)
+        odd = [f"{where}.{name} is missing" for name in kind.__required_keys__ - value.keys()]
+        odd += [f"{where}.{name} is in no type" for name in value.keys() - hints.keys()]
+        return odd + [
+            each
+            for name in hints.keys() & value.keys()
+            for each in misfits(hints[name], value[name], f"{where}.{name}")
+        ]
+    if origin is list and isinstance(value, list):
+        return [each for row in value for each in misfits(parts[0], row, f"{where}[]")]
+    if origin is tuple and isinstance(value, list):
+        return [each for part, row in zip(parts, value, strict=True) for each in misfits(part, row, f"{where}[]")]
+    if origin is dict and isinstance(value, dict):
+        return [each for name, row in value.items() for each in misfits(parts[1], row, f"{where}[{name!r}]")]
+    plain = {NoneType: NoneType, float: int | float, Any: object}.get(kind, kind)
+    fits = isinstance(plain, type | UnionType) and isinstance(value, plain)
+    return [] if fits and (kind is bool or (value is not True and value is not False)) else [f"{where}: {value!r}"]
+
+
+def unlike(path: str, answer: dict[str, Any]) -> list[str]:
+    """What a whole answer has otherwise than the manual says. `path` is one of TYPES."""
+    body = {name: value for name, value in answer.items() if name not in MOMENT or name in get_type_hints(TYPES[path])}
+    missing = [f"{path} has no {name}" for name in MOMENT if name not in answer]
+    return missing + misfits(TYPES[path], body, path)

@@ -1,0 +1,199 @@
+"""The console's API over HTTP, with a console that says what it is told to."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+from unittest import mock
+
+from twisted.internet.defer import Deferred, succeed
+from twisted.web.http import Request
+
+from nebula.broker.http.console.tables import BadQuestion
+from nebula.broker.http.events import MAX_STREAMS
+from nebula.broker.http.server import MOST_HEARD, MOST_SENT, HttpServer
+from tests.broker.http.test_server import SiteCase
+
+
+class FakeConsole:
+    """Answers with what it was asked."""
+
+    def __init__(self) -> None:
+        self.wrong = {"wrong"}
+        self.more: Deferred[None] = Deferred()
+
+    def reader(self, authorization: str, host: str) -> str:
+        if authorization in self.wrong:
+            raise BadQuestion("Log in.", "", 401)
+        return authorization
+
+    def admit(self, authorization: str, host: str, whole: bool) -> None:
+        if self.reader(authorization, host) == "alice" and whole:
+            raise BadQuestion("She has not that right.", "", 403)
+
+    async def records(self, query: Any, reader: str) -> Any:
+        if "topic" not in query:
+            raise BadQuestion("Name a topic.")
+        for number in range(3):
+            yield {"record": {"offset": number}}
+            if query["topic"] == ["live"]:
+                await self.more
+        yield {"searched": {"done": True, "why": "end"}}
+
+    async def answer(self, path: list[str], query: Any, reader: str) -> dict[str, Any]:
+        if path == ["wrong"]:
+            raise BadQuestion("There is no /api/wrong.", "Did you mean 'right'?", 404)
+        if path == ["broken"]:
+            raise ValueError("a secret")
+        return {"path": path, **query}
+
+    async def act(self, name: str, body: Any, reader: str) -> dict[str, Any]:
+        return {"name": name, "body": body}
+
+    def follow(self, query: Any, after: str, reader: str) -> Any:
+        if "wrong" in query:
+            raise BadQuestion("Nobody can watch that.")
+        self.after = after
+
+        def begin(tell: Any) -> Any:
+            self.tell = tell
+            return lambda: setattr(self, "tell", None)
+
+        return begin
+
+
+class ApiTests(SiteCase):
+    """Paths below /api."""
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.console = FakeConsole()
+        self.server = HttpServer(
+            self.node, lambda site: self.clock.listenTCP(0, site), self.clock, lambda call, *args: succeed(call(*args)),
+            lambda: self.console, self.console.admit,
+        )  # fmt: skip
+        self.addCleanup(self.server.end)
+
+    def test_answers(self) -> None:
+        """Broken: a group whose name has a slash or an umlaut cannot be looked at."""
+        status, body = self.answer("/api/groups/a%2Fb%C3%BC?q=x&q=y%26")
+        self.assertEqual((status, json.loads(body)), (200, {"path": ["groups", "a/bü"], "q": ["x", "y&"]}))
+        self.assertEqual(self.answer("/api/groups", "HEAD"), (200, ""))
+
+    def test_errors(self) -> None:
+        """Broken: a script gets an error without a remedy, or a stranger reads what the node is made of."""
+        status, body = self.answer("/api/wrong")
+        error = {"code": "NEB-2401", "text": "There is no /api/wrong.", "todo": "Did you mean 'right'?"}
+        self.assertEqual((status, json.loads(body)), (404, {"error": error}))
+        status, body = self.answer("/api/broken")
+        self.assertEqual((status, "secret" in body), (500, False))
+        self.assertEqual(len(self.flushLoggedErrors(ValueError)), 1)
+
+    def test_streams(self) -> None:
+        """Broken: a browser's EventSource gets nothing, or a closed page is fed for ever."""
+        transport = self.ask("/api/events", headers="Last-Event-ID: n1.3\r\n")
+        self.assertEqual(self.console.after, "n1.3")
+        self.console.tell("event", "n1.4", {"id": 4})
+        self.console.tell("answer", "", {"path": "/api/cluster"})
+        text = transport.value().decode()
+        self.assertIn('id: n1.4\ndata: {"id": 4}\n\n', text)
+        self.assertIn('event: answer\ndata: {"path": "/api/cluster"}\n\n', text)
+        transport.loseConnection()
+        self.assertIsNone(self.console.tell)
+        self.assertEqual(self.answer("/api/events?wrong=1")[0], 400)
+
+    def test_logins(self) -> None:
+        """Broken: a browser does not ask for a password, and shows an empty page."""
+        answer = self.ask("/api/cluster", headers="Authorization: wrong\r\n").value().lower()
+        self.assertEqual((answer.split()[1], b"www-authenticate: basic" in answer), (b"401", True))
+        for path, status in {"/metrics": b"401", "/events": b"401", "/": b"401", "/readyz": b"200"}.items():
+            self.assertEqual(self.ask(path, headers="Authorization: wrong\r\n").value().split()[1], status, path)
+
+    def test_what_tells_of_everything(self) -> None:
+        """Broken: a user without any right follows what happens to all topics and groups."""
+        for path, status in {"/metrics": b"200", "/events": b"403", "/%65vents": b"403", "/api/x": b"200"}.items():
+            answer = self.ask(path, headers="Authorization: alice\r\n").value()
+            self.assertEqual((answer.split()[1], b"asic" in answer), (status, False), path)
+
+    def test_a_login_that_ends(self) -> None:
+        """Broken: a user who was removed goes on to see what happens, and new records, for as long as the page is open."""
+        follows = self.ask("/api/events", headers="Authorization: bob\r\n")
+        reads = self.ask("/api/records?topic=live", headers="Authorization: bob\r\n")
+        self.console.tell("event", "n1.4", {"id": 4})
+        self.console.wrong.add("bob")
+        self.console.tell("event", "n1.5", {"id": 5})
+        self.console.more.callback(None)
+        for each, said, secret in ((follows, b'"id": 4', b'"id": 5'), (reads, b'"offset":0', b'"offset":1')):
+            self.assertEqual((said in each.value(), secret in each.value(), each.connected), (True, False, False))
+
+    def test_records(self) -> None:
+        """Broken: a search ends in the middle of a line, or an error looks like a topic without records."""
+        status, body = self.answer("/api/records?topic=a")
+        self.assertEqual(status, 200)
+        self.assertEqual(body.count('{"record":{"offset":'), 3)
+        self.assertIn('{"searched":{"done":true,"why":"end"}}\n', body)
+        head, _, body = self.ask("/api/records?topic=a/b&download=1").value().decode().partition("\r\n\r\n")
+        self.assertIn('filename="ab.jsonl"', head)
+        self.assertNotIn("searched", body)
+        self.assertEqual(self.answer("/api/records")[0], 400)
+
+    def act(self, headers: str, body: str = '{"topic": "a"}') -> tuple[int, str]:
+        protocol, transport = self.connect()
+        head = (
+            f"POST /api/actions/topic-delete HTTP/1.1\r\nHost: x:8001\r\n{headers}Content-Length: {len(body)}\r\n\r\n"
+        )
+        protocol.dataReceived((head + body).encode())
+        top, _, said = transport.value().decode().partition("\r\n\r\n")
+        return int(top.split()[1]), said
+
+    def test_changes(self) -> None:
+        """Broken: a foreign web page that somebody opens on this machine deletes their topics."""
+        kind, own = "Content-Type: application/json\r\n", "X-Nebula-Console: 1\r\n"
+        self.assertEqual(self.act(kind + own), (200, '{"name":"topic-delete","body":{"topic":"a"}}'))
+        self.assertEqual(self.act(kind + own + "Origin: http://x:8001\r\n")[0], 200)
+        for headers in (
+            kind,
+            own,
+            "Content-Type: text/plain\r\n" + own,
+            kind + own + "Origin: http://evil.example\r\n",
+        ):
+            self.assertEqual(self.act(headers)[0], 403, headers)
+        self.assertIn('"body":null', self.act(kind + own, "{")[1])
+        self.assertEqual(self.answer("/api/actions/topic-delete")[0], 405)
+
+    def test_long_bodies(self) -> None:
+        """Broken: whoever reaches the port fills the node's disk with the body of one request."""
+        protocol, transport = self.connect()
+        protocol.dataReceived(b"POST /api/actions/publish HTTP/1.1\r\nHost: x\r\nContent-Length: 999999999\r\n\r\n")
+        with mock.patch.object(Request, "handleContentChunk") as kept:
+            for _ in range(MOST_HEARD >> 20):
+                self.assertFalse(transport.aborted)
+                protocol.dataReceived(bytes(1 << 20))
+            protocol.dataReceived(b"1")
+        self.assertEqual((transport.aborted, kept.call_count), (True, MOST_SENT >> 20))
+
+    def test_what_is_no_parameter(self) -> None:
+        """Broken: a script that sends too much hears nothing, or what no JSON has ends in a traceback."""
+        own = "Content-Type: application/json\r\nX-Nebula-Console: 1\r\n"
+        status, said = self.act(own, " " * (MOST_SENT + 1))
+        self.assertEqual((status, "4 MiB at most" in said), (413, True))
+        for body in ('{"value": "\\ud800"}', '{"to": NaN}', '{"to": 1e999}', '{"\\udc00": 1}'):
+            self.assertIn('"body":null', self.act(own, body)[1])
+
+    def test_the_top(self) -> None:
+        """Broken: whoever opens /api, which the manual names, is told that only HEAD is allowed."""
+        for path in ("/api", "/api/"):
+            status, body = self.answer(path)
+            self.assertEqual((status, "/api/cluster" in json.loads(body)["paths"]), (200, True))
+
+    def test_streams_are_bounded_and_end(self) -> None:
+        """Broken: forgotten pages take a node's connections, or its stop waits for them."""
+        held = [self.ask("/api/events") for _ in range(MAX_STREAMS)]
+        self.assertEqual(self.answer("/api/events")[0], 503)
+        self.server.end()
+        self.assertEqual([each.connected for each in held], [False] * MAX_STREAMS)
+
+    def test_none(self) -> None:
+        """Broken: `console = "off"` leaves the console on."""
+        self.server = HttpServer(self.node, lambda site: self.clock.listenTCP(0, site), self.clock)
+        self.assertEqual(self.answer("/api/cluster")[0], 404)

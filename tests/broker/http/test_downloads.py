@@ -1,0 +1,75 @@
+"""Found records as files: what jq, spreadsheets and `nebula produce -J` make of them."""
+
+from __future__ import annotations
+
+import csv
+import io
+import json
+from typing import Any
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.broker.http.decoders import shown
+from nebula.broker.http.downloads import SAMPLE, IncompleteDownload, form_of
+from nebula.cli.record_lines import parsed
+
+
+def saved(form: str, *values: bytes | None, why: str = "end") -> bytes:
+    """The file with records of these values."""
+    written = form_of(form)[2]
+    head = {
+        "topic": "t",
+        "partition": 0,
+        "ts": 1766223594.5,
+        "key": shown(b"k"),
+        "headers": [{"name": "h", "value": shown(b"\xff")}],
+    }
+    lines: list[Any] = [
+        {"record": {**head, "offset": offset, "value": shown(value)}} for offset, value in enumerate(values)
+    ]
+    return b"".join(map(written, [*lines, {"searched": {"why": why}}]))
+
+
+def table(*values: bytes | None) -> list[dict[str, str]]:
+    return list(csv.DictReader(io.StringIO(saved("csv", *values).decode("utf-8-sig"), newline="")))
+
+
+class DownloadTests(SynchronousTestCase):
+    def test_lines_of_json(self) -> None:
+        """If this failed, `jq .value.id` would give nothing, or a copy by `nebula produce -J` would have other records."""
+        values = b'{"id": 7}', b"text", b"\x00\xff", None, b"base64:abcd", b'{"x": NaN}'
+        lines = saved("json", *values, b'{\n"n": 0.10000000000000000001}').splitlines()
+        self.assertEqual(json.loads(lines[0])["value"]["id"], 7)
+        self.assertIn(b"0.10000000000000000001", lines.pop())
+        copies = [parsed(line) for line in lines]
+        self.assertEqual(tuple(each.value for each in copies), values)
+        self.assertEqual(
+            (copies[0].key, copies[0].headers, copies[0].timestamp_ms), (b"k", [("h", b"\xff")], 1766223594500)
+        )
+
+    def test_a_column_for_each_field(self) -> None:
+        """If this failed, a spreadsheet would have values in wrong columns, or run a record as a formula."""
+        first, second, third = table(
+            '{"id": -1, "who": {"name": "Zoë, \\"Z\\"\\n"}, "sum": 1.10}'.encode(),
+            b'{"id": 2, "tags": [true], "who.name": "=1+1"}',
+            b"plain",
+        )
+        self.assertEqual((first["value.id"], first["value.who.name"], first["value.sum"]), ("-1", 'Zoë, "Z"\n', "1.10"))
+        self.assertEqual(
+            (second["value.tags"], second["value.who.name"], second["value.who..name"]), ("[true]", "", "'=1+1")
+        )
+        self.assertEqual(
+            (third["value"], third["offset"], third["time"]), ("plain", "2", "2025-12-20T09:39:54.500+00:00")
+        )
+
+    def test_a_field_that_comes_late(self) -> None:
+        """If this failed, a field that the first records do not have would be lost."""
+        rows = table(*[b'{"id": 1}'] * SAMPLE, b'{"id": 2, "new": "x"}', b"plain")
+        self.assertEqual(len(rows), SAMPLE + 2)
+        self.assertEqual([row["other fields"] for row in rows[-3:]], ["", '{"value.new": "x"}', '{"value": "plain"}'])
+
+    def test_a_search_that_fails(self) -> None:
+        """If this failed, a file that lacks records would look whole."""
+        self.assertEqual(table(), [])
+        for form in ("1", "json", "csv"):
+            self.assertRaises(IncompleteDownload, saved, form, b"v", why="t-0 is not on this node")

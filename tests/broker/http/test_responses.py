@@ -1,0 +1,46 @@
+"""The types of the console's API, and the manual's page that is made of them."""
+
+from __future__ import annotations
+
+import re
+from typing import get_type_hints
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.broker.http.console.responses.groups import ConsumerGroupRow
+from nebula.broker.http.console.responses.reference import answers, page
+from tests.broker.http.responses import misfits
+
+ROW = {
+    "group": "g", "state": "Stable", "generation": 1, "topics": ["t"], "coordinator": "n1", "lag": None, "seconds": 1, "trouble": None,
+    "protocol": "classic", "trend": "rising", "caught_up_in_s": None, "partitions": 3, "members": 2,
+}  # fmt: skip
+
+
+class AnswerTests(SynchronousTestCase):
+    """The page and what checks answers."""
+
+    def test_the_page(self) -> None:
+        """Broken: the manual does not build, lacks a path, or the type of a field leads nowhere."""
+        text = page()
+        self.assertEqual([path for path, _answer, _takes in answers() if f"\n### GET {path}\n" not in text], [])
+        heads = {
+            re.sub(r"[^\w -]", "", head.lower()).replace(" ", "-") for head in re.findall(r"^#+ (.*)$", text, re.M)
+        }
+        self.assertEqual(set(re.findall(r"\]\(#([^)]+)\)", text)) - heads, set())
+
+    def test_what_does_not_fit(self) -> None:
+        """Broken: the tests of all answers pass, whatever the answers have."""
+        self.assertEqual(misfits(ConsumerGroupRow, ROW, "row"), [])
+        for name, value in {
+            "trend": "up",
+            "lag": "1",
+            "members": True,
+            "topics": [1],
+            "state": None,
+            "other": 1,
+        }.items():
+            self.assertEqual(len(misfits(ConsumerGroupRow, ROW | {name: value}, "row")), 1, name)
+        for name in get_type_hints(ConsumerGroupRow):
+            less = {key: value for key, value in ROW.items() if key != name}
+            self.assertEqual(misfits(ConsumerGroupRow, less, "row"), [f"row.{name} is missing"])

@@ -1,0 +1,62 @@
+"""Names and passwords in all scripts, also with letters that SASLprep does not know: what may be set can be used."""
+
+from __future__ import annotations
+
+from unittest.mock import Mock
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.broker.kafka.auth.passwords import credential
+from nebula.client.core import connection
+from nebula.client.core.admin import UserCalls
+from nebula.client.core.settings import Settings
+from nebula.errors.client import InvalidRequest
+from nebula.wire.scram import is_ambiguous, is_refused, prepared
+from tests.broker.kafka.auth.client import LoginClient
+from tests.simulator.broker import BrokerInHand
+
+KNOWN = ("correct horse", "Grüße", "パスワード", "a=b,c=2C", "пароль")
+NEWER = ("correct😀horse", "₹500only", "STRAẞE", "שלום1", "2026שלום", "😀=,n=x")
+AMBIGUOUS = ("ﬁsh", "１２３", "Gru\u0308ße", "❤\ufe0f", "a\u00a0b")
+
+
+class LetterTests(SynchronousTestCase):
+    """Nebula's client and a node of its own."""
+
+    def setUp(self) -> None:
+        self.node = BrokerInHand(login="on")
+
+    def log_in(self, user: str, password: str) -> int:
+        """As the client does it. The error code."""
+        client = LoginClient(self.node)
+        client.choose()
+        tokens = connection._scram(Settings(user=user, password=password))
+        token = next(tokens)
+        while True:
+            answer = client.token(token)
+            if answer["error_code"]:
+                return int(answer["error_code"])
+            try:
+                token = tokens.send(bytes(answer["auth_bytes"]))
+            except StopIteration:
+                self.assertEqual(client.connection.principal, f"User:{user}")
+                return 0
+
+    def test_what_may_be_set_can_be_used(self) -> None:
+        """If this failed, a user would be made who can never log in."""
+        for text in KNOWN + NEWER:
+            self.assertFalse(is_ambiguous(text), text)
+            self.assertEqual(is_refused(text), text in NEWER)
+            self.node.submit(credential(text, text))
+            self.assertEqual(self.log_in(text, text), 0, text)
+            self.assertNotEqual(self.log_in(text, text + "x"), 0, text)
+
+    def test_two_ways_to_write_it(self) -> None:
+        """If this failed, a password could be set that some clients send otherwise, or one typed on a Mac would be a wrong one."""
+        users = UserCalls(Mock(), Mock())
+        for text in AMBIGUOUS:
+            self.assertTrue(is_ambiguous(text), text)
+            setting = users.set_password("alice", text, b"salt", 0.0)
+            self.assertIn("write in different ways", str(self.assertRaises(InvalidRequest, setting.send, None)))
+            self.node.submit(credential("alice", prepared(text)))
+            self.assertEqual(self.log_in("alice", text), 0, text)

@@ -1,0 +1,278 @@
+"""Passwords over TLS, tokens of an identity provider, certificates, and who fails too often."""
+
+from __future__ import annotations
+
+import hmac
+import json
+import time
+import urllib.request
+from base64 import urlsafe_b64encode
+from collections.abc import Callable
+from datetime import UTC, datetime, timedelta
+from functools import partial
+from typing import Any
+from unittest import mock
+
+import jwt
+from cryptography import x509
+from cryptography.hazmat.primitives.asymmetric import ec, rsa
+from cryptography.hazmat.primitives.hashes import SHA256
+from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
+from scramp import ScramClient
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.broker.kafka.auth import authentication
+from nebula.broker.kafka.auth.authentication import parse_rules, user_of
+from nebula.broker.kafka.auth.bearer import Provider, Verifier, parse
+from nebula.broker.kafka.auth.exchange import LoginFailed
+from nebula.broker.kafka.auth.passwords import credential
+from nebula.cluster.access.acls import AddRules, Operation, Pattern, Resource, Rule
+from nebula.cluster.access.users import DropCredential
+from nebula.model import StartRefused
+from nebula.records.record import build_batch
+from nebula.wire import errors
+from tests.broker.kafka.auth.client import ALL_TOPICS, AUTHENTICATE, METADATA, LoginClient, request
+from tests.simulator.broker import BrokerInHand
+from tests.simulator.threads import JobsAtOnce
+
+KEY = rsa.generate_private_key(65537, 2048)
+CLAIMS = {"sub": "alice", "iss": "https://id.example", "aud": "nebula"}
+
+
+def _base64(data: bytes) -> str:
+    return urlsafe_b64encode(data).rstrip(b"=").decode()
+
+
+class PasswordTests(SynchronousTestCase):
+    """PLAIN, and limits of failures."""
+
+    def setUp(self) -> None:
+        self.node = BrokerInHand(login="on")
+        self.node.submit(credential("alice", "secret"), credential("bob", "secret", "SCRAM-SHA-512"))
+
+    def code(self, token: bytes, address: str = "10.0.0.3") -> int:
+        client = LoginClient(self.node, address, tls=True)
+        self.assertEqual(client.choose("PLAIN"), 0)
+        return int(client.token(token)["error_code"])
+
+    def test_plain(self) -> None:
+        """Broken: clients that know only PLAIN cannot log in, or log in as somebody else."""
+        for token in (b"\0alice\0secret", b"alice\0alice\0secret", b"\0bob\0secret"):
+            self.assertEqual(self.code(token), 0, token)
+        for token in (b"\0alice\0wrong", b"\0eve\0secret", b"bob\0alice\0secret", b"\0alice\0", b"alice", b"\0\0\0\0"):
+            self.assertEqual(self.code(token), errors.SASL_AUTHENTICATION_FAILED, token)
+
+    def test_a_nonce_that_is_said_twice(self) -> None:
+        """Broken: kcat and other programs with a librdkafka before 2.6.1 cannot log in, or the node takes a nonce that is not its own."""
+        for sent, code in (
+            ("{own}{whole}", 0),
+            ("{whole}{own}", errors.SASL_AUTHENTICATION_FAILED),
+            ("{own}", errors.SASL_AUTHENTICATION_FAILED),
+        ):
+            client, scram = LoginClient(self.node, tls=True), ScramClient(["SCRAM-SHA-256"], "alice", "secret")
+            client.choose()
+            scram.set_server_first(bytes(client.token(scram.get_client_first().encode())["auth_bytes"]).decode())
+            scram.nonce = sent.format(own=scram.c_nonce, whole=scram.nonce)
+            self.assertEqual(client.token(scram.get_client_final().encode())["error_code"], code, sent)
+
+    def test_only_over_tls(self) -> None:
+        """Broken: clients send passwords and tokens that everybody on the way can read."""
+        self.assertEqual(LoginClient(self.node).choose("PLAIN"), errors.UNSUPPORTED_SASL_MECHANISM)
+
+    def test_nothing_is_looked_at_meanwhile(self) -> None:
+        """Broken: what a client sends right behind its password is carried out before anybody has checked that."""
+        for password, answers in (("secret", 2), ("wrong", 1), ("secret", 1)):
+            client, held = LoginClient(self.node, tls=True), list[Callable[[], object]]()
+            client.choose("PLAIN")
+            with mock.patch.object(
+                JobsAtOnce, "run", lambda _self, *job, run=JobsAtOnce.run: held.append(partial(run, _self, *job))
+            ):
+                token = request(AUTHENTICATE, 2, {"auth_bytes": f"\0alice\0{password}".encode()})
+                self.assertEqual(client.send(token, request(METADATA, 1, ALL_TOPICS)), [])
+            if (password, answers) == ("secret", 1):
+                self.node.submit(DropCredential("alice", "SCRAM-SHA-256"))
+            held.pop()()
+            self.assertEqual(len(client.send()), answers, password)
+
+    def test_too_many_at_once(self) -> None:
+        """Broken: a flood of logins has the node compute for minutes, and nobody else can log in meanwhile."""
+        checks = authentication.Checks(type("Never", (), {"run": lambda *_: None})())
+        waits = [checks.fits("x", credential("a", "b")) for _ in range(authentication.MOST_WAITING + 1)]
+        self.failureResultOf(waits[-1], LoginFailed)
+        self.assertNoResult(waits[0])
+
+    def test_long_names(self) -> None:
+        """Broken: a stranger's one frame with a name of 60,000 letters keeps the node busy for half a second."""
+        client = LoginClient(self.node)
+        client.choose()
+        answer = client.token(b"n,,n=" + b"a" * 60_000 + b",r=x")
+        self.assertEqual(answer["error_code"], errors.SASL_AUTHENTICATION_FAILED)
+
+    def test_who_fails_too_often(self) -> None:
+        """Broken: somebody tries passwords as fast as the network carries them; or one old password locks out a whole machine."""
+        for _ in range(authentication.EACH):
+            self.code(b"\0alice\0wrong")
+        self.assertEqual(self.code(b"\0alice\0secret"), errors.SASL_AUTHENTICATION_FAILED)
+        scram = LoginClient(self.node)
+        scram.choose()
+        self.assertEqual(scram.token(b"n,,n=alice,r=x")["error_code"], errors.SASL_AUTHENTICATION_FAILED)
+        self.assertEqual((self.code(b"\0bob\0secret"), self.code(b"\0alice\0secret", "10.0.0.4")), (0, 0))
+        self.node.step_on(authentication.PERIOD_S)
+        self.assertEqual(self.code(b"\0alice\0secret"), 0)
+
+    def test_the_next_password_was_no_guess(self) -> None:
+        """Broken: who replaces a password, and uses it before each node has heard of it, is locked out for a minute."""
+        for _ in range(authentication.EACH):
+            self.code(b"\0alice\0next")
+        self.node.submit(credential("alice", "next"))
+        self.assertEqual(self.code(b"\0alice\0next"), 0)
+
+
+class TokenTests(SynchronousTestCase):
+    """OAUTHBEARER."""
+
+    def setUp(self) -> None:
+        keys = {"keys": [{**json.loads(jwt.algorithms.RSAAlgorithm.to_jwk(KEY.public_key())), "kid": "k1"}]}
+        self.path = self.mktemp()
+        with open(self.path, "w") as file:
+            json.dump(keys, file)
+        self.settings = {
+            "oauth_keys": self.path, "oauth_issuer": CLAIMS["iss"], "oauth_audience": CLAIMS["aud"], "login": "on",
+        }  # fmt: skip
+
+    def test_each_way_to_forge(self) -> None:
+        """Broken: whoever writes a token is served."""
+        now = time.time()
+        good, other = {**CLAIMS, "exp": now + 600}, rsa.generate_private_key(65537, 2048)
+        public = KEY.public_key().public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
+        signed = jwt.encode(good, KEY, "RS256", {"kid": "k1"})
+        head, body, signature = signed.split(".")
+        admin = _base64(json.dumps({**good, "sub": "admin"}).encode())
+        shared = f"{_base64(json.dumps({'alg': 'HS256', 'kid': 'k1'}).encode())}.{body}"
+        forged = {
+            "another key": jwt.encode(good, other, "RS256", {"kid": "k1"}),
+            "no signature": jwt.encode(good, "", "none", {"kid": "k1"}),
+            "the public key as a secret": f"{shared}.{_base64(hmac.digest(public, shared.encode(), 'sha256'))}",
+            "another user": f"{head}.{admin}.{signature}", "cut": f"{head}.{body}.", "nothing": "",
+            "no key named": jwt.encode(good, KEY, "RS256"),
+            "over": jwt.encode({**good, "exp": now - 60}, KEY, "RS256", {"kid": "k1"}),
+            **{
+                f"no {name}": jwt.encode({k: v for k, v in good.items() if k != name}, KEY, "RS256", {"kid": "k1"})
+                for name in good
+            },
+            **{
+                f"wrong {name}": jwt.encode({**good, name: "x"}, KEY, "RS256", {"kid": "k1"}) for name in ("iss", "aud")
+            },
+        }  # fmt: skip
+        node = BrokerInHand(**self.settings)
+        for how, token in forged.items():
+            client = LoginClient(node, tls=True)
+            client.choose("OAUTHBEARER")
+            answer = client.token(f"n,,\1auth=Bearer {token}\1\1".encode())
+            self.assertEqual(
+                (answer["error_code"], bytes(answer["auth_bytes"])), (0, b'{"status": "invalid_token"}'), how
+            )
+            self.assertEqual(client.token(b"\1")["error_code"], errors.SASL_AUTHENTICATION_FAILED, how)
+        client = LoginClient(node, tls=True)
+        client.choose("OAUTHBEARER")
+        client.token(f"n,,\1auth=Bearer {signed}\1\1".encode())
+        self.assertEqual(client.connection.principal, "User:alice")
+
+    def test_a_provider_that_names_no_algorithm(self) -> None:
+        """If this failed, nobody could log in whose provider leaves `alg` out of its keys and signs otherwise than by RS256."""
+        with open(self.path, "rb") as file:
+            keys = parse(b"\xef\xbb\xbf" + file.read())
+        good = {**CLAIMS, "exp": time.time() + 600}
+        for algorithm in ("RS256", "RS512", "PS384"):
+            token = jwt.encode(good, KEY, algorithm, {"kid": "k1"})
+            self.assertEqual(Verifier(keys, CLAIMS["iss"], CLAIMS["aud"]).verify(token).user, "alice")
+
+    def test_how_the_node_asks_a_provider(self) -> None:
+        """If this failed, firewalls that refuse Python's own name would leave the node without keys."""
+        asked: list[Any] = []
+        self.patch(urllib.request, "urlopen", lambda request, **_more: asked.append(request))
+        Provider("https://id.example/keys", JobsAtOnce(), lambda: 0.0)
+        self.assertTrue(asked[0].get_header("User-agent").startswith("nebula/"))
+
+    def test_nothing_by_default(self) -> None:
+        """Broken: a node that knows no identity provider takes any token."""
+        client = LoginClient(BrokerInHand(login="on"), tls=True)
+        self.assertEqual(client.choose("OAUTHBEARER"), errors.UNSUPPORTED_SASL_MECHANISM)
+
+    def test_half_a_configuration(self) -> None:
+        """Broken: a node starts without knowing whose tokens it may take."""
+        for name, value in (
+            ("oauth_keys", ""),
+            ("oauth_issuer", ""),
+            ("oauth_audience", ""),
+            ("oauth_keys", "http://x"),
+        ):
+            self.assertRaises(StartRefused, BrokerInHand, **{**self.settings, name: value})
+        with open(self.path, "w") as file:
+            file.write("{}")
+        self.assertRaises(StartRefused, BrokerInHand, **self.settings)
+
+
+def certificate(*subject: tuple[x509.ObjectIdentifier, str], dns: tuple[str, ...] = ()) -> x509.Certificate:
+    """One that ends in an hour."""
+    key, now = ec.generate_private_key(ec.SECP256R1()), datetime.now(UTC)
+    name = x509.Name([x509.NameAttribute(*each) for each in subject])
+    made = x509.CertificateBuilder().subject_name(name).issuer_name(name).public_key(key.public_key())
+    made = made.serial_number(1).not_valid_before(now).not_valid_after(now + timedelta(hours=1))
+    if dns:
+        made = made.add_extension(x509.SubjectAlternativeName([x509.DNSName(each) for each in dns]), False)
+    return made.sign(key, SHA256())
+
+
+class CertificateTests(SynchronousTestCase):
+    """Clients that show a certificate."""
+
+    def test_rules(self) -> None:
+        """Broken: a certificate for one user is taken for another's, because a name has a comma or only begins alike."""
+        cn, ou = x509.NameOID.COMMON_NAME, x509.NameOID.ORGANIZATIONAL_UNIT_NAME
+        alice = certificate((cn, "alice"), (ou, "services"), dns=("alice.clients.example", "other.example"))
+        cases: tuple[tuple[str, x509.Certificate, str | None], ...] = (
+            ("CN={user}", alice, "alice"),
+            ("CN={user},OU=services", alice, "alice"),
+            ("CN={user},OU=service", alice, None),
+            ("DNS={user}.clients.example", alice, "alice"),
+            ("DNS={user}.example", certificate(dns=("a.example", "b.example")), None),
+            ("CN={user},OU=services", certificate((cn, "admin,OU=services")), None),
+            ("CN={user}", certificate((cn, "admin,OU=services")), None),
+            ("CN={user}", certificate((cn, "a"), (cn, "b")), None),
+            ("CN={user}", certificate(), None),
+        )
+        for rule, shown, user in cases:
+            if user is None:
+                self.assertRaises(LoginFailed, user_of, shown, parse_rules([rule]))
+            else:
+                self.assertEqual(user_of(shown, parse_rules([rule])).user, user)
+        for bad in ("CN=alice", "CN={user},X=1", "{user}", "CN={user},OU={user}", ""):
+            self.assertRaises(StartRefused, parse_rules, [bad])
+
+    def test_served_without_a_login(self) -> None:
+        """Broken: a certificate is not enough, or one that names nobody is."""
+        node = BrokerInHand(login="on")
+        shown: dict[str, Any] = {"alice": certificate((x509.NameOID.COMMON_NAME, "alice")), "": certificate()}
+        for user, each in shown.items():
+            client = LoginClient(node, tls=True, certificate=each)
+            answer = client.ask(METADATA, 1, ALL_TOPICS)
+            self.assertEqual(("topics" in answer, client.closed), (bool(user), not user))
+            self.assertEqual(client.connection.principal, f"User:{user}" if user else "User:ANONYMOUS")
+
+    def test_another_user_on_the_same_connection(self) -> None:
+        """Broken: a client that showed alice's certificate, and then logs in as bob, publishes with alice's rights."""
+        node = BrokerInHand(login="on")
+        node.create("orders")
+        rule = Rule("User:alice", "*", Operation.WRITE, Resource.TOPIC, Pattern.LITERAL, "orders", True)
+        node.submit(credential("bob", "secret"), AddRules((rule,)))
+        client = LoginClient(node, tls=True, certificate=certificate((x509.NameOID.COMMON_NAME, "alice")))
+        data = [{"index": 0, "records": build_batch([(None, b"x", (), 1000)])}]
+        body = {"acks": -1, "timeout_ms": 1000, "topic_data": [{"name": "orders", "partition_data": data}]}
+
+        def publish() -> int:
+            return int(client.ask(0, 9, body)["responses"][0]["partition_responses"][0]["error_code"])
+
+        self.assertEqual(publish(), 0)
+        self.assertEqual(client.log_in("bob")["error_code"], 0)
+        self.assertEqual(publish(), errors.TOPIC_AUTHORIZATION_FAILED)

@@ -1,0 +1,140 @@
+"""One wrong clock: a majority has the right time."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from twisted.internet.defer import Deferred, succeed
+from twisted.internet.task import Clock
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.broker.monitoring.clocks import EVERY_S, ClusterClock
+from nebula.levels import FIRST, FOURTH, THIRD
+from nebula.records.batch import read_header
+from nebula.records.record import build_batch
+from tests.simulator.cluster.machine import EPOCH_S
+from tests.simulator.cluster.scene import Scene
+
+DAY = 86400
+
+
+class ClockTests(SynchronousTestCase):
+    """The clock of n1. This case is its links, too."""
+
+    def begin(self, own: float, level: int = FOURTH, **others: float) -> None:
+        """The clocks are wrong by so many seconds."""
+        self.reactor, self.own, self.level = Clock(), own, level
+        self.others = {name.replace("_", "."): wrong for name, wrong in others.items()}
+        self.away: set[str] = set()
+        self.clock = ClusterClock("n1", self.reactor, self.reactor.seconds, lambda: self.now() + self.own)
+        self.look()
+
+    def now(self) -> float:
+        return EPOCH_S + self.reactor.seconds()
+
+    def look(self, seconds: float = EVERY_S) -> None:
+        self.reactor.advance(seconds)
+        self.clock.look(self, ["n1", *self.others])
+
+    def up(self, name: str) -> bool:
+        return name not in self.away
+
+    def hellos(self) -> dict[str, Any]:
+        return {name: {"level": self.level} for name in self.others}
+
+    def call(self, name: str, method: str, _params: Any) -> Deferred[Any]:
+        self.assertEqual(method, {FOURTH: "time", THIRD: "account"}[self.level])
+        now = self.now() + self.others[name]
+        return succeed(now if method == "time" else {"now": {"at": now - 0.25}, "age": 0.25})
+
+    def found(self) -> tuple[int, int]:
+        """By how many seconds the node's time is wrong, and its doubt."""
+        return round(self.clock.wall_ms() / 1000 - self.now()), round(self.clock.doubt_ms() / 1000)
+
+    def test_who_is_right(self) -> None:
+        """If this failed, a minority would set a node's time, or a node would be sure of a time that no majority has."""
+        for own, others, expected in (
+            (DAY, {}, (DAY, 0)), (3, {"n2": 0, "n3": 0}, (3, 0)), (0, {"n2": DAY, "n3": 0}, (0, 0)),
+            (DAY, {"n2": 0, "n3": 1}, (1, 0)), (-DAY, {"n2": 0, "n3": 1}, (0, 0)), (DAY, {"n2": 0}, (DAY, DAY)),
+            (0, {"n2": DAY, "n3": DAY, "n4": 0, "n5": 0}, (0, 0)), (DAY, {"n2": DAY, "n3": 0, "n4": 0, "n5": 0}, (0, 0)),
+            (DAY, {"n2": DAY, "n3": 0, "n4": 0}, (DAY, DAY)), (0, {"n2": DAY, "n2_w2": DAY, "n2_w3": DAY, "n3": 0}, (0, 0)),
+            (DAY, {"n1_w2": DAY, "n1_w3": DAY, "n2": 0, "n3": 0}, (0, 0)),
+        ):  # fmt: skip
+            self.begin(own, **others)
+            self.assertEqual(self.found(), expected, (own, others))
+
+    def test_earlier_releases(self) -> None:
+        """If this failed, a wrong clock would count during an upgrade, or retention would stand still beside the first release."""
+        self.begin(DAY, THIRD, n2=0, n3=0)
+        self.assertEqual(self.found(), (0, 0))
+        self.begin(DAY, FIRST, n2=0, n3=0)
+        self.assertEqual(self.found(), (DAY, 0))
+
+    def test_a_jump(self) -> None:
+        """If this failed, a clock that jumps would count until the others are asked again, or while they are away."""
+        self.begin(0, n2=0, n3=0)
+        self.own, self.away = 10 * DAY, {"n2", "n3"}
+        self.assertEqual(self.found(), (0, 0))
+        self.look(DAY)
+        self.assertEqual(self.found(), (0, 0))
+
+    def test_all_are_set(self) -> None:
+        """If this failed, nodes whose clocks were all corrected would go on by the wrong time for long."""
+        self.begin(DAY, n2=DAY, n3=DAY)
+        self.own = 0
+        self.look(1)
+        self.others = {"n2": 0, "n3": 0}
+        self.look(1)
+        self.assertEqual(self.found(), (0, 0))
+
+    def test_before_anybody_is_heard(self) -> None:
+        """If this failed, a node that starts with a wrong clock would delete by it at once."""
+        self.begin(0, n2=0, n3=0)
+        clock = ClusterClock("n1", self.reactor, self.reactor.seconds, lambda: self.now() + 10 * DAY)
+        self.assertLess(clock.wall_ms() - clock.doubt_ms(), 0)
+
+
+class WholeNodeTests(SynchronousTestCase):
+    def test_a_leader_with_a_wrong_clock(self) -> None:
+        """If this failed, one wrong clock would delete new records and offsets on all replicas, or refuse publishes."""
+        with Scene() as scene:
+            orders = scene.create("orders", retention_ms=str(7 * DAY * 1000))
+            scene.publish(orders, 5)
+            leader = scene.leader_of(orders)
+            for wrong_by, said in ((10 * DAY, "10 days ahead of"), (-2 * DAY, "2 days behind")):
+                leader.machine.wrong_by = wrong_by
+                scene.run_for(3)
+                scene.publish(orders, 5)
+                self.assertEqual(scene.leader("orders").log_start, 0)
+                self.assertApproximates(leader.node.wall_ms() / 1000, EPOCH_S + scene.clock.now, 1)
+                self.assertEqual(
+                    [each["text"] for each in leader.node.troubles.all()],
+                    [f"The clock of {leader.name} is {said} the others."],
+                )
+            self.assertEqual(scene.leader("orders").high_watermark, 15)
+
+    def test_records_without_a_time(self) -> None:
+        """If this failed, a leader whose clock is behind would take new records for old, by the time of their file."""
+        with Scene() as scene:
+            scene.do(scene.admin.create_topic("logs", 1, 3, {"retention.ms": str(7 * DAY * 1000)}))
+            scene.wait("a node leads", lambda: scene.leader("logs") and scene.leader("logs").serving)
+            replica, batch = scene.leader("logs"), build_batch([(None, b"v", (), -1)])
+            scene.members[replica.leader.node].machine.wrong_by = -10 * DAY
+            replica.append(batch, read_header(batch))
+            scene.run_for(4)
+            self.assertEqual((replica.log_start, replica.high_watermark), (0, 1))
+
+    def test_no_majority(self) -> None:
+        """If this failed, the one of two nodes whose clock is ahead would delete by it, or records would stay once both agree."""
+        with Scene(size=2) as scene:
+            scene.do(scene.admin.create_topic("logs", 1, 2, {"retention.ms": str(7 * DAY * 1000)}))
+            scene.do(scene.admin.publish("logs", "k", "v"))
+            for member in scene.members.values():
+                if member.node.replicas.by_name["logs", 0].leads:
+                    member.machine.wrong_by = 10 * DAY
+                    scene.run_for(3)
+                    self.assertIn("The clocks of n1 and n2 differ by 10 days", member.node.troubles.all()[0]["text"])
+            self.assertEqual(scene.leader("logs").log_start, 0)
+            for member in scene.members.values():
+                member.machine.wrong_by = 10 * DAY
+            scene.wait("the record goes", lambda: scene.leader("logs").log_start == 1)

@@ -1,0 +1,76 @@
+"""What a node judges to be trouble, and what it does not. `longtests.cli.test_alerts` has each kind at real nodes."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.broker.coordinators.lag import PartitionLag
+from nebula.broker.monitoring.health_checks import HANGS_S, LOOK_S, Troubles, unread
+from nebula.cluster.producers import PartitionTransactions
+from nebula.model import TopicPartition
+
+HOUR = 3600
+
+
+class TroubleTests(SynchronousTestCase):
+    def setUp(self) -> None:
+        self.now, self.free, self.open = 0.0, 800.0, PartitionTransactions()
+        clock = SimpleNamespace(
+            seconds=lambda: self.now, wall_ms=lambda: int(self.now * 1000), look=lambda *_: None, ahead_s=lambda: {"n1": 0}, doubt_ms=int
+        )  # fmt: skip
+        cluster = SimpleNamespace(
+            me=SimpleNamespace(node="n1"), state=SimpleNamespace(nodes={}, topics=SimpleNamespace(topics={}))
+        )
+        self.replica = SimpleNamespace(
+            serving=False, producers=SimpleNamespace(state=SimpleNamespace(transactions=self.open))
+        )
+        replicas = SimpleNamespace(by_name={TopicPartition("bills", 0): self.replica})
+        nothing = SimpleNamespace(rows=list, shards=list, lately=list)
+        self.troubles = Troubles(
+            clock, cluster, replicas, None, nothing, nothing, nothing, list, lambda: (self.free, 1000)
+        )
+
+    def after(self, seconds: float, taken_each_hour: float = 0) -> list[str]:
+        for _ in range(int(seconds / LOOK_S)):
+            self.troubles.look()
+            self.now += LOOK_S
+            self.free -= taken_each_hour * LOOK_S / HOUR
+        return [each["text"] for each in self.troubles.all()]
+
+    def test_the_pace_of_a_disk(self) -> None:
+        """If this failed, a burst of some minutes would wake somebody, or a disk that is full by the morning nobody."""
+        self.assertEqual(self.after(HOUR / 2, 100), [])
+        self.assertEqual(
+            self.after(HOUR / 2, 100), ["The disk of n1 (30%) fills up: at this pace it is full in 7 hours."]
+        )
+        self.assertEqual(self.after(3 * HOUR, 10), [])
+
+    def test_a_transaction(self) -> None:
+        """If this failed, a producer that is always in some transaction would be said to hang, or a new leader would count anew."""
+        self.open.add(7, 100)
+        self.assertEqual(self.after(HANGS_S), [], "its leader tells of it")
+        self.replica.serving = True
+        self.assertIn(
+            "producer 7 has hung for 20 minutes: readers of committed records wait in bills-0 at offset 100",
+            self.after(0)[0],
+        )
+        self.open.open[7] = 200
+        self.assertEqual(self.after(HANGS_S / 2), [])
+
+    def test_who_reads(self) -> None:
+        """If this failed, a group would be called unread that is up to date, has just restarted, or commits without members."""
+        now_ms, late = 10 * HOUR * 1000, [PartitionLag("g", "t", 0, 5, 8, 2.0 * HOUR)]
+        group = {"members": {}, "since_ms": 0, "offsets": {("t", 0): SimpleNamespace(time_ms=0)}}
+        self.assertEqual(
+            unread(SimpleNamespace(**group), late, now_ms),
+            "nobody reads for it: 3 records unread, the oldest 2 hours old",
+        )
+        self.assertIsNone(unread(SimpleNamespace(**group), [late[0]._replace(committed=8)], now_ms))
+        for other in (
+            {"members": {"m": 1}},
+            {"since_ms": now_ms - 1000},
+            {"offsets": {("t", 0): SimpleNamespace(time_ms=now_ms)}},
+        ):
+            self.assertIsNone(unread(SimpleNamespace(**group | other), late, now_ms), other)
