@@ -25,7 +25,7 @@ from nebula.model import TopicPartition, Voter
 from nebula.raft import codec
 from nebula.records.record import build_batch
 from tests.simulator.broker import BrokerInHand
-from tests.simulator.host import HostInHand
+from tests.simulator.host import ManualHost
 
 TOPIC = "bench"
 TP = TopicPartition(TOPIC, 0)
@@ -74,7 +74,7 @@ class Leader(Wire, BrokerInHand):
         return int(time.time() * 1000)
 
 
-class Follower(Wire, HostInHand):
+class Follower(Wire, ManualHost):
     """The other member that runs: its replica, drain and links."""
 
     def __init__(self, folder: str) -> None:

@@ -8,7 +8,7 @@ from __future__ import annotations
 from functools import lru_cache
 from ipaddress import IPv6Address, ip_address
 
-REMEMBERED = 1024
+PARSE_CACHE_SIZE = 1024
 """Of how many texts is known what they are: each datagram and connection asks about the same few."""
 
 
@@ -35,7 +35,7 @@ def address_hint(text: str) -> str:
     return "; an IPv6 address needs brackets, as in [::1]:7001" if text.count(":") > 1 and "[" not in text else ""
 
 
-@lru_cache(REMEMBERED)
+@lru_cache(PARSE_CACHE_SIZE)
 def is_address(text: str) -> bool:
     """Is it an IP address, and no name?"""
     try:
@@ -49,7 +49,7 @@ def is_loopback(host: str) -> bool:
     return host == "localhost" or (is_address(host) and ip_address(plain_address(host)).is_loopback)
 
 
-@lru_cache(REMEMBERED)
+@lru_cache(PARSE_CACHE_SIZE)
 def plain_address(text: str) -> str:
     """An IP address in its usual form; a listener for both versions of IP shows those of version 4 as `::ffff:192.0.2.1`.
 

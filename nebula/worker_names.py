@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 
 _LATER = re.compile(r"(.+)\.w([1-9][0-9]?)")
-MOST = 64
+MAX_WORKERS = 64
 """Most workers of one machine. Their ports follow from one another, and each takes some 70 MB of memory before it has done anything."""
 
 

@@ -18,7 +18,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from twisted.trial.unittest import SynchronousTestCase
 
 from longtests.tools import need
-from nebula.broker.monitoring.types import TroubleKind
+from nebula.broker.monitoring.types import ProblemKind
 from nebula.cli.generate import alert_rules
 from nebula.cli.generate.prometheus import ALERTS
 from nebula.client import NebulaClient
@@ -184,7 +184,7 @@ class AlertTests(SynchronousTestCase):
             cluster.tell("n1", "used", 0.95)
             cluster.tell("n3", "computes", 0.7)
             cluster.page("n3", "/healthz")
-            for kind in get_args(TroubleKind):
+            for kind in get_args(ProblemKind):
                 eventually(f"a trouble: {kind}", lambda kind=kind: kind in [each["kind"] for each in self.troubles()])
             eventually(
                 "one wrong clock",

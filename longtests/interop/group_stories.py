@@ -100,7 +100,7 @@ class Teller:
         asked = [{"name": TOPIC, "partition_indexes": [0]}]
         return self.ask(what, 9, version, topics=more.pop("topics", asked), **more)
 
-    def look(self, what: str) -> None:
+    def tick(self, what: str) -> None:
         """Describe and list."""
         self.ask(f"{what}: describe", 15, 5, groups=[self.group], include_authorized_operations=True)
         listed = self.ask(f"{what}: list", 16, 5, states_filter=[], types_filter=[])
@@ -124,7 +124,7 @@ def assigned(joined: dict[str, Any], data: bytes = b"all") -> dict[str, Any]:
 
 def one_member(t: Teller) -> None:
     """From an empty group to an empty group."""
-    t.look("before")
+    t.tick("before")
     joined = t.member()
     t.commit("commit before the assignment", member_id=joined["member_id"], generation_id_or_member_epoch=1)
     t.beat("heartbeat before the assignment", joined)
@@ -140,7 +140,7 @@ def one_member(t: Teller) -> None:
     t.commit("commit, generation -1", **{**own, "generation_id_or_member_epoch": -1})
     t.commit("commit as nobody", **{**own, "member_id": "nobody"})
     t.commit("commit as a simple consumer")
-    t.look("stable")
+    t.tick("stable")
     t.ask("delete while running", 42, 2, groups_names=[t.group])
     for topic in (TOPIC, OTHER):
         topics = [{"name": topic, "partitions": [{"partition_index": 0}]}]
@@ -151,11 +151,11 @@ def one_member(t: Teller) -> None:
     t.beat("heartbeat after leaving", joined)
     t.commit("commit after leaving", **own)
     t.commit("commit as a simple consumer after all", offset=6)
-    t.look("empty")
+    t.tick("empty")
     t.join("join with the old id", member_id=joined["member_id"])
     t.ask("delete", 42, 2, groups_names=[t.group])
     t.offsets("offsets of what is deleted")
-    t.look("deleted")
+    t.tick("deleted")
 
 
 def two_members(t: Teller) -> None:
@@ -173,12 +173,12 @@ def two_members(t: Teller) -> None:
         time.sleep(0.02)
     t.sync("sync while it rebalances", first)
     t.commit("commit while it rebalances", member_id=first["member_id"], generation_id_or_member_epoch=1)
-    t.look("rebalancing")
+    t.tick("rebalancing")
     first = t.join("join again", member_id=first["member_id"])
     second = t.client("second").answer(11, 5)
     t.told.append(("the second hears", t.named(second)))
     t.join("the follower joins again", member_id=second["member_id"])
-    t.look("being assigned")
+    t.tick("being assigned")
     t.client("second").send(
         14, 3, {"group_id": t.group, "generation_id": 2, "member_id": second["member_id"], "assignments": []}
     )
@@ -190,7 +190,7 @@ def two_members(t: Teller) -> None:
     t.join("another type", protocol_type="connect")
     members = [{"member_id": m, "group_instance_id": None} for m in (second["member_id"], "nobody", first["member_id"])]
     t.ask("all leave", 13, 3, members=members)
-    t.look("left")
+    t.tick("left")
 
 
 def static_members(t: Teller) -> None:
@@ -210,11 +210,11 @@ def static_members(t: Teller) -> None:
     t.sync("it has it too", newest, 5, group_instance_id="i1", protocol_type="consumer", protocol_name="range")
     t.beat("an unknown instance", newest, group_instance_id="i2")
     t.join("an unknown instance with an id", member_id="nobody", group_instance_id="i2")
-    t.look("stable")
+    t.tick("stable")
     t.ask("leave with a fenced id", 13, 3, members=[{"member_id": first["member_id"], "group_instance_id": "i1"}])
     t.ask("leave an unknown instance", 13, 3, members=[{"member_id": "", "group_instance_id": "i2"}])
     t.ask("leave by instance", 13, 4, members=[{"member_id": "", "group_instance_id": "i1"}])
-    t.look("left")
+    t.tick("left")
 
 
 def of_another_kind(t: Teller) -> None:
@@ -224,7 +224,7 @@ def of_another_kind(t: Teller) -> None:
     t.sync("sync, wrong name", joined, 5, protocol_type="connect", protocol_name="range")
     t.sync("sync, nothing said", joined, 5, protocol_type=None, protocol_name=None)
     t.sync("sync", joined, 5, protocol_type="connect", protocol_name="compatible", **assigned(joined))
-    t.look("stable")
+    t.tick("stable")
     topics = [{"name": TOPIC, "partitions": [{"partition_index": 0}]}]
     t.ask("delete offsets", 47, 0, topics=topics)
     t.ask("leave", 13, 2, member_id=joined["member_id"])
@@ -248,7 +248,7 @@ def simple_consumers(t: Teller) -> None:
     t.offsets("all", 7, topics=None)
     t.offsets("stable ones", 7, require_stable=True)
     t.offsets("none", 7, topics=[])
-    t.look("simple")
+    t.tick("simple")
     t.ask("delete offsets", 47, 0, topics=[{"name": TOPIC, "partitions": [{"partition_index": p} for p in (0, 9)]},
                                            {"name": "nobody", "partitions": [{"partition_index": 0}]}])  # fmt: skip
     t.offsets("all that is left", 7, topics=None)
@@ -302,7 +302,7 @@ def late_and_wrong(t: Teller) -> None:
     t.commit("with an instance", member_id=old["member_id"], generation_id_or_member_epoch=1, group_instance_id="i9")
     t.sync("the assignment of somebody else", old, assignments=[{"member_id": "nobody", "assignment": b"x"}])
     t.sync("what it got", old)
-    t.look("stable")
+    t.tick("stable")
     t.ask("leave twice at once", 13, 3, members=[{"member_id": old["member_id"], "group_instance_id": None}] * 2)
     t.ask("leave", 13, 0, member_id=old["member_id"])
     for session in (5_999, 1_800_001):

@@ -72,7 +72,7 @@ class GroupGotchaTests(SynchronousTestCase):
         joined = self.teller.member()
         self.teller.sync("sync", joined, **assigned(joined))
         self.teller.commit("commit", member_id=joined["member_id"], generation_id_or_member_epoch=1)
-        self.teller.look("live")
+        self.teller.tick("live")
         before, names = self.teller.told[-2:], self.teller.names
         old = self.coordinator()
         elsewhere = next(name for name in self.cluster.names if name != old)
@@ -86,7 +86,7 @@ class GroupGotchaTests(SynchronousTestCase):
         self.teller.names = names
         self.assertEqual(self.teller.beat("the member is known", joined)["error_code"], 0)
         self.assertEqual(self.teller.offsets("offsets")["topics"][0]["partitions"][0]["committed_offset"], 5)
-        self.teller.look("live")
+        self.teller.tick("live")
         self.assertEqual(self.teller.told[-2:], before)
 
     def test_36_every_coordinator_lists_its_own(self) -> None:

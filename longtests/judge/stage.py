@@ -28,7 +28,7 @@ LITERAL = ("", ".", "..", "__consumer_offsets")
 """Names that mean something as they are. All others get the play's prefix."""
 LONG = {"the longest": "n" * 237, "too long": "n" * 238}
 """With the prefix they are at the bound of a topic's name, and beyond."""
-ANSWER_S = 60.0
+RESPONSE_TIMEOUT_S = 60.0
 STEP_S = 150.0
 """A step that takes longer is stuck, whatever it waits for."""
 PLAY_S = 300.0
@@ -76,7 +76,7 @@ class Line:
         key = wire.NUMBERS[name]
         async with self._turn:
             try:
-                async with asyncio.timeout(ANSWER_S):
+                async with asyncio.timeout(RESPONSE_TIMEOUT_S):
                     self._streams = self._streams or await asyncio.open_connection(*self._address)
                     reader, writer = self._streams
                     writer.write(

@@ -22,9 +22,9 @@ class AnswerTests(ThreeNodes):
         super().setUp()
         self.create(TOPIC, PARTITIONS)
         self.ledger = Ledger(TOPIC)
-        self.look()
+        self.tick()
 
-    def look(self) -> None:
+    def tick(self) -> None:
         """Wait until every partition has a leader, and remember who leads what."""
 
         def all_led() -> dict[str, list[int]] | None:
@@ -74,7 +74,7 @@ class AnswerTests(ThreeNodes):
     def fail_over(self) -> None:
         """A leader is paused until another leads, and then one is killed, each with publishes in flight."""
         for how in (signal.SIGSTOP, signal.SIGKILL):
-            self.look()
+            self.tick()
             victim = self.cluster.leader_of(TOPIC, 0)
             witness = next(name for name in self.cluster.names if name != victim)
             clients = self.connect(24, 5, 20)

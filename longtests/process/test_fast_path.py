@@ -23,7 +23,7 @@ SIZES = (10,) * 40 + (3_000,) * 8 + (40_000, 400_000)
 class LaneTests(SynchronousTestCase):
     """Three nodes."""
 
-    def by_lanes(self, cluster: ProcessCluster) -> int:
+    def on_fast_path(self, cluster: ProcessCluster) -> int:
         """How many publishes the lanes of all nodes have answered."""
         pages = [
             urlopen(f"http://127.0.0.1:{cluster.port(name) + 3000}/metrics", timeout=30).read().decode()
@@ -36,7 +36,7 @@ class LaneTests(SynchronousTestCase):
         )
 
     def publish(self, cluster: ProcessCluster, kills: int) -> int:
-        """Publish while leaders are killed, and compare the replicas with the answers. Returns `by_lanes` of the calm before."""
+        """Publish while leaders are killed, and compare the replicas with the answers. Returns `on_fast_path` of the calm before."""
         config: dict[str, Any] = {
             "bootstrap.servers": cluster.bootstrap,
             "enable.idempotence": True,
@@ -74,7 +74,7 @@ class LaneTests(SynchronousTestCase):
             sent += count
 
         send(900)
-        by_lanes = self.by_lanes(cluster)
+        on_fast_path = self.on_fast_path(cluster)
         for turn in range(kills):
             victim = cluster.leader_of(TOPIC, turn)
             send(200)
@@ -87,7 +87,7 @@ class LaneTests(SynchronousTestCase):
         )
         for index in range(PARTITIONS):
             self.compare(cluster, index, {offset: key for (place, offset), key in acked.items() if place == index})
-        return by_lanes
+        return on_fast_path
 
     def compare(self, cluster: ProcessCluster, index: int, acked: dict[int, bytes]) -> None:
         """The replicas are equal, and have each record where its answer said, and no other."""

@@ -16,6 +16,7 @@ from crc32c import crc32c
 from pyarrow import csv, parquet
 from twisted.trial.unittest import SynchronousTestCase
 
+from nebula import native
 from nebula.errors import CorruptRecords, InvalidArgument, OddRecord
 from nebula.model import TopicPartition
 from nebula.records.batch import CONTROL, CRC_FROM, HEADER_SIZE, LOG_APPEND_TIME, stamp
@@ -25,7 +26,7 @@ from nebula.tables.batches import json_lines, raw_rows
 from nebula.tables.shapes import Shape
 from nebula.tables.writing import TableWriter
 from tests.fuzzing.inputs import mutated
-from tests.native.test_functions import kernel_in_c
+from tests.native.test_functions import compiled_extension
 
 PLACE = TopicPartition("t", 3)
 CELLS = (None, b"", b"k", b'{"a":\n1}', b" {}\r\n", b"{", b"\xff" * 200)
@@ -99,7 +100,7 @@ class BatchTests(SynchronousTestCase):
             rng = random.Random(seed)
             data = some_batches(rng)
             data = data[: rng.randint(0, len(data))] if seed % 5 == 0 else data
-            found = rows_by(kernel_in_c(), data)
+            found = rows_by(compiled_extension(), data)
             self.assertEqual(found, rows_by(None, data), seed)
             damaged += found == "damaged"
         self.assertTrue(100 < damaged < 700, damaged)
@@ -108,7 +109,7 @@ class BatchTests(SynchronousTestCase):
         """If this failed, a byte that changed on its way would stand in a table."""
         batch = build_batch([(None, b"value", (), 0)] * 5)
         batch[-2] ^= 1
-        self.assertEqual([rows_by(each, batch) for each in (kernel_in_c(), None)], ["damaged"] * 2)
+        self.assertEqual([rows_by(each, batch) for each in (compiled_extension(), None)], ["damaged"] * 2)
 
     def test_much_in_few_bytes(self) -> None:
         """If this failed, one small answer would fill the memory."""

@@ -65,5 +65,5 @@ Where to look
     a metric                                        the wing's own samples; `monitoring/observer.py` joins them
     a setting of the node                           `settings.py`
 
-To test a part, take `tests.simulator.host.HostInHand`: the production replicas over a simulated disk, with time in the test's hand.
+To test a part, take `tests.simulator.host.ManualHost`: the production replicas over a simulated disk, with time in the test's hand.
 """

@@ -43,7 +43,7 @@ from nebula.broker.kafka.connection_limits import finish
 from nebula.broker.kafka.host import ServiceHost
 from nebula.broker.monitoring.clocks import ClusterClock
 from nebula.broker.monitoring.health import Health, ends
-from nebula.broker.monitoring.health_checks import Troubles
+from nebula.broker.monitoring.health_checks import HealthChecks
 from nebula.broker.monitoring.observer import Observer
 from nebula.broker.network.duplicate_names import DuplicateNames
 from nebula.broker.network.foreign_peers import ForeignPeers
@@ -55,10 +55,10 @@ from nebula.broker.process.attached import Attached
 from nebula.broker.process.counters import Stalls
 from nebula.broker.process.repeated import Repeated
 from nebula.broker.process.signals import stop
-from nebula.broker.process.stalls import LongTurns
+from nebula.broker.process.stalls import StallProfiler
 from nebula.broker.process.turns import at_turn_end
 from nebula.broker.replicas.environment import CONTROLLER, ReplicaEnvironment
-from nebula.broker.replicas.fast_path import Lanes
+from nebula.broker.replicas.fast_path import FastPath
 from nebula.broker.replicas.host import TICK, ReplicaHost
 from nebula.broker.replicas.repair import Repairs
 from nebula.broker.replicas.replica import Replica
@@ -94,7 +94,7 @@ class NebulaNode(MultiService):
         self._begun = False
         self._threads: list[StoppableJobRunner] = []
         self.stalls = Stalls()
-        self.long_turns = LongTurns(lambda call: reactor.callFromThread(call), self.clock.seconds)
+        self.long_turns = StallProfiler(lambda call: reactor.callFromThread(call), self.clock.seconds)
         self.observer = Observer(
             settings.node, lambda name: self.peers.silence(name), lambda: self.health, lambda: self._samples
         )
@@ -181,9 +181,9 @@ class NebulaNode(MultiService):
         )  # fmt: skip
         self.host = ReplicaHost(self.identity.me, environment, times, self._dead, self._gave_up, self.repairs)
         self.drain, self.replicas = self.host.drain, self.host.replicas
-        if s.lanes and getattr(self.reactor, "takes_lanes", False):
-            lanes = Lanes(self.replicas, self.drain, self.peers, data.log_syncs, self.wall_ms)
-            self.peers.lend_to(lanes)
+        if s.lanes and getattr(self.reactor, "supports_fast_path", False):
+            lanes = FastPath(self.replicas, self.drain, self.peers, data.log_syncs, self.wall_ms)
+            self.peers.attach_to(lanes)
             self.reactor.wait_in(lanes)
 
     def _join(self) -> None:
@@ -231,14 +231,22 @@ class NebulaNode(MultiService):
     def _secure(self) -> None:
         """What looks after the secret while the node runs."""
         self.security = NodeSecurity(
-            self.settings, self.identity, self.listeners, self.trust, self.peers, self.gossip, self.view, self.broker.logins, self.server,
+            self.settings,
+            self.identity,
+            self.listeners,
+            self.trust,
+            self.peers,
+            self.gossip,
+            self.view,
+            self.broker.authenticator,
+            self.server,
             self.broker.audit,
-        )  # fmt: skip
+        )
 
     def _observe(self) -> None:
         """What the node shows of itself."""
         self.replicas.listen(self.observer)
-        self.troubles = troubles = Troubles(
+        self.troubles = troubles = HealthChecks(
             self.clock, self.view, self.replicas, self.peers, self.coordinators, self.lag, self.long_turns,
             lambda: self.listeners.own_certificates, lambda: (self.disk.free(self.data.path), self.disk.size(self.data.path)),
         )  # fmt: skip
@@ -284,16 +292,17 @@ class NebulaNode(MultiService):
             group_reports.rows,
             traffic,
         )
-        readers = ConsoleUsers(self.broker.rights, self.broker.logins)
+        readers = ConsoleUsers(self.broker.authorizer, self.broker.authenticator)
         self.rest = RestService(
-            self.view, self.broker.rights, self.settings, self.broker.schemas, self.broker.topics, self.peers, self.broker.calls,
+            self.view, self.broker.authorizer, self.settings, self.broker.schemas, self.broker.topics, self.peers, self.broker.calls,
             self.clock, self.calls.serve, self._thread, readers.reader, caller,
         )  # fmt: skip
         hide = not self.settings.console_values
         searcher = PartitionSearcher(self.replicas, self.searches, hide, self.rest.registry)
         self.console = Console(
             reporter, group_reports, searcher, readers, self.calls, self.peers, self.broker.calls, self.publisher, cluster=self.view,
-            identity=self.identity, settings=self.settings, rights=self.broker.rights, turns=self.broker.turns, wall_ms=self.broker.wall_ms,
+            identity=self.identity, settings=self.settings, authorizer=self.broker.authorizer, turns=self.broker.turns,
+            wall_ms=self.broker.wall_ms,
             hand_over=self.replicas.hand_over, tell=lambda what, text: self.observer.events.tell("console", what, cause=text),
             past=memory.past, chaos=Chaos(lambda: self.breaker),
         )  # fmt: skip
@@ -364,29 +373,29 @@ class NebulaNode(MultiService):
 
     def _look(self, _late: float) -> None:
         self.disk.descriptors.fill_reserve()
-        if self.space.look():
+        if self.space.tick():
             self.replicas.resume()
             self.membership.assignment.resume()
         self.drain.write_caching.sync()
-        self.broker.look()
-        self.security.look()
-        self.rest.look()
-        self.membership.look()
+        self.broker.expire()
+        self.security.tick()
+        self.rest.tick()
+        self.membership.tick()
         for name, node in self.view.state.nodes.items():
             self.peers.introduce(name, *node.raft_address)
         if self.view.caught_up:
             self.replicas.checkpoint()
-        self.troubles.look()
-        self.upkeep.look(self.view.caught_up)
+        self.troubles.tick()
+        self.upkeep.tick(self.view.caught_up)
 
     def _caught_up(self) -> None:
         """All that was decided before this start is applied here: clients are welcome."""
         at = ", ".join(map(text_of, self.listeners.client_addresses or ()))
         self.log.info("{node} is ready: clients on {at}", node=self.identity.node, at=at)
         self.observer.events.tell("node", "ready")
-        self.troubles.look()
+        self.troubles.tick()
         if self._admin_password or self._first_password:
-            self.broker.logins.make_first(self._admin_password or self._first_password)
+            self.broker.authenticator.make_first(self._admin_password or self._first_password)
         self.membership.become_current()
         for each in self.attached:
             each.ready()

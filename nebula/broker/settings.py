@@ -18,15 +18,15 @@ from nebula.addresses import bare_host, plain_if_address
 from nebula.model import NodeName, StartRefused
 from nebula.ports import HIGHEST
 from nebula.text_files import UnclearText, decoded
-from nebula.worker_names import MOST
+from nebula.worker_names import MAX_WORKERS
 
 NAME = re.compile(r"[A-Za-z0-9_-][A-Za-z0-9._-]{0,63}")
 """What a node's name may be: datagrams, logs and the name of the data directory contain it."""
 RACK_LETTERS = 100
 """Each answer about the cluster names the racks of all nodes."""
 NUMBERS: Mapping[str, tuple[type[int] | type[float], float, float]] = {
-    "workers": (int, 1, MOST),
-    "worker": (int, 0, MOST),
+    "workers": (int, 1, MAX_WORKERS),
+    "worker": (int, 0, MAX_WORKERS),
     "partitions": (int, 1, 10_000),
     "partitions_most": (int, 1, 1_000_000),
     "offsets_partitions": (int, 1, 1000),

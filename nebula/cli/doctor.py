@@ -15,7 +15,7 @@ from typing import Any, NamedTuple, get_args
 import click
 
 from nebula.addresses import text_of
-from nebula.broker.monitoring.types import TroubleKind
+from nebula.broker.monitoring.types import ProblemKind
 from nebula.cli.cluster import ELECTION_S, brokers_option, connect, contact_error, ignored_http, together, why_silent
 from nebula.cli.output import counted, output_option, show
 from nebula.cli.running import UNHEALTHY
@@ -182,7 +182,7 @@ def summary(findings: list[Finding]) -> Iterator[str]:
     missing = {finding.node for finding in others if finding.check == "runs" and finding.status != "ok"}
     named: Counter[str] = Counter()
     for finding in others:
-        if finding.check in get_args(TroubleKind):
+        if finding.check in get_args(ProblemKind):
             if finding.status != "ok" and finding.text not in first.text:
                 named[finding.check] += 1
                 if named[finding.check] <= GROUPS:

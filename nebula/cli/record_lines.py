@@ -371,7 +371,7 @@ LINE = re.compile(r"[^\r\n]*(?:\r*\n|\r)|[^\r\n]+")
 """A line with its end, which is a CR alone in "CSV (Macintosh)"."""
 TITLE_LINES = 10
 """Most lines with text above the one that names the columns."""
-LONGEST_CELL = 64 << 20
+MAX_CELL_LENGTH = 64 << 20
 """Characters. No record can have more bytes."""
 
 
@@ -383,7 +383,7 @@ def lines_of_table(lines: Iterable[bytes], null: bool = False) -> Iterator[bytes
     :param null: an empty value is null. :raises UnclearText: the rest is no table. The rows before have been given.
     """
     texts = _decoded(lines)
-    csv.field_size_limit(LONGEST_CELL)
+    csv.field_size_limit(MAX_CELL_LENGTH)
     above, ahead, separator = _beginning(texts)
     yield from repeat(b"\n", above)
     spaced = bool(ahead) and 0 < ahead[0].count(separator) == ahead[0].count(separator + " ")

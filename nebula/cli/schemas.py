@@ -23,7 +23,7 @@ from nebula.cli.command_groups import LazyGroup
 from nebula.cli.output import output_option, printable, show
 from nebula.ports import Ports
 from nebula.schemas import RegistryRefusal, UndecodableValue
-from nebula.schemas.api import LEVELS, LONGEST_BODY
+from nebula.schemas.api import LEVELS, MAX_REQUEST_BYTES
 from nebula.schemas.store import SCHEMAS_TOPIC
 from nebula.schemas.values import UNSEEN, SchemaDecoder, framing, jsonable
 from nebula.text_files import UnclearText, lines_as_utf8
@@ -134,7 +134,7 @@ def takes_schema(command: Callable[..., None]) -> Callable[..., None]:
             raise click.UsageError(f"{printable(file)}: {error.strerror}") from None
         except (UnclearText, UnicodeDecodeError) as wrong:
             raise click.ClickException(f"the schema is not UTF-8: {wrong}") from None
-        if len(text) > LONGEST_BODY:
+        if len(text) > MAX_REQUEST_BYTES:
             raise click.ClickException("the file is too large for a schema")
         rows = []
         for each in references:

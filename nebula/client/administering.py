@@ -25,7 +25,7 @@ from nebula.client.core.admin import (
 from nebula.client.core.dead_letters import Resent, resend
 from nebula.client.core.groups import GroupInfo, GroupRow, Lag, MemberInfo
 from nebula.client.core.open_transactions import OpenTransaction, abort_transaction, open_transactions
-from nebula.client.core.values import LONGEST_S
+from nebula.client.core.values import MAX_TIMEOUT_S
 from nebula.model import TopicPartition
 
 if TYPE_CHECKING:
@@ -56,7 +56,7 @@ class Administration:
     @call
     async def flush(self, timeout: float | None = None) -> None:
         """Wait until every published record is acknowledged or has failed. :raises nebula.errors.TimedOut: some are not in time."""
-        patience = LONGEST_S if timeout is None else timeout  # by then `delivery_timeout` has ended each of them
+        patience = MAX_TIMEOUT_S if timeout is None else timeout  # by then `delivery_timeout` has ended each of them
         return await self._ask(lambda deadline: self._core.publisher.flush(deadline), patience)
 
     @call
@@ -72,7 +72,7 @@ class Administration:
         many went back to which topic or, with `dry_run`, would go.
         """
         seconds = self._core.settings.timeout if timeout is None else timeout
-        return await self._ask(lambda _deadline: resend(self._core, topic, seconds, dry_run), LONGEST_S)
+        return await self._ask(lambda _deadline: resend(self._core, topic, seconds, dry_run), MAX_TIMEOUT_S)
 
     # The cluster.
 

@@ -29,7 +29,7 @@ from nebula.client.causes import cause
 from nebula.client.checked_calls import Fires, adapted, at_once, checked_call, cluster, immediate, without_traceback
 from nebula.client.core.batches import Published
 from nebula.client.core.client import Core
-from nebula.client.core.consumer import MOST, Consumer
+from nebula.client.core.consumer import DEFAULT_MAX_RECORDS, Consumer
 from nebula.client.core.loop import Loop, Promise
 from nebula.client.core.network import Address, Receiver
 from nebula.client.core.settings import Settings
@@ -111,7 +111,7 @@ class Subscription(AwaitedRecords, Fires):
     _poll = fired(RecordsFace.poll)
 
     @either_order
-    def poll(self, timeout: float | None = None, max_records: int = MOST) -> Deferred[list[Message]]:  # type: ignore[override]
+    def poll(self, timeout: float | None = None, max_records: int = DEFAULT_MAX_RECORDS) -> Deferred[list[Message]]:  # type: ignore[override]
         """Fires with at least one record, or with none when `timeout` seconds are over.
 
         Name the arguments. Of two whole numbers the larger counts as `max_records`, with a warning; one alone counts as both.

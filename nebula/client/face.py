@@ -16,12 +16,12 @@ from nebula.client.checked_calls import at_once, call, checked, checked_call, ch
 from nebula.client.core.arguments import REQUIRED, no_such_method
 from nebula.client.core.batches import Published
 from nebula.client.core.building import Message, RecordValue
-from nebula.client.core.consumer import MOST, Consumer, one_by_one
+from nebula.client.core.consumer import DEFAULT_MAX_RECORDS, Consumer, one_by_one
 from nebula.client.core.dead_letters import PAUSE_S
 from nebula.client.core.group import GroupConsumer
 from nebula.client.core.share_group import ShareGroupConsumer
 from nebula.client.core.transactions import ABORT_S
-from nebula.client.core.values import LONGEST_S, refused, seconds
+from nebula.client.core.values import MAX_TIMEOUT_S, refused, seconds
 from nebula.client.host import ClientHost, CoreCall
 from nebula.errors.client import (
     ClientClosed,
@@ -474,14 +474,14 @@ class RecordsFace:
     async def _read(self, most: int, timeout: float | None, mark: bool) -> list[Message]:
         consumer = await self._opened()
         return await self._host.run(
-            lambda _deadline: consumer.records(most, timeout, mark), LONGEST_S, consumer.give_back
+            lambda _deadline: consumer.records(most, timeout, mark), MAX_TIMEOUT_S, consumer.give_back
         )
 
     async def _more(self) -> bool:
         """Wait for the next records of a loop; False if it is over."""
         try:
             consumer = await self._opened()
-            found = [] if consumer.at_end else await self._read(MOST, self._timeout, mark=False)
+            found = [] if consumer.at_end else await self._read(DEFAULT_MAX_RECORDS, self._timeout, mark=False)
         except ClientClosed:
             if self._closed if self._consumer is None else self._host.ends_loop(self._consumer):
                 return False
@@ -492,7 +492,7 @@ class RecordsFace:
         return bool(found)
 
     @call
-    async def poll(self, timeout: float | None = 0.0, max_records: int = MOST) -> list[Message]:
+    async def poll(self, timeout: float | None = 0.0, max_records: int = DEFAULT_MAX_RECORDS) -> list[Message]:
         """Return up to `max_records` records. If there are none, wait up to `timeout` seconds for some (None: forever).
 
         The records of the previous poll now count as processed, so they may be committed.

@@ -10,7 +10,7 @@ from nebula.client.core.batches import Target
 from nebula.client.core.client import Core
 from nebula.client.core.consumer import Consumer
 from nebula.client.core.loop import Promise
-from nebula.client.core.values import LONGEST_S
+from nebula.client.core.values import MAX_TIMEOUT_S
 from nebula.errors.client import ClientError
 
 T = TypeVar("T")
@@ -92,7 +92,7 @@ class ClientHost(ABC):
 
     def published(self, begin: Callable[[float | None], Promise[T]], timeout: float | None) -> Awaitable[T]:
         """Wait for what is published. `begin` gets the seconds after which the core gives up."""
-        return self.ask(lambda: begin(timeout), LONGEST_S, nothing)
+        return self.ask(lambda: begin(timeout), MAX_TIMEOUT_S, nothing)
 
     def ends_loop(self, consumer: Consumer) -> bool:
         """Does a loop over this consumer simply end, now that it is closed?"""

@@ -35,7 +35,7 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 log = logging.getLogger("nebula.client")
-LONGEST_SLEEP = 60.0
+MAX_SLEEP_S = 60.0
 """Most seconds of one wait in the selector."""
 LAST_WORD = 1.0
 """Seconds that a caller whose time is over waits to hear how far the core has come."""
@@ -206,7 +206,7 @@ class IOThread:
         loop = self.loop
         self._sleeping = True
         due = loop.next_time()
-        wait = LONGEST_SLEEP if due is None else max(0.0, min(LONGEST_SLEEP, due - time.monotonic()))
+        wait = MAX_SLEEP_S if due is None else max(0.0, min(MAX_SLEEP_S, due - time.monotonic()))
         events = self.selector.select(0 if self._calls else wait)
         self._sleeping = False
         with self.turn:

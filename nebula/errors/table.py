@@ -219,7 +219,7 @@ NEB-2402 ConsoleBusy again
 NEB-2403 NotHere again
   what: A node was asked to search a partition that it does not hold, or cannot read.
   do: Search again in a moment: the partition may be moving or under repair. `nebula doctor` tells whether something is wrong.
-NEB-2404 LoginNeeded
+NEB-2404 CredentialsRequired
   what: The console was opened without a login, or with a wrong password. In this cluster clients log in, and so do people here.
   do: Log in with a user and password of the cluster. `nebula user` makes users and sets passwords.
 NEB-2405 ForeignRequest

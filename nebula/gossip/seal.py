@@ -28,7 +28,7 @@ WINDOW = 64
 """How far a datagram may come behind a later one of the same sender."""
 SILENCE = 30.0
 """Seconds after which a sender may have an earlier start than before. Else a node whose clock was set back would be ignored for long."""
-MOST = 1024
+MAX_SENDERS = 1024
 """Senders remembered; only members can be among them."""
 
 _HEAD = struct.Struct(">QQQ")
@@ -107,6 +107,6 @@ class Seal:
             return False
         known.at = now
         self._heard.move_to_end(sender)
-        if len(self._heard) > MOST:
+        if len(self._heard) > MAX_SENDERS:
             self._heard.popitem(last=False)
         return True

@@ -104,7 +104,7 @@ def unwanted() -> str:
     return ""
 
 
-def compile_kernel(to: Path) -> str:
+def compile_extension(to: Path) -> str:
     """Compile the kernel for this Python with the first compiler that can. Returns why that was not possible, if so."""
     complaint = ""
     for compiler in compilers():
@@ -123,7 +123,7 @@ def place() -> str:
 
     :raises SystemExit: it is missing, and NEBULA_KERNEL=c asks for it.
     """
-    why = unwanted() or compile_kernel(HERE / COMPILED)
+    why = unwanted() or compile_extension(HERE / COMPILED)
     if why and os.environ.get("NEBULA_KERNEL") == "c":
         raise SystemExit(f"NEBULA_KERNEL=c: {why}")
     if why:
@@ -165,7 +165,7 @@ def missing_compiler(config: BuildConfig) -> list[str]:
     if config and "target" in config:
         return [ZIG]
     with tempfile.TemporaryDirectory() as folder:
-        if unwanted() or not compile_kernel(Path(folder, COMPILED)):
+        if unwanted() or not compile_extension(Path(folder, COMPILED)):
             return []
     # Without -I Python would see only what was installed for the build, and there is no pip.
     asked = [sys.executable, "-I", "-m", "pip", "index", "versions", "ziglang", "--only-binary=:all:", "--retries=1"]

@@ -593,7 +593,7 @@ class LogView(Protocol):
     def read(self, place: Position, max_bytes: int) -> Run:
         """Whole batches from `place` on; at least one if there is any."""
 
-    def report_damage(self, what: str) -> NoReturn:
+    def report_corruption(self, what: str) -> NoReturn:
         """Report that durable bytes of this log are damaged. Always raises, and that exception stops the replica."""
 
     def configs(self) -> list[GroupMembers]:
@@ -742,8 +742,8 @@ class Tail:
         return Run(tuple(chunks), end, size)
 
     def check(self, place: Position, max_bytes: int) -> None:
-        """Check the bytes that a peer refused as damaged, from `place` on. If they are damaged here too, `report_damage` raises."""
+        """Check the bytes that a peer refused as damaged, from `place` on. If they are damaged here too, `report_corruption` raises."""
         try:
             entries_of(self.run(place, max_bytes), place)
         except InvalidBatch as bad:
-            self.log.report_damage(str(bad))
+            self.log.report_corruption(str(bad))

@@ -20,7 +20,7 @@ from nebula.model import NebulaError
 
 KINDS = {"JSON": "json_schemas", "PROTOBUF": "protobuf_schemas", "AVRO": "avro_schemas"}
 """As Confluent's registry names them, and their modules."""
-DEEPEST = 200
+MAX_DEPTH = 200
 """Objects and arrays within each other. The parsers call themselves for each."""
 
 
@@ -84,7 +84,7 @@ def parsed(schema: SchemaText) -> ParsedSchema:
 
 
 def read_json(text: str | bytes) -> Any:
-    """JSON from a stranger. :raises ValueError: it is none, or deeper than DEEPEST."""
+    """JSON from a stranger. :raises ValueError: it is none, or deeper than MAX_DEPTH."""
 
     def no_number(word: str) -> None:
         raise ValueError(f"{word} is not JSON")
@@ -94,7 +94,7 @@ def read_json(text: str | bytes) -> Any:
     except RecursionError:
         raise ValueError("it is nested too deeply") from None
     level = [found]
-    for _ in range(DEEPEST):
+    for _ in range(MAX_DEPTH):
         level = [part for each in level if isinstance(each, dict | list) for part in _parts(each)]
         if not level:
             return found

@@ -26,7 +26,7 @@ MEMORY, TASK_S = 512 << 20, 5.0
 """Bytes, and seconds of the processor for one task. Beyond them the process ends."""
 IDLE_S = 60.0
 """Seconds without a task after which the process ends, and gives its memory back."""
-LONGEST_SHOWN = 8 << 20
+MAX_DISPLAYED_BYTES = 8 << 20
 
 
 def do(task: str, *arguments: Any) -> Any:
@@ -49,7 +49,7 @@ def do(task: str, *arguments: Any) -> Any:
             text = json.dumps(jsonable(decoded(found, base64.b64decode(arguments[1]))), ensure_ascii=False)
         except (UndecodableValue, RecursionError):
             return None
-        return text if len(text) <= LONGEST_SHOWN else None
+        return text if len(text) <= MAX_DISPLAYED_BYTES else None
     if task == "serialized":
         return found.serialized()
     digest = sha256(found.canonical(rest[0]).encode()).hexdigest()

@@ -30,10 +30,10 @@ LEVELS = ("NONE", *(f"{way}{reach}" for way in ("BACKWARD", "FORWARD", "FULL") f
 MODES = ("READWRITE", "READONLY", "READONLY_OVERRIDE", "IMPORT")
 CONFIGS = {"compatibility": str, "normalize": bool, "alias": str, "compatibilityGroup": str}
 USUAL: Mapping[str, dict[str, Any]] = {"CONFIG": {"compatibilityLevel": "BACKWARD"}, "MODE": {"mode": "READWRITE"}}
-LONGEST_BODY, LONGEST_RECORD, LONGEST_SUBJECT = 2 << 20, 1_000_000, 500
-MOST_BYTES, MOST_SUBJECTS = 128 << 20, 50_000
+MAX_REQUEST_BYTES, MAX_RECORD_BYTES, MAX_SUBJECT_LENGTH = 2 << 20, 1_000_000, 500
+MAX_TOTAL_SCHEMA_BYTES, MAX_SUBJECTS = 128 << 20, 50_000
 """Of all schemas, and subjects with those that have only a config: each node has them in memory."""
-MOST_LISTED = 32 << 20
+MAX_LISTED_BYTES = 32 << 20
 """Bytes of schemas in one answer, which is made in one turn."""
 HIGHEST = (1 << 31) - 1
 ROUTES = {
@@ -53,7 +53,7 @@ Parse = Callable[..., Awaitable[Any]]
 """Has one of the tasks of `nebula.schemas.__main__` done: its name, and its arguments."""
 
 
-class TopicRights(Protocol):
+class TopicPermissions(Protocol):
     """What the one who asks may do to a topic, or without one to the cluster."""
 
     def may(self, operation: str, topic: str | None) -> bool: ...
@@ -91,7 +91,7 @@ class RegistryRequest(NamedTuple):
 class RegistryCall:
     """One request. The store may change whenever it waits for `parse`: then its `records` must not be written."""
 
-    def __init__(self, store: SchemaStore, parse: Parse, rights: TopicRights, request: RegistryRequest) -> None:
+    def __init__(self, store: SchemaStore, parse: Parse, rights: TopicPermissions, request: RegistryRequest) -> None:
         self._store = store
         self._parse = parse
         self._rights = rights
@@ -103,8 +103,8 @@ class RegistryCall:
     async def answer(self) -> Any:
         """JSON; a string is sent as it is. :raises RegistryRefusal: with Confluent's code."""
         found = await getattr(self, f"_{self._name}")(*self._arguments)
-        if any(len(value or b"") > LONGEST_RECORD for _key, value in self.records):
-            raise RegistryRefusal(42209, f"The schema is too large: its record may have {LONGEST_RECORD:,} bytes")
+        if any(len(value or b"") > MAX_RECORD_BYTES for _key, value in self.records):
+            raise RegistryRefusal(42209, f"The schema is too large: its record may have {MAX_RECORD_BYTES:,} bytes")
         return found
 
     # ── what a request says ─────────────────────────────────────────────────────────────────────────────────────────
@@ -245,7 +245,7 @@ class RegistryCall:
             each for subject in self._prefixed("") for each in self._shown(self._store.versions(subject, True))[first:]
         )
         page = self._page(found, 1000)
-        if sum(each.size for each in page) > MOST_LISTED:
+        if sum(each.size for each in page) > MAX_LISTED_BYTES:
             raise RegistryRefusal(
                 42209, "These schemas are too large for one answer: ask for fewer, with offset and limit"
             )
@@ -405,7 +405,7 @@ class RegistryCall:
             raise RegistryRefusal(42205, f"Overwrite new schema with id {new.id} is not permitted.")
         if store.subjects.get(new.subject, {}).get(new.version, new).id != new.id:
             raise RegistryRefusal(42205, f"Version {new.version} of subject {new.subject} is another schema.")
-        if store.size > MOST_BYTES:
+        if store.size > MAX_TOTAL_SCHEMA_BYTES:
             raise RegistryRefusal(42205, "The registry is full. Delete subjects with permanent=true.")
         if context != DEFAULT and ("CONTEXT", context) not in store.settings:
             self.records.append(store.record("CONTEXT", context, {"tenant": "default", "context": context}))
@@ -417,11 +417,13 @@ class RegistryCall:
     def _room(self, subject: str) -> None:
         """:raises RegistryRefusal: nothing can be kept under this name."""
         context, name = context_of(subject)
-        odd = not subject.isprintable() or len(subject) > LONGEST_SUBJECT or name in ("__GLOBAL", "__EMPTY")
+        odd = not subject.isprintable() or len(subject) > MAX_SUBJECT_LENGTH or name in ("__GLOBAL", "__EMPTY")
         if odd or not re.fullmatch(r"\.[\w.-]*", context) or (not name and self._name == "register"):
-            raise RegistryRefusal(42208, f"The specified subject '{subject[:LONGEST_SUBJECT]}' is not a valid subject.")
+            raise RegistryRefusal(
+                42208, f"The specified subject '{subject[:MAX_SUBJECT_LENGTH]}' is not a valid subject."
+            )
         if (
-            len(self._store.subjects) + len(self._store.settings) >= MOST_SUBJECTS
+            len(self._store.subjects) + len(self._store.settings) >= MAX_SUBJECTS
             and subject not in self._store.subjects
         ):
             raise RegistryRefusal(42205, "The registry is full. Delete subjects with permanent=true.")
@@ -550,7 +552,7 @@ class RegistryCall:
                 raise RegistryRefusal(42203, f"Invalid config {name[:100]}: this registry knows {', '.join(CONFIGS)}")
         new = {name: value for name, value in body.items() if isinstance(value, CONFIGS.get(name, ()))}
         level = {"compatibilityLevel": str(new.pop("compatibility")).upper()} if "compatibility" in new else {}
-        if level.get("compatibilityLevel", "NONE") not in LEVELS or len(compact_json(new)) > 2 * LONGEST_SUBJECT:
+        if level.get("compatibilityLevel", "NONE") not in LEVELS or len(compact_json(new)) > 2 * MAX_SUBJECT_LENGTH:
             raise RegistryRefusal(42203, f"Invalid compatibility level. Valid values are {', '.join(LEVELS).lower()}")
         self._room(subject)
         self._writable(subject)

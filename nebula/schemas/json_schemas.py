@@ -39,8 +39,8 @@ DEMANDING = {
     "prefixItems", "additionalItems", *CONDITIONS, *DEPENDENCIES,
     *(word for words in (*BOUNDS.values(), *FIXED.values()) for word in words),
 }  # fmt: skip
-MOST_TOLD = 20
-JsonTrouble = tuple[str, str]
+MAX_REPORTED_DIFFERENCES = 20
+JsonIncompatibility = tuple[str, str]
 """Its kind, and its path."""
 
 
@@ -114,16 +114,16 @@ class SchemaComparison:
     """Finds what a writer's schema allows and a reader's does not."""
 
     def __init__(self) -> None:
-        self._found: dict[tuple[Subschema, Subschema], list[JsonTrouble]] = {}
+        self._found: dict[tuple[Subschema, Subschema], list[JsonIncompatibility]] = {}
 
-    def troubles(self, writer: Subschema, reader: Subschema, path: str = "") -> list[JsonTrouble]:
+    def troubles(self, writer: Subschema, reader: Subschema, path: str = "") -> list[JsonIncompatibility]:
         pair = writer, reader
         if pair not in self._found:
             self._found[pair] = []  # a schema that contains itself is judged by its other parts
-            self._found[pair] = list(dict.fromkeys(self._combined(writer, reader)))[:MOST_TOLD]
+            self._found[pair] = list(dict.fromkeys(self._combined(writer, reader)))[:MAX_REPORTED_DIFFERENCES]
         return [(kind, path + below) for kind, below in self._found[pair]]
 
-    def _combined(self, writer: Subschema, reader: Subschema) -> Iterator[JsonTrouble]:
+    def _combined(self, writer: Subschema, reader: Subschema) -> Iterator[JsonIncompatibility]:
         if writer.nothing or reader.anything:
             return
         if reader.parts:
@@ -140,7 +140,7 @@ class SchemaComparison:
         else:
             yield from self._plain(writer, reader)
 
-    def _plain(self, writer: Subschema, reader: Subschema) -> Iterator[JsonTrouble]:
+    def _plain(self, writer: Subschema, reader: Subschema) -> Iterator[JsonIncompatibility]:
         old, new, types = writer.words, reader.words, writer.types
         if reader.nothing or not types <= reader.types | ({"integer"} if "number" in reader.types else set()):
             yield "TYPE_NARROWED" if (types, reader.types) == ({"number"}, {"integer"}) else "TYPE_CHANGED", ""
@@ -162,7 +162,7 @@ class SchemaComparison:
                 yield from self._member("ITEM", written, read, at < len(old_first), at < len(new_first), f"/items/{at}")
             yield from self._rest("ITEMS", old_rest, new_rest, "/items")
 
-    def _properties(self, writer: Subschema, reader: Subschema) -> Iterator[JsonTrouble]:
+    def _properties(self, writer: Subschema, reader: Subschema) -> Iterator[JsonIncompatibility]:
         old, new = writer.words.get("properties", {}), reader.words.get("properties", {})
         for name in old | new:
             written = writer.child(old[name]) if name in old else writer.unnamed(name)
@@ -183,7 +183,7 @@ class SchemaComparison:
 
     def _member(
         self, what: str, written: Subschema, read: Subschema, was: bool, stays: bool, path: str
-    ) -> list[JsonTrouble]:
+    ) -> list[JsonIncompatibility]:
         """One property or item. `was`, `stays`: does the writer name it, and does the reader?"""
         found = self.troubles(written, read, path)
         if not found or (was and stays):
@@ -194,14 +194,14 @@ class SchemaComparison:
             how = "ADDED_TO_OPEN" if written.anything else "ADDED_NOT_COVERED_BY_PARTIALLY_OPEN"
         return [(f"{what}_{how}_CONTENT_MODEL", path)]
 
-    def _rest(self, what: str, written: Subschema, read: Subschema, path: str) -> list[JsonTrouble]:
+    def _rest(self, what: str, written: Subschema, read: Subschema, path: str) -> list[JsonIncompatibility]:
         """The properties or items that neither names."""
         found = self.troubles(written, read, path)
         if found and (read.nothing or written.anything):
             return [(f"ADDITIONAL_{what}_{'REMOVED' if read.nothing else 'NARROWED'}", path)]
         return found
 
-    def _dependencies(self, writer: Subschema, reader: Subschema) -> Iterator[JsonTrouble]:
+    def _dependencies(self, writer: Subschema, reader: Subschema) -> Iterator[JsonIncompatibility]:
         for word in DEPENDENCIES:
             for name, needs in reader.words.get(word, {}).items():
                 before, path = writer.words.get(word, {}).get(name), f"/{word}/{name}"
@@ -214,12 +214,12 @@ class SchemaComparison:
                     yield "DEPENDENCY_SCHEMA_ADDED", path
 
 
-def _weight(troubles: list[JsonTrouble]) -> tuple[bool, int]:
+def _weight(troubles: list[JsonIncompatibility]) -> tuple[bool, int]:
     """Of several ways that fail, people want to hear of the one that has the right type."""
     return ("TYPE_CHANGED", "") in troubles, len(troubles)
 
 
-def _limits(old: dict[str, Any], new: dict[str, Any], types: set[str]) -> Iterator[JsonTrouble]:
+def _limits(old: dict[str, Any], new: dict[str, Any], types: set[str]) -> Iterator[JsonIncompatibility]:
     """Keywords whose values are no schemas."""
     words = [word for kind in sorted(types) for word in (*BOUNDS.get(kind, ()), *FIXED.get(kind, ()))]
     for word in (*words, *CONDITIONS, *(["multipleOf"] if types & {"number", "integer"} else [])):

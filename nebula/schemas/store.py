@@ -17,7 +17,7 @@ DEFAULT = "."
 """The context of subjects that name none."""
 LAST_ID = "__last_id"
 """The subject of a record that other registries pass over. It keeps the highest id when its schema is deleted for good."""
-MOST_IMPORTS, MOST_IMPORTED = 200, 8 << 20
+MAX_IMPORTS, MAX_IMPORTED_LENGTH = 200, 8 << 20
 """Schemas that one refers to, directly or not, and their letters."""
 SchemaRecord = tuple[bytes, bytes | None]
 """Key and value."""
@@ -239,9 +239,9 @@ class SchemaStore:
                     )
                 if name not in entered:
                     entered.add(name)
-                    if len(entered) > MOST_IMPORTS or sum(map(len, imports.values())) > MOST_IMPORTED:
+                    if len(entered) > MAX_IMPORTS or sum(map(len, imports.values())) > MAX_IMPORTED_LENGTH:
                         raise RegistryRefusal(
-                            42201, f"Invalid schema: it refers to more than {MOST_IMPORTS} others, or 8 MiB"
+                            42201, f"Invalid schema: it refers to more than {MAX_IMPORTS} others, or 8 MiB"
                         )
                     gather(there, found.content)
                     imports[name] = found.content["schema"]

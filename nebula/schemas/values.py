@@ -18,7 +18,7 @@ from nebula.schemas.store import SCHEMAS_TOPIC, SchemaStore
 
 UNSEEN = f"no topic {SCHEMAS_TOPIC} is to be seen. If there is one, ask for: nebula acl add {{user}} read topic {SCHEMAS_TOPIC}"
 """Why a user's value that seems to name a schema is not decoded. A cluster does not say whether it has a topic that it hides."""
-MOST_ASKED = 1000
+MAX_REQUESTED_IDS = 1000
 """Ids for which the topic is read. Values of other kinds may begin with a 0 too, and each seems to name another."""
 
 
@@ -55,7 +55,7 @@ class SchemaDecoder:
         key = name, subject
         if key in self._known:
             return self._known[key]
-        curious = len(self._known) < MOST_ASKED
+        curious = len(self._known) < MAX_REQUESTED_IDS
         if curious and not self._store.named(name, subject):
             self._read_on()
         found = self._store.named(name, subject)

@@ -62,20 +62,20 @@ class Chain:
         segment_bytes: int,
         rows: list[Segment],
         active: OpenSegment | None,
-        report_damage: Callable[[str], NoReturn],
+        report_corruption: Callable[[str], NoReturn],
     ) -> None:
         """
         :param outline: notes markers and membership changes.
         :param rows: the segments that are there. Without any, the first one begins at the log's start.
         :param active: the file and the index of the last one.
-        :param report_damage: called when durable bytes are damaged.
+        :param report_corruption: called when durable bytes are damaged.
         """
         self._files = files
         self._sealed = sealed
         self._reserve = reserve
         self._outline = outline
         self._unsynced = Unsynced(files)
-        self.report_damage = report_damage
+        self.report_corruption = report_corruption
         self.segment_bytes = segment_bytes
         """When a batch does not fit, the next segment begins. A batch larger than this has a segment of its own."""
         self._syncs = 0
@@ -114,7 +114,7 @@ class Chain:
         try:
             return self._sealed.get(self.rows[number])
         except DamagedLog as damage:
-            self.report_damage(str(damage))
+            self.report_corruption(str(damage))
 
     def locate(self, number: int, place: Position) -> tuple[int, FoundBatch | None]:
         """Where the batch behind `place` begins in its segment's file. If `place` is inside a filler, also returns that filler."""
@@ -129,7 +129,7 @@ class Chain:
                 break
             at, end, last = batch.at + batch.header.size, batch.end, batch
         if end < place:
-            self.report_damage(f"the segment at {segment.base} breaks off at {end}")
+            self.report_corruption(f"the segment at {segment.base} breaks off at {end}")
         if end > place:
             if last is None or not is_filler(last.header) or last.end.term != place.term:
                 self._astray(number, at, end)
@@ -143,7 +143,7 @@ class Chain:
         for batch in walk(self.view(number).file, at, end, segment.size):
             end = batch.end
         if end != segment.end:
-            self.report_damage(f"the segment at {segment.base} breaks off at {end}")
+            self.report_corruption(f"the segment at {segment.base} breaks off at {end}")
 
     def remember(self, what: str, key: Position | Offset, base: Position, at: int, place: Position) -> None:
         """Remember that somebody has read up to here and will go on."""
@@ -294,7 +294,7 @@ class Chain:
         segment, (file, index) = self.rows[-1], self.active
         part = prefix(file, index, segment, place)
         if (part.end, part.size) != (place, at):
-            self.report_damage(f"{place} is not where it was in the segment at {segment.base}")
+            self.report_corruption(f"{place} is not where it was in the segment at {segment.base}")
         segment.end, segment.size, segment.newest_ms, segment.last = part.end, part.size, part.newest_ms, part.last
         index.cut(at)
         self.cursors.clear()
@@ -438,9 +438,9 @@ class LogReader:
                 data = file.pread(min(header.size, segment.size - at), at)
             size, end = whole(data, place)
         except InvalidBatch as bad:
-            chain.report_damage(f"no batch behind {place}: {bad}")
+            chain.report_corruption(f"no batch behind {place}: {bad}")
         if not size:
-            chain.report_damage(f"the batch behind {place} is longer than its segment")
+            chain.report_corruption(f"the batch behind {place} is longer than its segment")
         chain.remember("place", end, segment.base, at + size, end)
         return Run((memoryview(data)[:size],) if size < len(data) else (data,), end, size)
 
@@ -461,7 +461,7 @@ class LogReader:
                 if end.offset > offset:
                     yield number, batch
             if end < segment.end:
-                self._chain.report_damage(f"the segment at {segment.base} breaks off at {end}")
+                self._chain.report_corruption(f"the segment at {segment.base} breaks off at {end}")
 
     def read_records_at(self, offset: Offset, max_bytes: int, below: Offset) -> list[Buffer]:
         """Whole batches, from the one that has `offset` on, up to the offset `below`. A read stops before a marker.
@@ -497,7 +497,7 @@ class LogReader:
         self._chain.remember("offset", place.offset, self._chain.rows[number].base, at + size, place)
         data = self._chain.view(number).file.pread(size, at)
         if not self._outline.is_alone and not crc_ok(data):
-            self._chain.report_damage(f"the batch at offset {read_header(data).base_offset} has a wrong checksum")
+            self._chain.report_corruption(f"the batch at offset {read_header(data).base_offset} has a wrong checksum")
         return [data]
 
     def headers_from(self, offset: Offset) -> Iterator[Header]:

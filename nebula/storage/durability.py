@@ -56,14 +56,14 @@ class Durability:
 
 _SLOT = struct.Struct(">IIqqq")
 """CRC-32C of what follows it, the log's generation, group, term, offset."""
-MOST_GROUPS = 1 << 20
+MAX_GROUPS = 1 << 20
 """Groups with a higher number have no mark, so that the file stays below 32 MiB. Numbers are not used again: this allows a million
 partitions over time."""
 
 
 def read_mark(pread: Callable[[int, int], bytes], group: GroupID) -> tuple[int, Position] | None:
     """(generation, place) in a group's slot of the file that `pread(size, at)` reads; None if there is no mark."""
-    raw = pread(_SLOT.size, group * _SLOT.size) if 0 <= group < MOST_GROUPS else b""
+    raw = pread(_SLOT.size, group * _SLOT.size) if 0 <= group < MAX_GROUPS else b""
     if len(raw) < _SLOT.size:
         return None
     crc, generation, owner, term, offset = _SLOT.unpack(raw)
@@ -131,7 +131,7 @@ class SyncMarks:
 
     def write(self, group: GroupID, generation: int, place: Position, *, sync: bool = False) -> None:
         """Write a group's slot. Generation 0 empties it."""
-        if not 0 <= group < MOST_GROUPS:
+        if not 0 <= group < MAX_GROUPS:
             return
         if self._held is not None:
             self._held[group] = generation, place

@@ -41,9 +41,9 @@ _SEGMENT = re.compile(r"(\d{8})-(\d{10})-(\d{20})\.log")
 _REPLICA = re.compile(r"(\d{8,})-(.+)([-+])(\d+)")
 CUT = "+"
 """Stands before the partition's number in a directory's name that was cut. No topic's name has it."""
-LONGEST = 255
+MAX_NAME_BYTES = 255
 """Bytes of a name, the limit of Linux's file systems."""
-_PLAIN = re.compile(rf"[A-Za-z0-9._+-]{{1,{LONGEST}}}")
+_PLAIN = re.compile(rf"[A-Za-z0-9._+-]{{1,{MAX_NAME_BYTES}}}")
 """A directory's name: the characters of Kafka's topics, and `CUT`."""
 
 
@@ -88,7 +88,9 @@ class NodeLayout:
 
     def log(self, group: GroupID, name: str) -> str:
         whole, end = f"{group:08d}-{name}", CUT + name.rpartition("-")[2]
-        return f"{self.partitions}/{whole if len(whole) <= LONGEST else whole[: LONGEST - len(end)] + end}"
+        return (
+            f"{self.partitions}/{whole if len(whole) <= MAX_NAME_BYTES else whole[: MAX_NAME_BYTES - len(end)] + end}"
+        )
 
     def logs(self, disk: Disk, groups: Collection[GroupID]) -> list[str]:
         """All directories of these groups, whatever their partitions were called."""

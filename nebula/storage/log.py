@@ -102,7 +102,7 @@ class NebulaLog(Outlined):
         """Put the parts together, when the log is opened and when it starts over in new files."""
         retire = self._spares.retire if self._spares is not None else files.disk.unlink
         sealed = Sealed(files, self._jobs, retire)
-        chain = Chain(files, sealed, self._reserve, outline, segment_bytes, rows, active, self.report_damage)
+        chain = Chain(files, sealed, self._reserve, outline, segment_bytes, rows, active, self.report_corruption)
         self._files, self.outline, self._chain = files, outline, chain
         self._reader = LogReader(chain, outline)
         safe = self._durability = Durability(outline.start.position, chain.end, self._mark)
@@ -240,7 +240,7 @@ class NebulaLog(Outlined):
         """Job: check a sealed segment for rot (`scrub.scrub`)."""
         return scrub(self._files.disk, self._files.segment(row.base), row)
 
-    def report_damage(self, what: str) -> NoReturn:
+    def report_corruption(self, what: str) -> NoReturn:
         """Durable bytes are damaged. The next start will read the whole log, and its replica gives no vote before it is repaired.
 
         The only replica of a log cannot be repaired. So the next start reads no more of it than usual, and opens it if that is whole.

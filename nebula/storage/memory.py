@@ -43,7 +43,7 @@ class MemoryLog(Outlined):
     def close(self) -> None:
         """Nothing to close."""
 
-    def report_damage(self, what: str) -> NoReturn:
+    def report_corruption(self, what: str) -> NoReturn:
         """Memory does not rot, so the caller has a bug. :raises InvariantBroken: always."""
         raise InvariantBroken(what)
 

@@ -169,7 +169,7 @@ class OpenSegment(NamedTuple):
 
 EVERY = MARKED_EVERY
 """Bytes between two marks at first. A read that ends at a mark is shorter than requested by less than this."""
-MOST = 1024
+MAX_MARKS = 1024
 """How many marks a segment may have (about 150 KiB of memory). With more, every other one is dropped."""
 
 _HEAD = struct.Struct(">4sIQqI")
@@ -207,7 +207,7 @@ class SparseIndex:
         """Note that the batch behind `place` begins at `at`."""
         if at - self.marks[-1].at >= self._every:
             self.marks.append(IndexMark(place, at, newest_ms))
-            if len(self.marks) > MOST:
+            if len(self.marks) > MAX_MARKS:
                 self.marks, self._every = self.marks[::2], self._every * 2
 
     def cut(self, at: int) -> None:

@@ -45,9 +45,9 @@ FOUND = {
 NAMED = {"text": TEXT, "bytes": BYTES, "int": WHOLE, "float": REAL, "timestamp": TIME, "date": pa.date32()}
 """Names of types beside Arrow's own."""
 OWN = ("_partition", "_offset", "_time", "_key", "_headers", "_value", "_error")
-MOST_COLUMNS, MOST_FIELDS, DEEPEST = 1000, 200, 16
+MAX_COLUMNS, MAX_FIELDS, MAX_DEPTH = 1000, 200, 16
 """An object within a value that has more names in all records together, or lies deeper, is text: it would take rows times names."""
-MOST_DECLARED = 20_000
+MAX_DECLARED_TYPES = 20_000
 """Types that are taken from one schema; the rest is text. A short schema that uses each of its types twice spells out millions."""
 AVRO = {
     "boolean": TRUTH, "int": pa.int32(), "long": WHOLE, "float": pa.float32(), "double": REAL, "bytes": BYTES, "fixed": BYTES,
@@ -286,9 +286,9 @@ class Shape:
         return fields
 
     def _make_room(self, found: dict[str, Any]) -> None:
-        if len(self._found) + len(found) > MOST_COLUMNS and len(self._found.keys() | found.keys()) > MOST_COLUMNS:
+        if len(self._found) + len(found) > MAX_COLUMNS and len(self._found.keys() | found.keys()) > MAX_COLUMNS:
             raise ValueError(
-                f"with its fields the table would have more than {MOST_COLUMNS} columns; state those that you need"
+                f"with its fields the table would have more than {MAX_COLUMNS} columns; state those that you need"
             )
 
     def _learn(self, found: dict[str, Any]) -> None:
@@ -296,7 +296,7 @@ class Shape:
         for name, value in found.items():
             if name not in self._found:
                 name.encode()  # JSON can spell half a letter
-            self._found[name] = None if name in self._stated else _merged(self._found.get(name), value, DEEPEST)
+            self._found[name] = None if name in self._stated else _merged(self._found.get(name), value, MAX_DEPTH)
 
     def _joined(self, raw: pa.RecordBatch, parts: list[pa.Table], odd: dict[int, str]) -> pa.Table:
         """The records' own columns and the fields, with the odd ones treated."""
@@ -434,7 +434,7 @@ def _merged(kind: Any, value: Any, depth: int) -> Any:
             return TEXT
         fields = {} if kind is None else kind
         for name, each in value.items():
-            if name not in fields and not (isinstance(name, str) and name.isprintable() and len(fields) < MOST_FIELDS):
+            if name not in fields and not (isinstance(name, str) and name.isprintable() and len(fields) < MAX_FIELDS):
                 return TEXT
             fields[name] = _merged(fields.get(name), each, depth - 1)
         return fields
@@ -494,7 +494,7 @@ class DeclaredKinds:
     """The kinds that one schema states. A type within itself is text there."""
 
     def __init__(self) -> None:
-        self._left = MOST_DECLARED
+        self._left = MAX_DECLARED_TYPES
         self._named: dict[str, Any] = {}
         self._decimals = 0
         """Of Protobuf. Each value has its own scale, so the kind of a field with one is found from values."""
@@ -506,7 +506,7 @@ class DeclaredKinds:
 
     def _beyond(self, name: str, within: tuple[str, ...]) -> bool:
         self._left -= 1
-        return self._left < 0 or len(within) > DEEPEST or (bool(name) and name in within)
+        return self._left < 0 or len(within) > MAX_DEPTH or (bool(name) and name in within)
 
     def _avro(self, said: Any, within: tuple[str, ...]) -> Any:
         if isinstance(said, list):
@@ -606,7 +606,7 @@ def _converter(kind: pa.DataType, path: str, stated: Mapping[str, Any] | None) -
                 return NotImplemented
             if stated is not None and not value.keys() <= inner.keys():
                 new = next(name for name in value if name not in inner)
-                full = f"and a table has at most {MOST_COLUMNS} columns" if len(inner) >= MOST_COLUMNS else ""
+                full = f"and a table has at most {MAX_COLUMNS} columns" if len(inner) >= MAX_COLUMNS else ""
                 raise ValueError(
                     f"it has a field {f'{path}.{new}'[1:]!r}, {full or 'unlike the records that were looked at'}"
                 )

@@ -20,7 +20,7 @@ LARGE = 16 << 10
 
 FIRST = 64 << 10
 """Bytes that the buffer of a connection's first large frame has before any of them came."""
-MOST = 4 << 20
+MAX_INITIAL_BUFFER_BYTES = 4 << 20
 """Bytes that a buffer has at most before any of them came. Nearly all frames are smaller: clients send up to a mebibyte."""
 GROWTH = 16
 """A full buffer is replaced by one of so many times its size. What came is copied then: a fifteenth of the frame at most."""
@@ -56,7 +56,7 @@ class FrameReader:
         """
         self.max = max_frame
         """Bytes of the longest frame that is taken; to be raised for a sender that has said who it is."""
-        self.most = MOST
+        self.most = MAX_INITIAL_BUFFER_BYTES
         """More for a sender that is trusted."""
         self._first = FIRST
         """As large as the largest frame that came whole."""

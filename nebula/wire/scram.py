@@ -18,7 +18,7 @@ NUMBERS = {1: "SCRAM-SHA-256", 2: "SCRAM-SHA-512"}
 HASHES = {"SCRAM-SHA-256": "sha256", "SCRAM-SHA-512": "sha512"}
 ITERATIONS = 4096
 """Of new passwords, unless somebody says more: Kafka's default too."""
-MOST_ITERATIONS = 16_384
+MAX_ITERATIONS = 16_384
 """Kafka's bound. Each client computes them at each login."""
 
 

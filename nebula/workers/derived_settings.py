@@ -13,7 +13,7 @@ from nebula.broker.settings import NAME, NodeSettings
 from nebula.model import NodeName, StartRefused
 from nebula.ports import HIGHEST
 from nebula.storage.layout import NodeLayout
-from nebula.worker_names import MOST, worker_name
+from nebula.worker_names import MAX_WORKERS, worker_name
 
 PORT = re.compile(r"(?<!\\)(:(?:port=)?)([0-9]{1,5})(?=:|$)")
 """The port in an endpoint string: the first argument that is a number, or has this name."""
@@ -75,7 +75,7 @@ def _siblings(s: NodeSettings, number: int) -> Iterator[tuple[NodeName, tuple[st
     it must join the cluster that the others know: so all look for those who belong to one.
     """
     host, port = parse_udp(s.listen_gossip, s.host) if s.listen_gossip else (s.host, s.port)
-    for other in range(1, MOST + 1):
+    for other in range(1, MAX_WORKERS + 1):
         if other != number and (other == 1 or in_cluster(s, other)):
             yield worker_name(s.node, other), (HERE.get(host, host), port + other - 1)
 
@@ -92,5 +92,7 @@ def in_cluster(s: NodeSettings, number: int) -> bool:
 def unstarted(machine: NodeSettings) -> list[NodeName]:
     """Workers that have data, and are more than the machine starts now."""
     return [
-        worker_name(machine.node, each) for each in range(machine.workers + 1, MOST + 1) if in_cluster(machine, each)
+        worker_name(machine.node, each)
+        for each in range(machine.workers + 1, MAX_WORKERS + 1)
+        if in_cluster(machine, each)
     ]

@@ -36,7 +36,7 @@ from nebula.workers.notices import CAUGHT_UP, NOTICES
 
 REFUSED = 1
 """The exit code of a node that refuses to start."""
-PAUSE_S, LONGEST_PAUSE_S = 0.1, 30.0
+PAUSE_S, MAX_PAUSE_S = 0.1, 30.0
 """Before a worker is started again that has ended: the first pause, which doubles, and the longest."""
 
 
@@ -143,7 +143,7 @@ class Machine(Service):
             return stop(self._reactor)
         (worker,) = (each for each in self.workers if each.name == name)
         ends = self._ends[name] = self._ends.get(name, -1) + 1
-        pause = min(PAUSE_S * 2**ends, LONGEST_PAUSE_S)
+        pause = min(PAUSE_S * 2**ends, MAX_PAUSE_S)
         how = f"by signal {-code}" if code < 0 else f"with exit code {code}"
         self.log.error("{name} has ended {how}; it starts again in {pause:.1f} s", name=name, how=how, pause=pause)
         self._reactor.callLater(pause, self._start_again, worker)
@@ -189,7 +189,7 @@ class Machine(Service):
             self._systemd.end()
 
 
-LONGEST = 1 << 16
+MAX_LINE_BYTES = 1 << 16
 """Bytes after which a line is written though it has not ended. The longest that a node writes has a message of 8192 characters."""
 
 
@@ -219,7 +219,7 @@ class _Output(ProcessProtocol):
 
     def childDataReceived(self, childFD: int, data: bytes) -> None:
         *lines, rest = (self._rest.get(childFD, b"") + data).split(b"\n")
-        if len(rest) > LONGEST:
+        if len(rest) > MAX_LINE_BYTES:
             lines, rest = [*lines, rest], b""
         self._rest[childFD] = rest
         for line in lines:

@@ -7,7 +7,7 @@ from typing import Any
 
 from nebula import wire
 from nebula.cluster.groups import GroupError
-from nebula.cluster.groups.assigned import ConsumedTopic, MembershipAnswer
+from nebula.cluster.groups.assigned import ConsumedTopic, MembershipResult
 from nebula.cluster.groups.assigned.group import committing_member, may_commit
 from nebula.cluster.groups.consumer import ConsumerGroup, ConsumerGroupSettings, ConsumerHeartbeat, TopicIdPartition
 from nebula.cluster.groups.group_error import OnSaved
@@ -109,7 +109,7 @@ class AssigningCoordinator(Coordinator):
         return 0 if member and all(may_commit(member, each, epoch) for each in places) else errors.STALE_MEMBER_EPOCH
 
 
-def _answered(answer: MembershipAnswer[TopicIdPartition] | GroupError) -> dict[str, Any]:
+def _answered(answer: MembershipResult[TopicIdPartition] | GroupError) -> dict[str, Any]:
     if isinstance(answer, GroupError):
         return {"error_code": answer.kafka_code, "error_message": str(answer), "member_id": None, "assignment": None}
     rows = [{"topic_id": place.topic_id, "partitions": [place.partition]} for place in answer.assigned or ()]

@@ -7,7 +7,7 @@ from itertools import count
 from typing import Any
 
 from nebula import wire
-from nebula.cluster.groups import Group, GroupError, GroupSettings, JoinAnswer, JoinRequest, RebalanceLog, SyncAnswer
+from nebula.cluster.groups import Group, GroupError, GroupSettings, JoinRequest, JoinResult, RebalanceLog, SyncResult
 from nebula.cluster.groups.group_error import OnSaved
 from nebula.wire import errors
 from tests.client.world import FakeLink, World
@@ -131,7 +131,7 @@ class Coordinator:
         return {"topics": topics, "error_code": 0}
 
 
-def _joined(joined: JoinAnswer | GroupError) -> dict[str, Any]:
+def _joined(joined: JoinResult | GroupError) -> dict[str, Any]:
     if isinstance(joined, GroupError):
         return {
             "error_code": joined.kafka_code,
@@ -150,7 +150,7 @@ def _joined(joined: JoinAnswer | GroupError) -> dict[str, Any]:
     }  # fmt: skip
 
 
-def _synced(synced: SyncAnswer | GroupError) -> dict[str, Any]:
+def _synced(synced: SyncResult | GroupError) -> dict[str, Any]:
     if isinstance(synced, GroupError):
         return {"error_code": synced.kafka_code, "assignment": b""}
     return {"error_code": 0, "assignment": synced.assignment}

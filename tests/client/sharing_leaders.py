@@ -7,7 +7,7 @@ from typing import Any
 from nebula import wire
 from nebula.client.core.share_sessions import ALONE
 from nebula.cluster.shares import SharePartition, ShareRefused, ShareSettings
-from nebula.cluster.shares.partition import MOST_DELAY_MS, MemberAnswers
+from nebula.cluster.shares.partition import MAX_DELAY_MS, MemberAcknowledgements
 from nebula.wire import errors
 from tests.client.assigning_coordinator import AssigningCoordinator
 from tests.client.world import FakeLink, World
@@ -26,7 +26,7 @@ class SharingLeaders(AssigningCoordinator):
         self.epochs: dict[tuple[str, int], int] = {}
         self.assigned, self.epoch = len(world.logs), 1
         """How many of the partitions members read, and since which epoch."""
-        self.delay_max_ms = MOST_DELAY_MS
+        self.delay_max_ms = MAX_DELAY_MS
         self._look()
 
     def _look(self) -> None:
@@ -74,7 +74,7 @@ class SharingLeaders(AssigningCoordinator):
         codes, rows = {}, []
         for topic in body["topics"]:
             for row in topic["partitions"]:
-                answers = [MemberAnswers(*batch.values()) for batch in row["acknowledgement_batches"]]
+                answers = [MemberAcknowledgements(*batch.values()) for batch in row["acknowledgement_batches"]]
                 try:
                     self.shares["stars", row["partition_index"]].answer(key[0], answers, now, SETTINGS)
                 except ShareRefused as refused:

@@ -87,8 +87,8 @@ class LoginTests(SynchronousTestCase):
 
     def test_a_broker_that_asks_for_too_much(self) -> None:
         """Broken: a broker can keep a client computing for seconds, at every connection."""
-        self.assertEqual(connection.MOST_ITERATIONS, 100_000)
-        self.patch(connection, "MOST_ITERATIONS", 5000)
+        self.assertEqual(connection.MAX_ITERATIONS, 100_000)
+        self.patch(connection, "MAX_ITERATIONS", 5000)
         self.assertEqual(self.outcome(Guarded(5001, user="alice", password="secret")), "AuthenticationFailed")
 
     def test_again_before_the_end(self) -> None:

@@ -8,7 +8,7 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.cluster.groups import GroupError
-from nebula.cluster.groups.assigned import ConsumedTopic, MembershipAnswer
+from nebula.cluster.groups.assigned import ConsumedTopic, MembershipResult
 from nebula.cluster.groups.consumer import (
     CONSUMER_RECORDS,
     ConsumerGroup,
@@ -127,17 +127,17 @@ class ConsumerStory(SynchronousTestCase):
         self.settings = ConsumerGroupSettings()
         self.group = ConsumerGroup("g", self.settings, self.host)
 
-    def ask(self, member_id: str, epoch: int, **more: Any) -> list[MembershipAnswer]:
+    def ask(self, member_id: str, epoch: int, **more: Any) -> list[MembershipResult]:
         """The answers to a heartbeat; none while it waits."""
-        answers: list[MembershipAnswer] = []
+        answers: list[MembershipResult] = []
         asked(self.group.heartbeat, ConsumerHeartbeat(member_id, epoch, **more), self.host.time, answers.append)
         return answers
 
-    def beat(self, member_id: str, epoch: int, **more: Any) -> MembershipAnswer:
+    def beat(self, member_id: str, epoch: int, **more: Any) -> MembershipResult:
         (answer,) = self.ask(member_id, epoch, **more)
         return answer
 
-    def join(self, member_id: str, *topics: str, **more: Any) -> MembershipAnswer:
+    def join(self, member_id: str, *topics: str, **more: Any) -> MembershipResult:
         wanted = {"topics": frozenset(topics or ("t",)), "owned": frozenset(), "rebalance_ms": 60_000, **more}
         return self.beat(member_id, 0, **wanted)
 

@@ -10,10 +10,10 @@ from nebula.cluster.groups import (
     Cause,
     Group,
     GroupSettings,
-    JoinAnswer,
     JoinRequest,
+    JoinResult,
     RebalanceLog,
-    SyncAnswer,
+    SyncResult,
 )
 from nebula.cluster.groups.classic.group import record
 from tests.cluster.outcomes import asked, refusal
@@ -65,13 +65,13 @@ class Story(SynchronousTestCase):
     def make(self, delay: float, **limits: int) -> Group:
         return Group("g", GroupSettings(initial_delay_s=delay, **limits), World(self))
 
-    def joined_with(self, ask: JoinRequest) -> list[JoinAnswer]:
+    def joined_with(self, ask: JoinRequest) -> list[JoinResult]:
         """The answers to a request; none while it waits."""
-        answers: list[JoinAnswer] = []
+        answers: list[JoinResult] = []
         asked(self.group.join, ask, self.now, answers.append)
         return answers
 
-    def join(self, member_id: str = "", instance: str | None = None, **more: Any) -> list[JoinAnswer]:
+    def join(self, member_id: str = "", instance: str | None = None, **more: Any) -> list[JoinResult]:
         metadata = more.get("metadata", b"m")
         return self.joined_with(JoinRequest(
             member_id, instance, "c", "/h", more.get("session", 10_000), more.get("rebalance", 60_000),
@@ -79,15 +79,15 @@ class Story(SynchronousTestCase):
             more.get("require_id", False), more.get("reason", ""), more.get("can_skip", True), more.get("line"),
         ))  # fmt: skip
 
-    def sync(self, joined: JoinAnswer, assignments: dict[str, bytes] | None = None, **more: Any) -> list[SyncAnswer]:
-        answers: list[SyncAnswer] = []
+    def sync(self, joined: JoinResult, assignments: dict[str, bytes] | None = None, **more: Any) -> list[SyncResult]:
+        answers: list[SyncResult] = []
         asked(
             self.group.sync, joined.member_id, more.get("instance"), more.get("generation", joined.generation),
             more.get("protocol", (None, None)), assignments or {}, self.now, answers.append,
         )  # fmt: skip
         return answers
 
-    def beat(self, joined: JoinAnswer, generation: int | None = None) -> int:
+    def beat(self, joined: JoinResult, generation: int | None = None) -> int:
         return refusal(self.group.heartbeat, joined.member_id, None, generation or joined.generation, self.now)
 
     def later(self, seconds: float) -> None:
@@ -98,7 +98,7 @@ class Story(SynchronousTestCase):
         """The causes of all rebalances so far, oldest first."""
         return [(row.cause, row.text) for row in reversed(self.rebalances.newest())]
 
-    def stable(self, number: int) -> list[JoinAnswer]:
+    def stable(self, number: int) -> list[JoinResult]:
         """A stable group of so many members, the first its leader."""
         (first,) = self.join()
         self.sync(first, {first.member_id: b"all"})

@@ -161,7 +161,7 @@ class CompactionTests(SynchronousTestCase):
 
     rows = pieces(NOW, NOW, NOW, NOW)
 
-    def look(self, clean: int, *first_ms: int, **configs: str) -> tuple[CompactionGain, bool, list[int]]:
+    def tick(self, clean: int, *first_ms: int, **configs: str) -> tuple[CompactionGain, bool, list[int]]:
         """What a pass would gain, whether it is due, and the segments whose first batch was read for that."""
         policy = CompactionConfig.of({name.replace("_", "."): text for name, text in configs.items()})
         read: list[int] = []
@@ -175,35 +175,35 @@ class CompactionTests(SynchronousTestCase):
 
     def test_by_the_ratio_alone(self) -> None:
         """Broken: a log without `max.compaction.lag.ms` is read for nothing, or compacted before it is dirty enough."""
-        self.assertEqual(self.look(20, cleanup_policy="compact"), (CompactionGain(4, 0.5), True, []))
-        self.assertEqual(self.look(30, cleanup_policy="compact"), (CompactionGain(4, 0.25), False, []))
-        self.assertFalse(self.look(0, 1, 1, 1, 1, max_compaction_lag_ms="1")[1], "the topic is not compacted")
+        self.assertEqual(self.tick(20, cleanup_policy="compact"), (CompactionGain(4, 0.5), True, []))
+        self.assertEqual(self.tick(30, cleanup_policy="compact"), (CompactionGain(4, 0.25), False, []))
+        self.assertFalse(self.tick(0, 1, 1, 1, 1, max_compaction_lag_ms="1")[1], "the topic is not compacted")
         eager, patient = {"min_cleanable_dirty_ratio": "0.25"}, {"min_cleanable_dirty_ratio": "0.51"}
-        self.assertTrue(self.look(30, cleanup_policy="compact", **eager)[1])
-        self.assertFalse(self.look(20, cleanup_policy="compact", **patient)[1])
+        self.assertTrue(self.tick(30, cleanup_policy="compact", **eager)[1])
+        self.assertFalse(self.tick(20, cleanup_policy="compact", **patient)[1])
 
     def test_young_records_wait(self) -> None:
         """Broken: `min.compaction.lag.ms` has no effect: a consumer that is a little behind misses what was replaced."""
         self.rows = pieces(NOW - 60, NOW - 50, NOW - 49, NOW - 70)
         lag = {"cleanup_policy": "compact", "min_compaction_lag_ms": "50"}
-        self.assertEqual(self.look(0, **lag)[0].segments, 2)
-        self.assertEqual(self.look(20, **lag)[1:], (False, []), "what may be compacted is clean")
+        self.assertEqual(self.tick(0, **lag)[0].segments, 2)
+        self.assertEqual(self.tick(20, **lag)[1:], (False, []), "what may be compacted is clean")
 
     def test_a_record_that_waited_too_long(self) -> None:
         """Broken: `max.compaction.lag.ms` has no effect, counts what is clean, or counts a segment without records as old."""
         lag = {"cleanup_policy": "compact", "max_compaction_lag_ms": "50", "min_cleanable_dirty_ratio": "1"}
         old, young = NOW - 51, NOW - 50
-        self.assertEqual(self.look(30, 0, 0, 0, old, **lag), (CompactionGain(4, 0.25, True), True, [3]))
-        self.assertEqual(self.look(30, old, old, old, young, **lag), (CompactionGain(4, 0.25), False, [3]))
-        self.assertEqual(self.look(20, 0, 0, -1, young, **lag)[1:], (False, [2, 3]))
-        self.assertEqual(self.look(20, 0, 0, young, old, **lag)[1:], (True, [2, 3]), "whichever it is")
-        self.assertFalse(self.look(40, old, old, old, old, **lag)[1], "all is clean")
+        self.assertEqual(self.tick(30, 0, 0, 0, old, **lag), (CompactionGain(4, 0.25, True), True, [3]))
+        self.assertEqual(self.tick(30, old, old, old, young, **lag), (CompactionGain(4, 0.25), False, [3]))
+        self.assertEqual(self.tick(20, 0, 0, -1, young, **lag)[1:], (False, [2, 3]))
+        self.assertEqual(self.tick(20, 0, 0, young, old, **lag)[1:], (True, [2, 3]), "whichever it is")
+        self.assertFalse(self.tick(40, old, old, old, old, **lag)[1], "all is clean")
 
     def test_few_are_read_in_one_look(self) -> None:
         """Broken: a log of a million segments is read on the reactor's thread."""
         self.rows = pieces(*[NOW] * 100)
         lag = {"cleanup_policy": "compact", "max_compaction_lag_ms": "50"}
-        self.assertEqual(len(self.look(0, *[NOW] * 100, **lag)[2]), TIMES_READ)
+        self.assertEqual(len(self.tick(0, *[NOW] * 100, **lag)[2]), TIMES_READ)
 
     def test_the_active_segment_ends_by_then(self) -> None:
         """Broken: the records of a quiet topic stay uncompacted for `segment.ms`, whatever `max.compaction.lag.ms` says."""

@@ -7,7 +7,7 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.cluster.groups.assigned import MembershipAnswer
+from nebula.cluster.groups.assigned import MembershipResult
 from nebula.cluster.groups.consumer import ConsumerGroup, ConsumerGroupSettings, ConsumerHeartbeat, TopicIdPartition
 from nebula.wire import errors
 from tests.cluster.consumer_story import Coordinator
@@ -38,7 +38,7 @@ class Reader:
         self.said = self.reads
         return ConsumerHeartbeat(self.member_id, self.epoch, owned=owned, **more)
 
-    def hear(self, answer: MembershipAnswer) -> None:
+    def hear(self, answer: MembershipResult) -> None:
         if code(answer):
             self.said = None
             if code(answer) in AGAIN:
@@ -116,8 +116,8 @@ class World:
             reader = self.rng.choice(self.readers)
             reader.reads = reader.wanted
 
-    def send(self, ask: ConsumerHeartbeat) -> list[MembershipAnswer]:
-        answers: list[MembershipAnswer] = []
+    def send(self, ask: ConsumerHeartbeat) -> list[MembershipResult]:
+        answers: list[MembershipResult] = []
         asked(self.group.heartbeat, ask, self.host.time, answers.append)
         for task, then in self.host.beside or ():
             then(task.run())

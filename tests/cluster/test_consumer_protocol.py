@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from nebula.cluster.groups import GroupError
-from nebula.cluster.groups.assigned import MembershipAnswer
+from nebula.cluster.groups.assigned import MembershipResult
 from nebula.cluster.groups.assigned.group import check_reader, committing_member, may_commit
 from nebula.cluster.groups.consumer import CONSUMER_RECORDS, ConsumerGroupSettings, RecordKind
 from nebula.wire import errors
@@ -31,16 +31,16 @@ class RebalanceTests(ConsumerStory):
 
     def test_as_kafka_answers(self) -> None:
         """Broken: clients that know Kafka hear other epochs, or two members read one partition."""
-        self.assertEqual(self.join("a"), MembershipAnswer("a", 2, ALL))
-        self.assertEqual(self.join("b"), MembershipAnswer("b", 2, ()))
+        self.assertEqual(self.join("a"), MembershipResult("a", 2, ALL))
+        self.assertEqual(self.join("b"), MembershipResult("b", 2, ()))
         self.assertEqual(self.group.state, "Assigning")
         self.later(1)
         self.assertEqual(self.group.state, "Reconciling")
-        self.assertEqual(self.beat("b", 2), MembershipAnswer("b", 3, None))
-        self.assertEqual(self.beat("a", 2), MembershipAnswer("a", 2, FIRST))
+        self.assertEqual(self.beat("b", 2), MembershipResult("b", 3, None))
+        self.assertEqual(self.beat("a", 2), MembershipResult("a", 2, FIRST))
         self.assertEqual(self.beat("b", 3).assigned, None, "its last owner has not given it up")
-        self.assertEqual(self.beat("a", 2, owned=frozenset(FIRST)), MembershipAnswer("a", 3, None))
-        self.assertEqual(self.beat("b", 3), MembershipAnswer("b", 3, SECOND))
+        self.assertEqual(self.beat("a", 2, owned=frozenset(FIRST)), MembershipResult("a", 3, None))
+        self.assertEqual(self.beat("b", 3), MembershipResult("b", 3, SECOND))
         self.assertEqual(self.group.state, "Stable")
 
     def test_nothing_new_is_told_as_null(self) -> None:
@@ -50,16 +50,16 @@ class RebalanceTests(ConsumerStory):
         full = {"topics": frozenset(("t",)), "rebalance_ms": 60_000, "owned": frozenset(ALL)}
         self.assertEqual(self.beat("a", 2, **full).assigned, ALL)
         self.later(2)
-        self.assertEqual(self.beat("a", 2, topics=frozenset()), MembershipAnswer("a", 2, ()))
+        self.assertEqual(self.beat("a", 2, topics=frozenset()), MembershipResult("a", 2, ()))
 
     def test_a_lost_answer(self) -> None:
         """Broken: one lost answer costs a member all its partitions."""
         self.two()
         self.beat("b", -1)
         self.later(2)
-        self.assertEqual(self.beat("a", 3), MembershipAnswer("a", 4, ALL))
+        self.assertEqual(self.beat("a", 3), MembershipResult("a", 4, ALL))
         again = {"topics": frozenset(("t",)), "rebalance_ms": 60_000, "owned": frozenset(FIRST)}
-        self.assertEqual(self.beat("a", 3, **again), MembershipAnswer("a", 4, ALL))
+        self.assertEqual(self.beat("a", 3, **again), MembershipResult("a", 4, ALL))
         self.assertEqual(code(self.beat("a", 3)), errors.FENCED_MEMBER_EPOCH, "it does not say what it reads")
         strange = frozenset(places("t", 9))
         self.assertEqual(code(self.beat("a", 3, owned=strange)), errors.FENCED_MEMBER_EPOCH)
@@ -72,7 +72,7 @@ class RebalanceTests(ConsumerStory):
         self.later(30)
         self.beat("a", 3)
         self.later(16)
-        self.assertEqual(self.beat("a", 3), MembershipAnswer("a", 4, ALL))
+        self.assertEqual(self.beat("a", 3), MembershipResult("a", 4, ALL))
         self.assertEqual(code(self.beat("b", 3)), errors.UNKNOWN_MEMBER_ID)
 
     def test_a_member_that_gives_nothing_up(self) -> None:
@@ -92,12 +92,12 @@ class RebalanceTests(ConsumerStory):
         self.join("a", "t", "later")
         self.later(2)
         self.host.set_topic("t", 5)
-        self.assertEqual(self.beat("a", 2), MembershipAnswer("a", 3, places("t", 0, 1, 2, 3, 4)))
+        self.assertEqual(self.beat("a", 2), MembershipResult("a", 3, places("t", 0, 1, 2, 3, 4)))
         self.later(2)
         self.host.set_topic("later", 1)
         self.assertEqual(len(self.beat("a", 3).assigned or ()), 6)
         self.host.set_topic("other", 1)
-        self.assertEqual(self.beat("a", 4), MembershipAnswer("a", 4, None))
+        self.assertEqual(self.beat("a", 4), MembershipResult("a", 4, None))
 
     def test_the_assignor_that_most_want(self) -> None:
         """Broken: members have no say in who reads what."""
@@ -112,8 +112,8 @@ class RebalanceTests(ConsumerStory):
         """Broken: each restart of a static member moves partitions, or two processes have one name."""
         self.join("a", instance_id="i")
         self.assertEqual(code(self.join("b", instance_id="i")), errors.UNRELEASED_INSTANCE_ID)
-        self.assertEqual(self.beat("a", -2, instance_id="i"), MembershipAnswer("a", -2))
-        self.assertEqual(self.join("b", instance_id="i"), MembershipAnswer("b", 2, ALL))
+        self.assertEqual(self.beat("a", -2, instance_id="i"), MembershipResult("a", -2))
+        self.assertEqual(self.join("b", instance_id="i"), MembershipResult("b", 2, ALL))
         self.assertEqual(code(self.beat("a", 2, instance_id="i")), errors.FENCED_INSTANCE_ID)
         self.assertEqual((code(self.beat("b", -1, instance_id="i")), self.group.state), (0, "Empty"))
 
@@ -241,16 +241,16 @@ class LogTests(ConsumerStory):
         joined, again = self.ask("a", 0, **whole), self.ask("a", 0, **whole)
         self.assertEqual((joined, again, len(self.host.in_flight)), ([], [], 1))
         self.host.commit()
-        self.assertEqual((joined, again), ([MembershipAnswer("a", 2, ALL)],) * 2)
+        self.assertEqual((joined, again), ([MembershipResult("a", 2, ALL)],) * 2)
 
     def test_what_could_not_be_written(self) -> None:
         """Broken: a full disk for a moment, and the log never hears of a member that reads."""
         self.host.refuses = errors.COORDINATOR_NOT_AVAILABLE
         self.assertEqual(code(self.join("a")), errors.COORDINATOR_NOT_AVAILABLE)
         self.host.refuses = 0
-        self.assertEqual(self.beat("a", 2), MembershipAnswer("a", 2, ALL))
+        self.assertEqual(self.beat("a", 2), MembershipResult("a", 2, ALL))
         self.restart()
-        self.assertEqual(self.beat("a", 2), MembershipAnswer("a", 2, ALL))
+        self.assertEqual(self.beat("a", 2), MembershipResult("a", 2, ALL))
 
     def test_the_next_coordinator(self) -> None:
         """Broken: partitions move, or have two readers, whenever a coordinator dies."""
@@ -282,7 +282,7 @@ class LogTests(ConsumerStory):
     def test_an_assignment_that_is_out_of_date(self) -> None:
         """Broken: a member that left meanwhile is given partitions that nobody reads then."""
         self.host.beside = []
-        self.assertEqual(self.join("a"), MembershipAnswer("a", 1, ()))
+        self.assertEqual(self.join("a"), MembershipResult("a", 1, ()))
         self.join("b")
         (task, then), *others = self.host.beside
         self.assertEqual((len(task.members), others), (1, []))

@@ -17,7 +17,7 @@ class EpochHistoryTests(ConsumerStory):
         save = self.host.save
 
         def looked(group, rows, then):
-            self.history.look(group, self.host.time)
+            self.history.observe(group, self.host.time)
             save(group, rows, then)
 
         self.host.save = looked

@@ -6,7 +6,7 @@ import struct
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.cluster.groups import Cause, GroupError, JoinAnswer, JoinRequest, RebalanceLog
+from nebula.cluster.groups import Cause, GroupError, JoinRequest, JoinResult, RebalanceLog
 from nebula.cluster.groups.classic.member import topics_of
 from nebula.cluster.groups.rebalances import NOTES, OF_ONE_GROUP, REMEMBERED
 from nebula.wire import errors
@@ -29,7 +29,7 @@ class BadMemberTests(Story):
         self.assertEqual(self.join(self.group.leader or ""), [])
         other = next(m for m in (first, second) if m.member_id != self.group.leader)
         (again,) = self.join(other.member_id)
-        leader = JoinAnswer(self.group.leader or "", again.generation, "consumer", "range")
+        leader = JoinResult(self.group.leader or "", again.generation, "consumer", "range")
         self.sync(leader, {})
         self.assertEqual(self.group.state, "Stable")
         for _ in range(13):
@@ -167,7 +167,7 @@ class CommitTests(Story):
 class StaticTests(Story):
     """Members that keep their place over a restart (KIP-345), as real clients come back."""
 
-    def settled(self, metadata: bytes) -> JoinAnswer:
+    def settled(self, metadata: bytes) -> JoinResult:
         (first,) = self.join(instance="i1", metadata=metadata)
         self.sync(first, {first.member_id: b"mine"}, instance="i1")
         return first

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.coordinators.shard import coordinating_partition
-from nebula.cluster.groups import Cause, Committed, GroupError, JoinAnswer, SyncAnswer, restore
+from nebula.cluster.groups import Cause, Committed, GroupError, JoinResult, SyncResult, restore
 from nebula.cluster.groups import records as formats
 from nebula.cluster.groups.classic.member import called
 from nebula.model import DecodeError
@@ -27,7 +27,7 @@ class LifeTests(Story):
         (joined,) = self.join()
         self.assertEqual((code(joined), joined.generation, joined.protocol), (0, 1, "range"))
         self.assertEqual((joined.leader, joined.members), (joined.member_id, ((joined.member_id, None, b"m"),)))
-        self.assertEqual(self.sync(joined, {joined.member_id: b"mine"}), [SyncAnswer("consumer", "range", b"mine")])
+        self.assertEqual(self.sync(joined, {joined.member_id: b"mine"}), [SyncResult("consumer", "range", b"mine")])
         self.assertEqual((self.group.state, self.beat(joined)), ("Stable", 0))
 
     def test_the_second_waits_for_the_first(self) -> None:
@@ -206,7 +206,7 @@ class RefusalTests(Story):
         (first,) = self.stable(1)
         self.assertEqual(self.beat(first, 7), errors.ILLEGAL_GENERATION)
         self.assertEqual(codes(self.sync(first, generation=7)), [errors.ILLEGAL_GENERATION])
-        self.assertEqual(codes(self.sync(JoinAnswer("x", 1, "consumer", "range"))), [errors.UNKNOWN_MEMBER_ID])
+        self.assertEqual(codes(self.sync(JoinResult("x", 1, "consumer", "range"))), [errors.UNKNOWN_MEMBER_ID])
         self.assertEqual(code(self.join("x")[0]), errors.UNKNOWN_MEMBER_ID)
         self.assertEqual(code(self.sync(first, protocol=("consumer", "other"))[0]), errors.INCONSISTENT_GROUP_PROTOCOL)
         self.assertEqual(code(self.sync(first, protocol=("connect", None))[0]), errors.INCONSISTENT_GROUP_PROTOCOL)

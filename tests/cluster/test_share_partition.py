@@ -7,7 +7,7 @@ import random
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.cluster.shares import Answer, RecordState, SharePartition, ShareRefused, ShareSettings, StoredSpan
-from nebula.cluster.shares.partition import MemberAnswers
+from nebula.cluster.shares.partition import MemberAcknowledgements
 from nebula.wire import errors
 
 SETTINGS = ShareSettings(deliveries=3, most_out=20)
@@ -15,7 +15,7 @@ LETTERS = SETTINGS._replace(letters_to="dlq.orders")
 
 
 def answer(partition: SharePartition, member: str, kind: int, first: int, last: int, now: float = 0.0) -> None:
-    partition.answer(member, [MemberAnswers(first, last, [kind])], now, SETTINGS)
+    partition.answer(member, [MemberAcknowledgements(first, last, [kind])], now, SETTINGS)
 
 
 class TestSharePartition(SynchronousTestCase):
@@ -63,15 +63,20 @@ class TestSharePartition(SynchronousTestCase):
         partition.acquire("a", 5, 8, 9, 0, SETTINGS)
         answer(partition, "b", Answer.ACCEPT, 0, 4)  # settled long ago
         for member, row, code in (
-            ("b", MemberAnswers(5, 5, [1]), errors.INVALID_RECORD_STATE),
-            ("a", MemberAnswers(7, 8, [1]), errors.INVALID_REQUEST),
-            ("a", MemberAnswers(5, 7, [1, 1]), errors.INVALID_REQUEST),
-            ("a", MemberAnswers(6, 5, []), errors.INVALID_REQUEST),
-            ("a", MemberAnswers(5, 5, [9]), errors.INVALID_REQUEST),
-            ("a", MemberAnswers(5, 5, [1]), errors.INVALID_RECORD_STATE),
+            ("b", MemberAcknowledgements(5, 5, [1]), errors.INVALID_RECORD_STATE),
+            ("a", MemberAcknowledgements(7, 8, [1]), errors.INVALID_REQUEST),
+            ("a", MemberAcknowledgements(5, 7, [1, 1]), errors.INVALID_REQUEST),
+            ("a", MemberAcknowledgements(6, 5, []), errors.INVALID_REQUEST),
+            ("a", MemberAcknowledgements(5, 5, [9]), errors.INVALID_REQUEST),
+            ("a", MemberAcknowledgements(5, 5, [1]), errors.INVALID_RECORD_STATE),
         ):
             refused = self.assertRaises(
-                ShareRefused, partition.answer, member, [MemberAnswers(5, 5, [1]), row][member == "b" :], 0, SETTINGS
+                ShareRefused,
+                partition.answer,
+                member,
+                [MemberAcknowledgements(5, 5, [1]), row][member == "b" :],
+                0,
+                SETTINGS,
             )
             self.assertEqual(refused.kafka_code, code, row)
         self.assertEqual(partition.start, 5)
@@ -83,9 +88,9 @@ class TestSharePartition(SynchronousTestCase):
         partition = SharePartition(0)
         partition.acquire("a", 0, 4, 9, 0, SETTINGS)
         with self.assertRaises(ShareRefused):
-            partition.answer("a", [MemberAnswers(0, 1, [3]), MemberAnswers(9, 9, [1])], 0, SETTINGS)
+            partition.answer("a", [MemberAcknowledgements(0, 1, [3]), MemberAcknowledgements(9, 9, [1])], 0, SETTINGS)
         self.assertEqual(partition.outcomes, {"acquired": 4})
-        partition.answer("a", [MemberAnswers(0, 3, [1, 3, 0, 4])], 0, SETTINGS)
+        partition.answer("a", [MemberAcknowledgements(0, 3, [1, 3, 0, 4])], 0, SETTINGS)
         partition.release("a", SETTINGS)
         for _ in range(2):
             partition.acquire("a", 3, 4, 9, 0, SETTINGS)
@@ -130,7 +135,7 @@ class TestSharePartition(SynchronousTestCase):
         """A record that was given up would go before its letter is written."""
         partition = SharePartition(0)
         partition.acquire("a", 0, 3, 9, 0, LETTERS)
-        partition.answer("a", [MemberAnswers(0, 2, [3, 1, 0])], 0, LETTERS)
+        partition.answer("a", [MemberAcknowledgements(0, 2, [3, 1, 0])], 0, LETTERS)
         self.assertEqual(partition.start, 0)
         again = SharePartition(0, partition.stored())
         [letter] = again.letters()
@@ -145,7 +150,7 @@ class TestDelays(SynchronousTestCase):
     def setUp(self) -> None:
         self.partition = SharePartition(0)
         self.partition.acquire("a", 0, 1, 9, 0, SETTINGS)
-        self.partition.answer("a", [MemberAnswers(0, 0, [Answer.RELEASE], 60_000)], 10, SETTINGS)
+        self.partition.answer("a", [MemberAcknowledgements(0, 0, [Answer.RELEASE], 60_000)], 10, SETTINGS)
 
     def test_not_before_its_time(self) -> None:
         """If this failed, a job would come back at once, or never."""
@@ -185,7 +190,7 @@ class TestDelays(SynchronousTestCase):
                         self.assertEqual(row.deliveries, delays[at] + 1)
                         wait = rng.choice((0, 0, 3, 20)) if delays[at] < 2 else 0
                         kind = Answer.RELEASE if wait else Answer.ACCEPT
-                        partition.answer("a", [MemberAnswers(at, at, [kind], wait * 1000)], now, SETTINGS)
+                        partition.answer("a", [MemberAcknowledgements(at, at, [kind], wait * 1000)], now, SETTINGS)
                         if wait:
                             due[at], delays[at] = now + wait, delays[at] + 1
                 if not due:
@@ -202,7 +207,7 @@ class TestDelays(SynchronousTestCase):
         self.partition.acquire("a", 1, 2, 9, 0, SETTINGS)
         for delay_ms in (-1, 24 * 3_600_000 + 1):
             with self.assertRaisesRegex(ShareRefused, "delay"):
-                self.partition.answer("a", [MemberAnswers(1, 1, [Answer.RELEASE], delay_ms)], 0, SETTINGS)
+                self.partition.answer("a", [MemberAcknowledgements(1, 1, [Answer.RELEASE], delay_ms)], 0, SETTINGS)
 
 
 class TestAtRandom(SynchronousTestCase):
@@ -247,7 +252,9 @@ class _RandomRun:
         member, kind = self.rng.choice("abc"), self.rng.choice((1, 1, 2, 3, 4))
         mine = all(self.rows[at][0] == 1 and self.rows[at][2] == member for at in range(max(first, self.gone), end))
         try:
-            self.partition.answer(member, [MemberAnswers(first, end - 1, [kind] * (end - first))], self.now, SETTINGS)
+            self.partition.answer(
+                member, [MemberAcknowledgements(first, end - 1, [kind] * (end - first))], self.now, SETTINGS
+            )
         except ShareRefused:
             assert not mine or end > self.partition.end
             return

@@ -7,7 +7,7 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.cluster.groups.assigned import MembershipAnswer
+from nebula.cluster.groups.assigned import MembershipResult
 from nebula.cluster.groups.streams import StreamsGroup, StreamsGroupSettings, StreamsHeartbeat
 from nebula.cluster.groups.streams.group import STREAMS_RECORDS, StreamsRecordKind
 from nebula.cluster.groups.streams.member import StreamsEndpoint, StreamsTask, TaskRole
@@ -54,13 +54,13 @@ class StreamsStory(SynchronousTestCase):
         self.host.set_topic("log", 4)
         self.group = StreamsGroup("g", self.settings, self.host)
 
-    def beat(self, member_id: str, epoch: int, **more: Any) -> MembershipAnswer[StreamsTask]:
-        answers: list[MembershipAnswer[StreamsTask]] = []
+    def beat(self, member_id: str, epoch: int, **more: Any) -> MembershipResult[StreamsTask]:
+        answers: list[MembershipResult[StreamsTask]] = []
         asked(self.group.heartbeat, StreamsHeartbeat(member_id, epoch, **more), self.host.time, answers.append)
         (answer,) = answers
         return answer
 
-    def join(self, member_id: str, topology: StreamsTopology = COUNTS, **more: Any) -> MembershipAnswer[StreamsTask]:
+    def join(self, member_id: str, topology: StreamsTopology = COUNTS, **more: Any) -> MembershipResult[StreamsTask]:
         whole = {
             "topology": topology,
             "owned": frozenset(),
@@ -87,15 +87,15 @@ class TaskTests(StreamsStory):
 
     def test_tasks_move_one_by_one(self) -> None:
         """Broken: two instances run one task, or one stops all its tasks when another joins."""
-        self.assertEqual(self.join("a"), MembershipAnswer("a", 2, active(0, 1, 2, 3)))
-        self.assertEqual(self.join("b"), MembershipAnswer("b", 3, ()))
-        self.assertEqual(self.beat("a", 2), MembershipAnswer("a", 2, active(0, 1)))
+        self.assertEqual(self.join("a"), MembershipResult("a", 2, active(0, 1, 2, 3)))
+        self.assertEqual(self.join("b"), MembershipResult("b", 3, ()))
+        self.assertEqual(self.beat("a", 2), MembershipResult("a", 2, active(0, 1)))
         self.assertEqual((self.group.state, self.beat("b", 3).assigned), ("Reconciling", None))
         self.assertEqual(self.beat("a", 2, owned=frozenset(active(0, 1))).epoch, 3)
-        self.assertEqual(self.beat("b", 3), MembershipAnswer("b", 3, active(2, 3)))
+        self.assertEqual(self.beat("b", 3), MembershipResult("b", 3, active(2, 3)))
         self.assertEqual(self.group.state, "Stable")
         self.assertEqual(code(self.beat("b", -1)), 0)
-        self.assertEqual(self.beat("a", 3), MembershipAnswer("a", 4, active(0, 1, 2, 3)))
+        self.assertEqual(self.beat("a", 3), MembershipResult("a", 4, active(0, 1, 2, 3)))
 
     def test_the_next_coordinator_goes_on(self) -> None:
         """Broken: the death of a node costs all instances their tasks, or tasks are given out twice."""
@@ -135,7 +135,7 @@ class TaskTests(StreamsStory):
     def test_the_first_waits_for_others(self) -> None:
         """Broken: instances that start together move each other's tasks, and restore their state twice."""
         self.group = StreamsGroup("g", StreamsGroupSettings(initial_delay_s=3.0), self.host)
-        self.assertEqual(self.join("a"), MembershipAnswer("a", 1, ()))
+        self.assertEqual(self.join("a"), MembershipResult("a", 1, ()))
         self.assertEqual(self.statuses("a"), [StreamsStatus.ASSIGNMENT_DELAYED])
         self.join("b")
         self.host.time += 3

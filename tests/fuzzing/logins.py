@@ -18,7 +18,7 @@ from nebula.broker.http.console.search import asked
 from nebula.broker.http.console.tables import page_of
 from nebula.broker.kafka.auth.authentication import PlainExchange
 from nebula.broker.kafka.auth.bearer import BearerExchange, Verifier
-from nebula.broker.kafka.auth.exchange import LoginFailed, Proved, Reply
+from nebula.broker.kafka.auth.exchange import CredentialsRejected, Proved, Reply
 from nebula.broker.kafka.auth.passwords import credential
 from nebula.broker.kafka.auth.scram import BY_TOKEN, ScramExchange
 from nebula.cluster.access.users import SetCredential
@@ -69,7 +69,7 @@ class Scram:
         self._exchange._server = ScramMechanism(SCRAM).make_server(self._exchange._look_up, s_nonce="s")
 
     def answer(self, token: bytes) -> bytes:
-        """What the client is told. :raises LoginFailed: nothing."""
+        """What the client is told. :raises CredentialsRejected: nothing."""
         replies: list[Reply] = []
         failures: list[Failure] = []
         maybeDeferred(self._exchange.answer, token).addCallbacks(replies.append, failures.append)
@@ -118,8 +118,8 @@ def _question(data: bytes) -> None:
 
 
 LOGINS = {
-    "scram": Parser(_scram, [_dialogue("alice"), _dialogue("t", BY_TOKEN)], (LoginFailed,)),
-    "plain": Parser(_plain, [b"\0alice\0secret", b"alice\0alice\0secret"], (LoginFailed,)),
+    "scram": Parser(_scram, [_dialogue("alice"), _dialogue("t", BY_TOKEN)], (CredentialsRejected,)),
+    "plain": Parser(_plain, [b"\0alice\0secret", b"alice\0alice\0secret"], (CredentialsRejected,)),
     "bearer": _bearer(),
     "sealed": Parser(_seal(), [Seal([b"k" * 32], "n2", 1, random.Random(2)).close(b"ping")]),
     "subscription": Parser(topics_of, [b"\0\3\0\0\0\2\0\1a\0\2bc\xff\xff\xff\xff\0\0\0\0\xff\xff\xff\xff\xff\xff"]),

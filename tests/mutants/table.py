@@ -14,7 +14,7 @@ from nebula.broker.coordinators.transaction_coordinators import MarkerSender, Tr
 from nebula.broker.disk.commit import GroupCommit
 from nebula.broker.kafka.apis.fetch import FetchAttempts, Sessions
 from nebula.broker.kafka.auth.scram import ScramExchange
-from nebula.broker.kafka.client_sockets import PublishAnswer
+from nebula.broker.kafka.client_sockets import PendingProduceResponse
 from nebula.broker.kafka.partition_servers import PartitionServers
 from nebula.broker.kafka.server import ClientProtocol
 from nebula.broker.network import duplicate_names
@@ -23,10 +23,10 @@ from nebula.broker.network.transport import FramedProtocol
 from nebula.broker.replicas.appends import ReplicaProducers
 from nebula.broker.replicas.dormancy import Dormancy
 from nebula.broker.replicas.drain import Drain
-from nebula.broker.replicas.fast_path import Lanes
+from nebula.broker.replicas.fast_path import FastPath
 from nebula.broker.replicas.host import DoubtedLeaders
 from nebula.broker.replicas.presence import Presence
-from nebula.broker.replicas.replica import Appends, Replica, StraightLane
+from nebula.broker.replicas.replica import Appends, Replica, SteadyState
 from nebula.broker.replicas.replicas import Replicas
 from nebula.cluster import cleaning
 from nebula.cluster.access import acls
@@ -225,7 +225,7 @@ DISK = (
            Drain.written, "replica.raft.cuts", "replica.raft.cuts; replica.raft.persisted(end); self.mark(replica)",
            (Seeds("plain"), Test(f"{SCENES}.DurabilityTests.test_slow_disks"))),
     Mutant("an everyday append counts as durable when it is written",
-           StraightLane.follow, "drain.look(replica)", "replica.raft.persisted(entry.end); self.counted()",
+           SteadyState.follow, "drain.check_later(replica)", "replica.raft.persisted(entry.end); self.counted()",
            (Seeds("plain"), Test(f"{SCENES}.DurabilityTests.test_slow_disks"))),
     Mutant("a sync round leaves the segments out",
            Drain._sync_writes, "files = [file for replica in writes for file in replica.log.dirty_files()]", "files = []",
@@ -328,10 +328,10 @@ PRODUCERS = (
            EndedTransactions.rewritten, "needed or number in self._alive", "needed",
            (Test("storage.test_ended_transactions.TransactionTests.test_how_long_an_end_stays"),)),
     Mutant("a request is answered when the first of its partitions is committed",
-           PublishAnswer.committed, "if not self._left:", "if not self.done:",
+           PendingProduceResponse.committed, "if not self._left:", "if not self.done:",
            (Test(f"{SOCKETS}.test_requests_for_two_partitions"),)),
     Mutant("what comes behind a lost batch hears of a gap",
-           PublishAnswer.settled, "self.connection.refused.note(", "(",
+           PendingProduceResponse.settled, "self.connection.refused.note(", "(",
            (Test("broker.replicas.test_short_way.ShortWayTests.test_what_comes_behind_a_lost_batch"),)),
     Mutant("an answer in a lane goes to the next client with its descriptor",
            FramedProtocol.connectionLost, "self.recall()", "pass",
@@ -340,10 +340,10 @@ PRODUCERS = (
            ClientProtocol.is_free, "self.row or ", "",
            (Test(f"{SOCKETS}.test_behind_an_answer_of_python"),)),
     Mutant("answers stay in the lane of a leader that was replaced",
-           Lanes.forsake, "self.take_clients_back()", "pass",
+           FastPath.leadership_lost, "self.take_clients_back()", "pass",
            (Test(f"{SOCKETS}.test_leadership_is_lost"),)),
     Mutant("a client keeps its lanes when its rights end",
-           Lanes.prepare, "self.take_clients_back()", "pass",
+           FastPath.prepare, "self.take_clients_back()", "pass",
            (Test(f"{SOCKETS}.test_rights_and_quotas"),)),
     Mutant("nobody syncs what a lane has left to Python",
            Chain.grew, "self._unsynced.wrote(file)", "pass",

@@ -26,7 +26,7 @@ from nebula.records.entries import Run
 from nebula.records.record import build_batch
 from tests.native.model import take
 from tests.native.publishes import NOW, TOPICS, Producer, open_runs, stream
-from tests.native.test_functions import kernel_in_c, some_run
+from tests.native.test_functions import compiled_extension, some_run
 
 IN_PLACE = 1000, 1 << 30, 10**6
 """Everything may be synced at once."""
@@ -143,7 +143,9 @@ class LaneTests(SynchronousTestCase):
 
     def test_publishes(self) -> None:
         """If this failed, a node with lanes would store or answer something else than one without."""
-        self.assertGreater(sum(compare_publishes(kernel_in_c(), random.Random(seed)) for seed in range(300)), 300)
+        self.assertGreater(
+            sum(compare_publishes(compiled_extension(), random.Random(seed)) for seed in range(300)), 300
+        )
 
     def test_the_models_answers(self) -> None:
         """If this failed, batches would get other offsets than their answers say, or answers that clients cannot read."""
@@ -170,7 +172,7 @@ class LaneTests(SynchronousTestCase):
         self.assertEqual(take(frames, runs)[0], len(frames))  # type: ignore[arg-type]
         run = runs[b"alerts"][0]
         self.assertGreater(len(run.producers), 5)
-        for kernel in (reference, kernel_in_c()):
+        for kernel in (reference, compiled_extension()):
             known: dict[int, bytes] = {}
             self.assertEqual(kernel.remember(bytes(run.data[6:]), known), run.grown)
             self.assertEqual(list(known.items()), list(run.producers.items()))
@@ -178,11 +180,13 @@ class LaneTests(SynchronousTestCase):
 
     def test_appends(self) -> None:
         """If this failed, a follower's lane would acknowledge what Python refuses, or lose what it leaves to Python."""
-        self.assertIn(sum(compare_appends(kernel_in_c(), random.Random(seed)) for seed in range(400)), range(30, 370))
+        self.assertIn(
+            sum(compare_appends(compiled_extension(), random.Random(seed)) for seed in range(400)), range(30, 370)
+        )
 
     def test_transactions_that_are_followed(self) -> None:
         """If this failed, a follower that becomes the leader would know other transactions, or other producers, than its log has."""
-        rng, kernel, hands = random.Random(5), kernel_in_c(), Hands()
+        rng, kernel, hands = random.Random(5), compiled_extension(), Hands()
         lanes, offset, sequences = kernel.new_lanes(), 0, defaultdict[int, int](int)
         found, expected = (ReplicaProducers.__new__(ReplicaProducers) for _ in range(2))
         found.state, expected.state, expected.end = ProducerState(), ProducerState(), START
@@ -222,7 +226,7 @@ class LaneTests(SynchronousTestCase):
 
     def test_syncs_run_out_of_time(self) -> None:
         """If this failed, a slow disk would keep the reactor for all files of a turn, or lanes would acknowledge the unsynced ones."""
-        kernel, hands = kernel_in_c(), Hands()
+        kernel, hands = compiled_extension(), Hands()
         lanes, frame = kernel.new_lanes(), b"R"
         self.patch(hands, "microseconds", lambda: 400_000 * (len(hands.files) - len(hands.unsynced)))
         kernel.watch(lanes, 0, INLET, 7, 0, 0, 0, None, b"", b"")
@@ -253,7 +257,7 @@ class LaneTests(SynchronousTestCase):
 
     def fails(self, call: str) -> None:
         """Nothing is answered once this call of the hands has failed."""
-        kernel, hands, rng = kernel_in_c(), Hands(), random.Random(1)
+        kernel, hands, rng = compiled_extension(), Hands(), random.Random(1)
         lanes, request = kernel.new_lanes(), Producer(-1).request(rng, 7)
         grants = {
             name.encode(): {index: 3 * number + index for index in range(3)} for number, name in enumerate(TOPICS)

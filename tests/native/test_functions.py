@@ -24,7 +24,7 @@ from nebula.records.record import build_batch
 
 
 @cache
-def kernel_in_c() -> Any:
+def compiled_extension() -> Any:
     """The kernel of the present source. It is compiled here only if the installed one is older: the installation may have had the only
     compiler."""
     if (builder.HERE / builder.COMPILED).exists() and builder.source() == (
@@ -33,7 +33,7 @@ def kernel_in_c() -> Any:
         return installed
     with tempfile.TemporaryDirectory() as folder:
         path = Path(folder, builder.COMPILED)
-        why = builder.compile_kernel(path)
+        why = builder.compile_extension(path)
         if why:
             raise AssertionError(why)
         return loaded(path)
@@ -75,7 +75,7 @@ class KernelTests(SynchronousTestCase):
 
     def test_follow(self) -> None:
         """If this failed, a node with the kernel in C would believe bytes that another one refuses, or the other way round."""
-        rng, followed, in_c = random.Random(1), set(), kernel_in_c()
+        rng, followed, in_c = random.Random(1), set(), compiled_extension()
         for _ in range(1_000):
             data = some_run(rng)
             if data and rng.random() < 0.2:
@@ -91,7 +91,7 @@ class KernelTests(SynchronousTestCase):
     def test_wrong_arguments(self) -> None:
         """If this failed, a mistake in Python code would end the process, and not raise an error."""
         for wrong in ((), (b"", 1), ("text", 1, 1, 0), (b"", "1", 1, 0), (b"", 1 << 70, 1, 0)):
-            self.assertRaises((TypeError, OverflowError), kernel_in_c().follow, *wrong)
+            self.assertRaises((TypeError, OverflowError), compiled_extension().follow, *wrong)
 
 
 class ChoiceTests(SynchronousTestCase):

@@ -9,9 +9,9 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import native
 from nebula.broker.network.peers import PeerProtocol
-from nebula.broker.replicas.fast_path import Lanes
+from nebula.broker.replicas.fast_path import FastPath
 from nebula.testing.storm.topics import OperatedTopic
-from tests.native.test_functions import kernel_in_c
+from tests.native.test_functions import compiled_extension
 from tests.simulator.cluster import reactor
 from tests.simulator.cluster.files import SYNC_S, UNLIMITED
 from tests.simulator.cluster.member import Member
@@ -19,7 +19,7 @@ from tests.simulator.cluster.scene import Scene
 from tests.simulator.cluster.world import BusyWorld
 
 
-def lanes_of(member: Member) -> Lanes:
+def lanes_of(member: Member) -> FastPath:
     assert member.node is not None and member.node.peers.lanes is not None
     return member.node.peers.lanes
 
@@ -28,7 +28,7 @@ class LaneTests(SynchronousTestCase):
     """Three nodes with lanes, of which Python takes nothing back without a reason."""
 
     def setUp(self) -> None:
-        self.patch(native, "IN_C", kernel_in_c())
+        self.patch(native, "IN_C", compiled_extension())
         self.patch(reactor, "WITH_LANES", 1.0)
 
     @contextmanager

@@ -25,7 +25,7 @@ from nebula.cluster.commands import CreateTopic, RegisterNode
 from nebula.model import Buffer, NebulaError, NodeName, Voter
 from nebula.storage.disk import Disk
 from nebula.storage.layout import NodeLayout
-from tests.simulator.host import ME, HostInHand
+from tests.simulator.host import ME, ManualHost
 from tests.simulator.threads import JobsAtOnce
 
 STEP_S = 0.1
@@ -76,7 +76,7 @@ async def _unknown(name: str, *_more: Any) -> None:
     raise NebulaError(f"a node in hand has no report or order {name!r}")
 
 
-class BrokerInHand(HostInHand):
+class BrokerInHand(ManualHost):
     """The node n1, unless it is told another name."""
 
     def __init__(
@@ -111,7 +111,7 @@ class BrokerInHand(HostInHand):
         self.membership.begin()
         while not self.cluster.caught_up:
             self.step_on()
-            self.membership.look()
+            self.membership.tick()
             self.run()
 
     def wall_ms(self) -> int:

@@ -1,4 +1,4 @@
-"""HostInHand: one node's replicas, controlled by a test. The test ends each turn, and sees the messages to other nodes."""
+"""ManualHost: one node's replicas, controlled by a test. The test ends each turn, and sees the messages to other nodes."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Any
 
 from twisted.internet.defer import Deferred
 
-from nebula.broker.disk.space import Room, Unlimited
+from nebula.broker.disk.space import DiskSpace, Unlimited
 from nebula.broker.replicas.environment import ReplicaEnvironment, Syncer
 from nebula.broker.replicas.host import ReplicaHost
 from nebula.broker.replicas.repair import Repairs
@@ -22,11 +22,11 @@ from tests.simulator.threads import SyncsAtOnce
 ME = Voter("n1", "disk-1")
 
 
-class HostInHand(ReplicaHost, SyncsAtOnce):
+class ManualHost(ReplicaHost, SyncsAtOnce):
     """The production host over a simulated disk (or a given one). The test controls its time, turns and messages."""
 
     def __init__(
-        self, disk: Disk | None = None, me: Voter = ME, *, directory: str = "/d", space: Room | None = None,
+        self, disk: Disk | None = None, me: Voter = ME, *, directory: str = "/d", space: DiskSpace | None = None,
         syncs: Syncer | None = None, turns: list[Callable[[], None]] | None = None, repairs: Repairs | None = None,
     ) -> None:  # fmt: skip
         """

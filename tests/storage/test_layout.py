@@ -10,9 +10,9 @@ from nebula.cluster.topics import MAX_NAME
 from nebula.model import TopicPartition
 from nebula.records.batch import read_header
 from nebula.records.record import build_batch
-from nebula.storage.layout import LONGEST, LogLayout, NodeLayout, is_cut
+from nebula.storage.layout import MAX_NAME_BYTES, LogLayout, NodeLayout, is_cut
 from tests.simulator.disk import SimulatedDisk
-from tests.simulator.host import HostInHand
+from tests.simulator.host import ManualHost
 
 TOPICS = st.text("ab0-_.", min_size=1, max_size=MAX_NAME).filter(lambda name: name not in (".", ".."))
 
@@ -24,7 +24,7 @@ class LayoutTests(SynchronousTestCase):
     def test_every_name_fits(self, topic: str, index: int, group: int) -> None:
         """If this failed, a topic would be created whose partitions, or whose later ones, cannot be opened."""
         path = NodeLayout("/d").log(group, f"{topic}-{index}")
-        self.assertLessEqual(len(path.rpartition("/")[2]), LONGEST)
+        self.assertLessEqual(len(path.rpartition("/")[2]), MAX_NAME_BYTES)
         self.assertEqual(LogLayout(path).directory, path)
 
     def test_old_directories(self) -> None:
@@ -41,7 +41,7 @@ class LayoutTests(SynchronousTestCase):
             TopicPartition("b" * 244, 9_999),
             TopicPartition("c", 1),
         ]
-        host = HostInHand(disk)
+        host = ManualHost(disk)
         for group, place in enumerate(places, 1):
             batch = build_batch([(None, b"v", (), 0)])
             stored = host.open(group, place=place).append(batch, read_header(batch))
@@ -49,7 +49,7 @@ class LayoutTests(SynchronousTestCase):
             self.assertEqual(self.successResultOf(stored), 0)
         self.assertEqual([is_cut(name) for name in sorted(disk.listdir("/d/partitions"))], [True, False, True, False])
         host.replicas.close()
-        again = HostInHand(disk)
+        again = ManualHost(disk)
         list(again.replicas.reopen())
         self.assertEqual(
             {group: replica.place for group, replica in again.replicas.groups.items()}, dict(enumerate(places, 1))

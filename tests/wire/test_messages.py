@@ -11,7 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import wire
 from nebula.model import DecodeError
-from nebula.wire.frames import BLOCK, FIRST, GROWTH, MOST, FrameReader
+from nebula.wire.frames import BLOCK, FIRST, GROWTH, MAX_INITIAL_BUFFER_BYTES, FrameReader
 from tests.wire.bodies import random_body, served
 
 PRODUCE = {
@@ -109,7 +109,7 @@ class FrameTests(SynchronousTestCase):
             came += len(piece)
         self.assertEqual([bytes(frame) for frame in whole] == [piece * 40], True)
         reader.feed(struct.pack(">i", size))
-        self.assertEqual(len(reader.buffer()), MOST, "who has sent much is trusted with as much")
+        self.assertEqual(len(reader.buffer()), MAX_INITIAL_BUFFER_BYTES, "who has sent much is trusted with as much")
 
     def test_bad_lengths(self) -> None:
         """If this failed, a length of 2 GiB would be allocated."""

@@ -18,7 +18,7 @@ from nebula.broker.control.identity import Identity
 from nebula.broker.control.securing import beyond_loopback, find_secrets, open_to, secret_path
 from nebula.broker.control.view import ClusterView
 from nebula.broker.kafka.auth.audit import Audit
-from nebula.broker.kafka.auth.authentication import Logins
+from nebula.broker.kafka.auth.authentication import Authenticator
 from nebula.broker.kafka.connection import ANONYMOUS, Caller, KafkaConnection
 from nebula.broker.kafka.server import NodeServer
 from nebula.broker.network.gossip import GossipProtocol
@@ -71,7 +71,7 @@ def _secured(s: NodeSettings, identity: Identity, listeners: Listeners, secrets:
     trust = NodeTrust(s.node, secrets, stage=stage)
     if s.client_tls == "auto":
         kept = os.path.join(s.data_dir, FORMER)
-        listeners.secure(secrets, s.host, s.client_ca, plain_too=not identity.guarded, kept=kept)
+        listeners.secure(secrets, s.host, s.client_ca, plain_too=not identity.auth_required, kept=kept)
     return SecuredStart(trust, admin_password(secrets[0]))
 
 
@@ -108,7 +108,7 @@ class NodeSecurity:
         peers: Peers,
         gossip: GossipProtocol,
         view: ClusterView,
-        logins: Logins,
+        logins: Authenticator,
         clients: NodeServer,
         audit: Audit,
     ) -> None:
@@ -124,7 +124,7 @@ class NodeSecurity:
         self._audit = audit
         self._warnings = LimitedWarnings()
         """Of strangers, who may try as often as they like."""
-        self._first = FirstLogin(logins, lambda: view.leader(CONTROLLER)[0] == identity.node)
+        self._first = FirstCredentials(logins, lambda: view.leader(CONTROLLER)[0] == identity.node)
         self._rekeying: Rekeying | None = None
         self._rotation: Rotation | None = None
         self._rotation_order: RotationOrder | None = None
@@ -134,7 +134,7 @@ class NodeSecurity:
             path, me = secret_path(settings), identity.node
             self._rekeying = Rekeying(path, trust, peers, gossip, listeners, self._changed)
             self._rotation = Rotation(
-                me, path, settings.data_dir, lambda: trust.secrets, self._rekeying.look,
+                me, path, settings.data_dir, lambda: trust.secrets, self._rekeying.tick,
                 lambda: self._others() if view.caught_up else None, peers.call,
             )  # fmt: skip
             self._rotation_order = RotationOrder(
@@ -198,19 +198,19 @@ class NodeSecurity:
         self.log.info("{name!r} joins with the token {id}", name=shown["node"][:64], id=shown["id"])
         return {"secrets": [secret.reveal() for secret in self.trust.secrets]}
 
-    def look(self) -> None:
+    def tick(self) -> None:
         """Called about once a second."""
-        self._listeners.look()
+        self._listeners.tick()
         if self._rekeying is not None:
-            self._rekeying.look()
+            self._rekeying.tick()
         if self._changeover is not None and self._view.caught_up:
-            self._changeover.look(self._others())
+            self._changeover.tick(self._others())
         if self._rotation is not None:
-            self._rotation.look()
-            self._distrust.look()
-            self._first.look()
+            self._rotation.tick()
+            self._distrust.tick()
+            self._first.tick()
         if self._previous_certificate is not None:
-            self._previous_certificate.look()
+            self._previous_certificate.tick()
 
     def _others(self) -> list[str]:
         """The other registered nodes."""
@@ -237,7 +237,7 @@ class NodeSecurity:
         clients = [each for each in self._clients.connections if each.client_id not in (None, asker.client_id)]
         told = security_report(
             self.trust, {name: self._peers.stage_of(name) for name in self._others()}, clients,
-            guarded=self._identity.guarded or self._settings.login == "on", reached_at=beyond_loopback(self._settings),
+            guarded=self._identity.auth_required or self._settings.login == "on", reached_at=beyond_loopback(self._settings),
         )  # fmt: skip
         return told | {
             "port": self._listeners.gossip[1], "tokens": self.tokens.rows(),
@@ -265,7 +265,7 @@ class DistrustCheck:
         self._seconds = seconds
         self._since: float | None = None
 
-    def look(self) -> None:
+    def tick(self) -> None:
         """Called about once a second."""
         places = self._clients.connections
         if not self._distrusted():
@@ -285,13 +285,13 @@ class DistrustCheck:
             )
 
 
-class FirstLogin:
+class FirstCredentials:
     """The password of `admin` is computed from the secret, and changes with it, until somebody chooses another.
 
     The node that leads the controller replaces the password; the others would do it if that node ended.
     """
 
-    def __init__(self, logins: Logins, leads: Callable[[], bool]) -> None:
+    def __init__(self, logins: Authenticator, leads: Callable[[], bool]) -> None:
         self._logins = logins
         self._leads = leads
         self._previous_certificate: set[str] = set()
@@ -306,9 +306,9 @@ class FirstLogin:
         self._previous_certificate = (
             self._previous_certificate | {admin_password(each) for each in (*before, *now)}
         ) - {self._now}
-        self.look()
+        self.tick()
 
-    def look(self) -> None:
+    def tick(self) -> None:
         """Called about once a second, until no former password counts."""
         if self._previous_certificate:
             found = self._logins.first_with(self._previous_certificate)
@@ -329,7 +329,7 @@ class FirstLogin:
         return self._counted[1]
 
 
-MOST = 100
+MAX_INVITATIONS = 100
 """Tokens at a time. For one more, the oldest goes."""
 
 
@@ -352,7 +352,7 @@ class Invitations:
     def add(self, number: str, digest: str) -> None:
         """Honour the token with this id and digest for an hour."""
         self._look()
-        if len(self._known) >= MOST:
+        if len(self._known) >= MAX_INVITATIONS:
             del self._known[next(iter(self._known))]
         self._known[number] = Invitation(digest, self._seconds() + LASTS_S)
 
@@ -396,7 +396,7 @@ class PreviousCertificate:
         """Register what other nodes ask."""
         serve("former", lambda: self._trust.former, None)
 
-    def look(self) -> None:
+    def tick(self) -> None:
         """Called about once a second: ask each node once, until one has something."""
         if self._trust.former:
             return
@@ -457,7 +457,7 @@ class Changeover:
         self._peers = peers
         self._closed = closed
 
-    def look(self, others: Iterable[NodeName]) -> None:
+    def tick(self, others: Iterable[NodeName]) -> None:
         """Go on if all other registered nodes have come as far as this one."""
         trust = self._trust
         if trust.stage is SecurityStage.CLOSED or any(self._peers.stage_of(name) < trust.stage for name in others):
@@ -504,7 +504,7 @@ class Rekeying:
             return 0, 0, 0
         return found.st_ino, found.st_mtime_ns, found.st_size
 
-    def look(self) -> None:
+    def tick(self) -> None:
         """Take the secrets up if the file has changed. A file that makes no sense changes nothing."""
         state = self._state()
         if state == self._seen:

@@ -116,7 +116,7 @@ class Rotation:
         self.new, self.expelled = newest, gone
         self._keep()
 
-    def look(self) -> None:
+    def tick(self) -> None:
         """Called about once a second: tell the others, and take the next step if they are far enough."""
         if self.new is None:
             return
@@ -304,7 +304,7 @@ class RotationOrder:
         for name in expelled:
             await self._send_off(name)
         self._rotation.begin(new, expelled)
-        self._rotation.look()
+        self._rotation.tick()
 
     async def _all(self, names: Sequence[NodeName]) -> list[str]:
         """Why these nodes cannot write their secrets. One that does not answer may be able to, later."""

@@ -16,7 +16,7 @@ from twisted.logger import Logger
 
 from nebula.broker.control.identity import Identity
 from nebula.broker.control.links import Addresses
-from nebula.broker.disk.space import Room
+from nebula.broker.disk.space import DiskSpace
 from nebula.broker.replicas.environment import Hello
 from nebula.broker.trust.node_trust import NodeTrust
 from nebula.broker.trust.stage import SecurityStage
@@ -31,7 +31,7 @@ def hello(
     members: frozenset[NodeName],
     addresses: Addresses,
     trust: NodeTrust | None = None,
-    space: Room | None = None,
+    space: DiskSpace | None = None,
     opening: Callable[[], bool] = lambda: False,
 ) -> Hello:
     """What this node says of itself on every connection to a peer.
@@ -128,7 +128,7 @@ class ClusterFormation:
         self.awaited = ""
         """What an empty node waits for, as people are told it."""
 
-    def look(self) -> bool:
+    def tick(self) -> bool:
         """Called at the start and on every hello. True if this node, which belonged to no cluster, belongs to one now."""
         identity = self._identity
         if identity.cluster:

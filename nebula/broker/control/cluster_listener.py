@@ -12,7 +12,7 @@ class ClusterListener:
     def topic_deleted(self, name: str, topic_id: str) -> None:
         """The topic with this id is gone. A node that starts or lags behind hears it late: another one may have the name since."""
 
-    def logins_changed(self) -> None:
+    def credentials_changed(self) -> None:
         """A password or a token is another one, or is gone."""
 
     def restored(self) -> None:

@@ -154,7 +154,7 @@ class Controller:
         self._forward(name, method, params).addBoth(over)
         return answer
 
-    def look(self) -> None:
+    def tick(self) -> None:
         """Now and then: a node that was asked as the leader, and has had time to say that another leads now, hangs."""
         for answer, name in list(self._asked.items()):
             if self.leader is None or self.leader == name:
@@ -291,7 +291,7 @@ class Controller:
         while at < len(chunk):
             header = read_header(chunk, at)
             if not crc_ok(chunk, at):  # this node alone would see another cluster than all others do
-                self.replica.log.report_damage(f"the batch at offset {header.base_offset} has a wrong checksum")
+                self.replica.log.report_corruption(f"the batch at offset {header.base_offset} has a wrong checksum")
             if not header.is_control and header.end_offset > self.applied:
                 for record in read_records(chunk, at):
                     if record.offset >= self.applied and record.value is not None:

@@ -39,7 +39,7 @@ class Identity:
         """Of this process: two that run with copies of one directory differ in it."""
         self.secured = False
         """Does the node speak only to those that have its secret?"""
-        self.guarded = False
+        self.auth_required = False
         """Do its clients log in, unless a setting says otherwise? Not yet if the cluster was open first, and nobody has asked for it."""
 
         self.token = ""
@@ -83,7 +83,7 @@ class Identity:
         identity.voters = tuple(Voter(*v) for v in stored["voters"])
         identity.secured = bool(stored.get("secured", False))
         identity.token = str(stored.get("token", ""))
-        identity.guarded = bool(stored.get("guarded", identity.secured))
+        identity.auth_required = bool(stored.get("guarded", identity.secured))
         identity.founded = int(stored.get("founded", 0))
         identity.level = int(stored.get("level", FIRST))
         return identity
@@ -100,7 +100,7 @@ class Identity:
             "cluster": self.cluster,
             "voters": [list(v) for v in self.voters],
             "secured": self.secured,
-            "guarded": self.guarded,
+            "guarded": self.auth_required,
             "token": self.token,
             "founded": self.founded,
             "level": self.level,
@@ -120,8 +120,8 @@ class Identity:
 
     def guard(self) -> None:
         """Clients log in from now on."""
-        if not self.guarded:
-            self.guarded = True
+        if not self.auth_required:
+            self.auth_required = True
             self.save()
 
     def reach(self, level: Level) -> None:

@@ -23,7 +23,7 @@ from nebula.broker.control.identity import Identity, wished_id
 from nebula.broker.control.links import Addresses, Links
 from nebula.broker.control.replica_mover import ReplicaMover
 from nebula.broker.control.view import ClusterView
-from nebula.broker.disk.space import Room
+from nebula.broker.disk.space import DiskSpace
 from nebula.broker.process.clock import Clock
 from nebula.broker.process.turns import at_turn_end
 from nebula.broker.replicas.environment import CONTROLLER, CallPeer, Hello, ServeCall
@@ -128,7 +128,7 @@ class ClusterMembership(ReplicaListener):
         self._host.replicas.begin_elections(self._links.connected)
 
     def _try_formation(self) -> None:
-        if self.formation.look():
+        if self.formation.tick():
             self._joined(self._identity.cluster)
             self._links.greet_again()
             self._open_controller()
@@ -269,21 +269,21 @@ class ClusterMembership(ReplicaListener):
             return LOOK_STARTING
         return LOOK_MOVING if self.mover.moving or self.mover.handing else LOOK
 
-    def look(self) -> None:
+    def tick(self) -> None:
         """Called about once a second, and more often at a start and while groups move."""
         controller = self.view.controller
         if controller is None:
             return
-        controller.look()
-        self.view.look()
-        self.registration.look()
+        controller.tick()
+        self.view.tick()
+        self.registration.tick()
         if self.view.caught_up:
             now, state = self._clock.seconds(), controller.state
-            self.mover.look(now, self.assignment.goals(state), self.assignment.wanted.unsettled, everybody(state))
-            self._lone_replicas.look(now, state)
-            if self._full_disk.look():
+            self.mover.tick(now, self.assignment.goals(state), self.assignment.wanted.unsettled, everybody(state))
+            self._lone_replicas.tick(now, state)
+            if self._full_disk.tick():
                 self._links.greet_again()
-            self._removal.look(controller)
+            self._removal.tick(controller)
             compact = partial(self._host.drain.guard, controller.replica, controller.compact)
             if len(state.topics.by_group) > PARTITIONS_A_PART:  # this turn has been long enough
                 self._clock.callLater(0, compact)
@@ -330,13 +330,13 @@ class FullDiskHandover:
     Hellos say whose disk is full.
     """
 
-    def __init__(self, replicas: Replicas, links: Links, space: Room) -> None:
+    def __init__(self, replicas: Replicas, links: Links, space: DiskSpace) -> None:
         self._replicas = replicas
         self._links = links
         self._space = space
         self._said = False
 
-    def look(self) -> bool:
+    def tick(self) -> bool:
         """Called once a second. True if the others must be told of a change."""
         full = self._space.full
         if full:
@@ -443,7 +443,7 @@ class LoneReplicas:
         """Register what other nodes ask before a replica goes on alone."""
         serve("votes", partial(votes, self._replicas), (int, (int, int)))
 
-    def look(self, now: float, state: ClusterState) -> None:
+    def tick(self, now: float, state: ClusterState) -> None:
         """Once in `EVERY_S`, however often it is called. Dormant groups are looked at too."""
         if now < self._next:
             return
@@ -504,7 +504,7 @@ class Registration:
         self._read_point: Offset | None = None
         """How far the controller's log was committed, as its leader said after this start."""
 
-    def look(self) -> None:
+    def tick(self) -> None:
         """Register if the state says otherwise, or go on catching up."""
         controller, wanted = self._view.controller, self._wanted()
         if controller is None or wanted is None or self._stopped:
@@ -555,7 +555,7 @@ class Registration:
 
     def _go_on(self) -> None:
         if not self._view.caught_up:
-            self.look()
+            self.tick()
 
     def applied(self, command: Command) -> None:
         """The cluster's state has changed."""
@@ -603,7 +603,7 @@ class ReplicaRemoval:
         if isinstance(command, FinishReassign) and self._replicas.me.node not in command.goal:
             self.due = True
 
-    def look(self, controller: Controller) -> None:
+    def tick(self, controller: Controller) -> None:
         if not self.due or self._asking:
             return
         me, state = self._replicas.me.node, controller.state

@@ -67,7 +67,7 @@ class ReplicaMover:
         self.handing = 0
         """Leaderships given back to preferred leaders in the last look."""
 
-    def look(
+    def tick(
         self,
         now: float,
         goals: Mapping[GroupID, tuple[Voter, ...]],

@@ -143,7 +143,7 @@ def _make(path: str) -> Secret:
 
 PATIENCE_S = 5.0
 """Seconds for each step with one peer."""
-LONGEST = 64 << 10
+MAX_RESPONSE_BYTES = 64 << 10
 """Bytes of an answer: some secrets."""
 _LENGTH = Struct(">I")
 
@@ -201,8 +201,8 @@ def _frame(tls: ssl.SSLSocket) -> bytes:
     """The next frame, without its length. :raises NotJoined: the connection ends before."""
     data = b""
     while len(data) < 4 or len(data) < 4 + _LENGTH.unpack_from(data)[0]:
-        more = tls.recv(LONGEST)
-        if not more or len(data) > LONGEST:
+        more = tls.recv(MAX_RESPONSE_BYTES)
+        if not more or len(data) > MAX_RESPONSE_BYTES:
             raise NotJoined("it gave no answer: it is of an older version, or too busy")
         data += more
     return data[4:]

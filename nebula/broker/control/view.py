@@ -66,7 +66,7 @@ class ClusterView(ReplicaListener):
         """Since when a group was found without a leader that can be reached."""
         self._waits = BoundedWaits(reactor)
         self.peer_check = PeerCheck(reactor, links, lambda: self.leader(CONTROLLER)[0])
-        self.absence = AwayNodes(reactor.seconds, self.is_there)
+        self.absence = UnreachableNodes(reactor.seconds, self.is_there)
 
     def listen(self, listener: ClusterListener) -> None:
         """Report to `listener` what happens to topics."""
@@ -144,7 +144,7 @@ class ClusterView(ReplicaListener):
             self._deleted(command.name, outcome["topic_id"])
         if isinstance(command, UserCommand | TokenCommand):
             for listener in self._listeners:
-                listener.logins_changed()
+                listener.credentials_changed()
         self._waits.changed()
 
     def restored(self, before: ClusterState) -> None:
@@ -197,9 +197,9 @@ class ClusterView(ReplicaListener):
 
     # ── who is there ────────────────────────────────────────────────────────────────────────────────────────────────
 
-    def look(self) -> None:
+    def tick(self) -> None:
         """Once a second: who is there?"""
-        self.absence.look(self.state.nodes)
+        self.absence.tick(self.state.nodes)
 
     def is_there(self, name: NodeName) -> bool:
         return name == self.me.node or self._presence.there(name)
@@ -329,11 +329,11 @@ class ClusterView(ReplicaListener):
         )
 
 
-AWAY_S = 10.0
+UNREACHABLE_S = 10.0
 """Seconds after which a node is left out; Kafka's broker.session.timeout.ms is 9 s."""
 
 
-class AwayNodes:
+class UnreachableNodes:
     """Who has been away for a while. Clients' lists leave those nodes out, as Kafka's leave out fenced brokers.
 
     Tools ask every node that is listed for its groups, and fail or wait for half a minute where one of them is dead. A node that
@@ -348,7 +348,7 @@ class AwayNodes:
         self._since: dict[NodeName, float] = {}
         """At most the nodes that are registered."""
 
-    def look(self, registered: Iterable[NodeName]) -> None:
+    def tick(self, registered: Iterable[NodeName]) -> None:
         """Who of those that belong to the cluster is not there?"""
         now = self._clock()
         self._since = {name: self._since.get(name, now) for name in registered if not self._there(name)}
@@ -356,7 +356,7 @@ class AwayNodes:
     def __contains__(self, name: NodeName) -> bool:
         """Has it been away for long, and is it still? One that is back leads at once, and must be listed then: a leader that no
         client can find keeps kafka-python's producer from sending anything to anybody, for good."""
-        return name in self._since and self._clock() - self._since[name] >= AWAY_S and not self._there(name)
+        return name in self._since and self._clock() - self._since[name] >= UNREACHABLE_S and not self._there(name)
 
 
 # Waiting, for a short and bounded time, until something about the cluster holds: a topic is here, leaders are known.

@@ -27,7 +27,7 @@ from nebula.cluster.shares.records import TOPIC as STATES
 from nebula.cluster.shares.records import UNKNOWN
 from nebula.model import Offset, TopicPartition
 
-ANSWER_S = 5.0
+RESPONSE_TIMEOUT_S = 5.0
 """Seconds to wait for a node's answer in one round."""
 
 
@@ -35,7 +35,7 @@ FloorRow = tuple[int, str, int, Offset | None, Offset]
 """(idle ms, topic, partition, smallest offset of live groups, of all groups); see `Floor`."""
 
 
-class ConsumedAnswer(TypedDict):
+class ConsumedResponse(TypedDict):
     covered: list[int]
     """Partitions of the groups' topic that it speaks for. The topic of share groups' states goes on below 0: -1 is its partition 0."""
     rows: list[FloorRow]
@@ -51,7 +51,7 @@ class ConsumedOffsets:
         self._asked = {(idle_ms, topic) for idle_ms, topics in question for topic in topics}
         self._floors: dict[tuple[int, str, int], tuple[int | None, int]] = {}
 
-    def add(self, answer: ConsumedAnswer) -> None:
+    def add(self, answer: ConsumedResponse) -> None:
         self._missing -= set(answer["covered"])
         for idle_ms, topic, partition, live, every in answer["rows"]:
             key = idle_ms, topic, partition
@@ -88,13 +88,13 @@ class ConsumedRounds:
             consumed.add(await self.here(question))
             calls = [self._links.call(name, "floors", question) for name in self._links.hellos()]
             for call in calls:
-                within(self._clock, ANSWER_S, call)
+                within(self._clock, RESPONSE_TIMEOUT_S, call)
             for fine, answer in await DeferredList(calls, consumeErrors=True):
                 if fine:
                     consumed.add(answer)
         return consumed
 
-    async def here(self, question: Question) -> ConsumedAnswer:
+    async def here(self, question: Question) -> ConsumedResponse:
         """This node's answer."""
         shards, states = self._coordinators.shards(), self._states.shards()
         rows: list[FloorRow] = []

@@ -42,7 +42,7 @@ from nebula.cluster.groups import (
 from nebula.cluster.groups import records as formats
 from nebula.cluster.groups.assigned import AssignedGroup, ConsumedTopic
 from nebula.cluster.groups.assigned.group import AnySettings, AssignmentTask
-from nebula.cluster.groups.assigned.member import AnyPlace, MemberHeartbeat, MembershipAnswer
+from nebula.cluster.groups.assigned.member import AnyPlace, MemberHeartbeat, MembershipResult
 from nebula.cluster.groups.classic.group import DEAD, EMPTY, record
 from nebula.cluster.groups.consumer import ConsumerGroup, ConsumerGroupSettings
 from nebula.cluster.groups.description import describe_assigned_group
@@ -64,10 +64,10 @@ NewGroup = TypeVar("NewGroup", bound=AnyGroup)
 SHARE_SETTINGS = ShareGroupSettings()
 GROUP = 1_000
 """Bytes that a group takes beside its members and offsets. This was measured."""
-NEW_MOST = 512 << 20
+MAX_BYTES_FOR_NEW_GROUPS = 512 << 20
 """A node makes no new groups while those that it coordinates take more bytes: 350,000 groups with one offset each. Expiry keeps a
 cluster far below."""
-MOST = 1 << 30
+MAX_GROUPS_BYTES = 1 << 30
 """Up to so many bytes, groups that are already there may still grow. So a flood of new groups does not stop them."""
 
 MEMBERS = 64 << 20
@@ -224,8 +224,10 @@ class GroupShard(Shard):
         will have them."""
         before = self.groups.get(group.name)
         if before is None:
-            if self.loaded and self._owner.nbytes > NEW_MOST:
-                raise GroupError(errors.GROUP_MAX_SIZE_REACHED, f"the groups take more than {NEW_MOST >> 20} MiB")
+            if self.loaded and self._owner.nbytes > MAX_BYTES_FOR_NEW_GROUPS:
+                raise GroupError(
+                    errors.GROUP_MAX_SIZE_REACHED, f"the groups take more than {MAX_BYTES_FOR_NEW_GROUPS >> 20} MiB"
+                )
         elif (before.state != EMPTY or (isinstance(before, ShareGroup) and not before.blank)) and not running:
             text = f"Group {group.name} has members that speak another group protocol."
             raise GroupError(errors.INCONSISTENT_GROUP_PROTOCOL, text)
@@ -266,8 +268,8 @@ class GroupShard(Shard):
     def has_room(self, nbytes: int, client_host: str = "") -> bool:
         """May existing groups take so many more bytes?"""
         whole = self._owner.nbytes + nbytes
-        if not client_host or whole > MOST or whole <= MEMBERS // 4:
-            return whole <= MOST
+        if not client_host or whole > MAX_GROUPS_BYTES or whole <= MEMBERS // 4:
+            return whole <= MAX_GROUPS_BYTES
         taken = self._owner.members_bytes()
         own = taken[client_host] + nbytes
         return own <= MEMBERS // max(2, len(taken) + 1) or (own <= MEMBERS // 2 and taken.total() + nbytes <= MEMBERS)
@@ -287,7 +289,7 @@ class GroupShard(Shard):
     def save(self, group: AnyGroup, rows: Sequence[KeyedRow], then: OnSaved) -> None:
         """Commit records of a group, and delete those that another one has left under its name."""
         if isinstance(group, AssignedGroup):
-            self._epochs.look(group, self.now())
+            self._epochs.observe(group, self.now())
         outdated = self._outdated.pop(group.name, [])
 
         def stored(code: int) -> None:
@@ -302,7 +304,7 @@ class GroupShard(Shard):
 
     def heartbeat(
         self, group: AssignedGroup[Any, Any, AnyPlace], ask: MemberHeartbeat[Any, AnyPlace]
-    ) -> Deferred[MembershipAnswer[AnyPlace]]:
+    ) -> Deferred[MembershipResult[AnyPlace]]:
         """Fires with the answer when all that it tells is committed. :raises GroupError: (as failure) the member is refused."""
         return replied(partial(group.heartbeat, ask, self.now())).addBoth(self._tidied, group)
 
@@ -579,7 +581,7 @@ class GroupShards(Shards[GroupShard]):
         now = self.now()
         while self._alarms and self._alarms[0][0] <= now:
             heapq.heappop(self._alarms)[2].tick(now)
-        self.sweeps.look(now, self.all)
+        self.sweeps.tick(now, self.all)
 
     def _rebalanced(self, row: Rebalance) -> None:
         if row.over is None:
@@ -638,7 +640,7 @@ class Sweeps:
         self._deleted.ids.add(topic_id)
         self._deleted.until_ms[name] = now_ms
 
-    def look(self, now: float, shards: Callable[[], Iterable[GroupShard]]) -> None:
+    def tick(self, now: float, shards: Callable[[], Iterable[GroupShard]]) -> None:
         """Do some of what there is to do."""
         if not self._work and self._deleted.ids:
             self._work.extend(_forget(shard, self._deleted) for shard in shards())

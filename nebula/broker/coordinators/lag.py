@@ -39,7 +39,7 @@ ASKED = 500
 
 LagQuestion = Sequence[tuple[str, int, Offset]]
 """Rows of (topic, partition, committed offset)."""
-LagAnswer = list[tuple[Offset, float, Offset] | None]
+LagResult = list[tuple[Offset, float, Offset] | None]
 """For each row: (end, seconds since the first unconsumed record was appended, start), or None if another node leads the partition."""
 
 
@@ -158,7 +158,7 @@ class LagWatch:
 
     async def _starts(self, keys: Mapping[tuple[str, str, int], ShareKey]) -> list[GroupPlace]:
         """Where share groups are, as far as they have begun to read."""
-        states = await self._states.look([(key, 0) for key in keys.values()], 0.0) if keys else []
+        states = await self._states.describe([(key, 0) for key in keys.values()], 0.0) if keys else []
         return [
             (*place, state.start)
             for place, state in zip(keys, states, strict=True)
@@ -170,7 +170,7 @@ class LagWatch:
     ) -> list[PartitionLag]:
         """The same rows. Those of share groups say what is settled behind the start of the log, which is known only now."""
         shared = [row for row in rows if row[:3] in keys]
-        states = await self._states.look([(keys[row[:3]], row.start) for row in shared], 0.0) if shared else []
+        states = await self._states.describe([(keys[row[:3]], row.start) for row in shared], 0.0) if shared else []
         known = {
             row[:3]: row._replace(committed=state.start, settled=state.settled)
             for row, state in zip(shared, states, strict=True)
@@ -211,14 +211,14 @@ class LagWatch:
             )
         return found
 
-    async def _ask(self, leader: NodeName, asks: LagQuestion) -> LagAnswer:
+    async def _ask(self, leader: NodeName, asks: LagQuestion) -> LagResult:
         if leader == self._cluster.me.node:
             return self.here(asks)
         return list(await self._links.call(leader, "lags", asks))
 
-    def here(self, asks: LagQuestion) -> LagAnswer:
+    def here(self, asks: LagQuestion) -> LagResult:
         """This node's answer to another one."""
-        answers: LagAnswer = []
+        answers: LagResult = []
         for topic, index, committed in asks[:MAX_PLACES]:
             replica = self._replicas.by_name.get(TopicPartition(topic, index))
             if replica is None or not replica.serving:

@@ -19,7 +19,14 @@ from nebula.broker.replicas.replica import Replica
 from nebula.cluster.group_configs import RESET, in_effect, share_settings
 from nebula.cluster.producers import AbortedTransaction
 from nebula.cluster.shares import Acquired, RecordSpan, SharePartition, ShareRefused, ShareSettings
-from nebula.cluster.shares.partition import BY_DURATION, EARLIEST, MemberAnswers, Portion, ShareOutcome, duration_ms
+from nebula.cluster.shares.partition import (
+    BY_DURATION,
+    EARLIEST,
+    MemberAcknowledgements,
+    Portion,
+    ShareOutcome,
+    duration_ms,
+)
 from nebula.cluster.shares.records import UNKNOWN, ShareKey, ShareState
 from nebula.model import Buffer, Offset
 from nebula.records.batch import walk
@@ -358,7 +365,7 @@ class LedSharePartition:
 
     # ── what members do ─────────────────────────────────────────────────────────────────────────────────────────────
 
-    def answer(self, member: str, rows: Iterable[MemberAnswers]) -> Deferred[int]:
+    def answer(self, member: str, rows: Iterable[MemberAcknowledgements]) -> Deferred[int]:
         """Take a member's answers. Fires with an error code, or 0 when they count for good.
 
         :raises ShareRefused: one of them is wrong, and none counts.

@@ -31,7 +31,7 @@ from nebula.wire import errors
 
 ROW, SPAN = 600, 120
 """Bytes of memory that a state takes beside its group's name, and each of its spans."""
-MOST = 256 << 20
+MAX_SHARD_BYTES = 256 << 20
 """Bytes that the states of one shard may take. No new ones are taken then."""
 
 
@@ -72,7 +72,7 @@ class ShareStateShard(Shard):
             raise ShareRefused(errors.GROUP_ID_NOT_FOUND, text)
         return state
 
-    def look(self, key: ShareKey, log_start: Offset = 0) -> ShareState:
+    def describe(self, key: ShareKey, log_start: Offset = 0) -> ShareState:
         """Where the group is, without the spans. What lies before `log_start` is deleted, also if its leader has not stored that yet.
 
         :raises ShareRefused: there is no state.
@@ -89,7 +89,7 @@ class ShareStateShard(Shard):
     def begin(self, key: ShareKey, state_epoch: int, start: Offset) -> Deferred[ShareState]:
         """Let a group begin with a partition. If it has a state there already, that is replaced, and its leader hears of it."""
         known, now_ms = self.states.get(key), self.wall_ms()
-        if known is None and self.nbytes > MOST:
+        if known is None and self.nbytes > MAX_SHARD_BYTES:
             return fail(ShareRefused(errors.POLICY_VIOLATION, "share groups read too many partitions"))
         epoch = max(state_epoch, known.state_epoch + 1 if known is not None else 0)
         leader_epoch = known.leader_epoch if known is not None else -1
@@ -178,7 +178,7 @@ PATIENCE_S = 10.0
 IN_ONE_CALL = 1_000
 """Rows in one call to a node."""
 StateRow = Sequence[Any]
-StateAnswer = tuple[int, Any]
+StateResult = tuple[int, Any]
 """Kafka's error code, and the state as a list."""
 
 
@@ -199,7 +199,7 @@ class ShareStates(CoordinatedTopic[ShareStateShard]):
         """Store what a partition's leader says."""
         await self._one("write", [*key, _sent(state)])
 
-    async def look(
+    async def describe(
         self, rows: Sequence[tuple[ShareKey, Offset]], patience_s: float = PATIENCE_S
     ) -> list[ShareState | None]:
         """States without their spans, for partitions and the starts of their logs; None where there is none, or nobody can say."""
@@ -212,10 +212,10 @@ class ShareStates(CoordinatedTopic[ShareStateShard]):
             raise ShareRefused(code)
         return _state(state)
 
-    async def ask(self, what: str, rows: Sequence[StateRow], patience_s: float = PATIENCE_S) -> list[StateAnswer]:
+    async def ask(self, what: str, rows: Sequence[StateRow], patience_s: float = PATIENCE_S) -> list[StateResult]:
         """Ask whoever has the states, again and again while that may help. The answers are in the order of the rows."""
         until = self._clock.seconds() + patience_s
-        found: list[StateAnswer] = [(errors.COORDINATOR_NOT_AVAILABLE, None)] * len(rows)
+        found: list[StateResult] = [(errors.COORDINATOR_NOT_AVAILABLE, None)] * len(rows)
         left = list(range(len(rows)))
         while True:
             for leader, numbers in self._by_leader(rows, left).items():
@@ -237,7 +237,7 @@ class ShareStates(CoordinatedTopic[ShareStateShard]):
             found.setdefault(leader, []).append(number)
         return found
 
-    async def _ask(self, leader: NodeName | None, what: str, rows: Sequence[StateRow]) -> Sequence[StateAnswer]:
+    async def _ask(self, leader: NodeName | None, what: str, rows: Sequence[StateRow]) -> Sequence[StateResult]:
         if leader == self._cluster.me.node:
             return await self.here(what, rows)
         if leader is not None:
@@ -253,10 +253,10 @@ class ShareStates(CoordinatedTopic[ShareStateShard]):
     def serve_peers(self, serve: ServeCall) -> None:
         serve(CALL, self.here, FORM)
 
-    def here(self, what: str, rows: Sequence[StateRow]) -> Deferred[list[StateAnswer]]:
+    def here(self, what: str, rows: Sequence[StateRow]) -> Deferred[list[StateResult]]:
         """Answer for the states that this node has."""
 
-        async def answer() -> list[StateAnswer]:
+        async def answer() -> list[StateResult]:
             waits = [maybeDeferred(self._do, what, row) for row in rows]
             return [await done.addCallbacks(_answered, _refused) for done in waits]
 
@@ -273,7 +273,7 @@ class ShareStates(CoordinatedTopic[ShareStateShard]):
             return shard.begin(key, *more)
         if what == "end":
             return shard.forget(key)
-        return shard.look(key, *more)
+        return shard.describe(key, *more)
 
 
 def _state(fields: Sequence[Any]) -> ShareState:
@@ -287,11 +287,11 @@ def _sent(state: ShareState) -> Sequence[Any]:
     return [*state[:5], [span if span.due_ms else span[:4] for span in state.spans], *state[6:]]
 
 
-def _answered(state: ShareState) -> StateAnswer:
+def _answered(state: ShareState) -> StateResult:
     return 0, _sent(state)
 
 
-def _refused(failure: Failure) -> StateAnswer:
+def _refused(failure: Failure) -> StateResult:
     refused = failure.value
     if not isinstance(refused, ShareRefused):
         failure.raiseException()

@@ -38,9 +38,9 @@ from nebula.wire import errors
 
 ROW, PLACE = 900, 150
 """Bytes of memory that an id takes beside its name, and each partition of its transaction."""
-MOST = 256 << 20
+MAX_SHARD_BYTES = 256 << 20
 """Bytes that the ids of one shard may take: some 250,000 ids. No new ones are taken then; those that are not used go after a week."""
-PARTITIONS_MOST = 10_000
+MAX_TRANSACTION_PARTITIONS = 10_000
 """Partitions of one transaction: as many as a topic may have."""
 COMPLETE_S = 0.01
 """Seconds for which the record of a complete transaction waits for another one, with which it shares a commit."""
@@ -109,7 +109,7 @@ class TransactionShard(Shard):
             return fail(
                 TransactionRefused(errors.CONCURRENT_TRANSACTIONS, "another request about this id is under way")
             )
-        if before is None and self.nbytes > MOST:
+        if before is None and self.nbytes > MAX_SHARD_BYTES:
             return fail(TransactionRefused(errors.POLICY_VIOLATION, "there are too many transactional ids"))
         try:
             row = transition(before)
@@ -117,8 +117,8 @@ class TransactionShard(Shard):
             return fail(refused)
         if row is before:
             return succeed(row)
-        if len(row.partitions) > PARTITIONS_MOST:
-            text = f"a transaction may have {PARTITIONS_MOST} partitions"
+        if len(row.partitions) > MAX_TRANSACTION_PARTITIONS:
+            text = f"a transaction may have {MAX_TRANSACTION_PARTITIONS} partitions"
             return fail(TransactionRefused(errors.POLICY_VIOLATION, text))
         return self._store(name, row).addCallback(lambda _none: row)
 
@@ -199,7 +199,7 @@ AGAIN = frozenset((
     errors.COORDINATOR_LOAD_IN_PROGRESS, errors.COORDINATOR_NOT_AVAILABLE, errors.NOT_COORDINATOR, errors.CONCURRENT_TRANSACTIONS,
 ))  # fmt: skip
 """Answers that may be others in a moment."""
-TIMEOUT_MOST_MS = 900_000
+MAX_TRANSACTION_TIMEOUT_MS = 900_000
 """transaction.max.timeout.ms: no transaction may be open for longer."""
 
 
@@ -233,8 +233,8 @@ class TransactionCoordinators(CoordinatedTopic[TransactionShard]):
         until = self._clock.seconds() + LOADING_S
         while self._loading(name) and self._clock.seconds() < until:
             await pause(self._clock, ENTER_AGAIN_S)
-        if not 0 < timeout_ms <= TIMEOUT_MOST_MS:
-            text = f"a transaction's timeout is 1 to {TIMEOUT_MOST_MS} ms, not {timeout_ms}"
+        if not 0 < timeout_ms <= MAX_TRANSACTION_TIMEOUT_MS:
+            text = f"a transaction's timeout is 1 to {MAX_TRANSACTION_TIMEOUT_MS} ms, not {timeout_ms}"
             raise TransactionRefused(errors.INVALID_TRANSACTION_TIMEOUT, text)
         row = await self._change(name, partial(_begin, asker, timeout_ms, self._clock.wall_ms()))
         if row.status.ending:
@@ -447,7 +447,7 @@ class MarkerSender:
                     self._soon = True
                     self._clock.callLater(0, self._round)
 
-    def look(self, now: float) -> None:
+    def tick(self, now: float) -> None:
         """Time passes: try again what could not be sent."""
         if self._endings and now >= self._again_at and not self._soon:
             self._round()
@@ -559,7 +559,7 @@ class TransactionShards(Shards[TransactionShard]):
         for shard in [each for each in self._shards.values() if each.ending]:
             if shard.alive and shard.loaded:
                 self._sender.send(shard, shard.ending)
-        self._sender.look(now)
+        self._sender.tick(now)
         if now >= self._expiry_at:
             self._expiry_at = now + EXPIRY_S
             self._old = self._forget_old()
@@ -589,7 +589,7 @@ def _abort(now_ms: int, row: Transaction | None) -> Transaction:
 MarkerRow = tuple[str, int, int, int, bool, int]
 """Topic, partition, producer id, epoch, whether the transaction counts, and the coordinator's epoch."""
 MARKER_FORM = (str, int, int, int, bool, int)
-ANSWER_S = 1.0
+RESPONSE_TIMEOUT_S = 1.0
 """A partition that has not committed its marker by then does not hold up the answers for the others. Its coordinator asks again."""
 CODES: dict[type[Exception], int] = {
     InvalidProducerEpoch: errors.INVALID_PRODUCER_EPOCH,
@@ -661,14 +661,14 @@ class MarkerWriter:
 
 
 class MarkerCall:
-    """The markers that one call has asked for. It is answered when all have their codes, or after `ANSWER_S`."""
+    """The markers that one call has asked for. It is answered when all have their codes, or after `RESPONSE_TIMEOUT_S`."""
 
     def __init__(self, rows: list[MarkerRow], clock: Clock) -> None:
         self.done: Deferred[list[int]] = Deferred()
         self.left = dict.fromkeys(rows)
         self._rows = rows
         self._codes: dict[MarkerRow, int] = {}
-        self._timer = clock.callLater(ANSWER_S if rows else 0, self._answer)
+        self._timer = clock.callLater(RESPONSE_TIMEOUT_S if rows else 0, self._answer)
 
     def settle(self, row: MarkerRow, code: int) -> None:
         self._codes[row] = code

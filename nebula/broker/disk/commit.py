@@ -31,7 +31,7 @@ from nebula.model import DiskFailed
 from nebula.storage.background import ErrorCallback, Work
 from nebula.storage.disk import NONE_LEFT, PARKED, Syncable, has_none_left
 
-INLINE_FILES, MOST_INLINE = 8, 128
+INLINE_FILES, MAX_INLINE_FILES = 8, 128
 """Files of a small round. The reactor waits for one fdatasync after the other, so more of them are synced in place only while the disk
 gets through them in `QUICK_S`."""
 
@@ -159,7 +159,7 @@ class GroupCommit:
         self._slow = 0
         """A bit for each of the latest small rounds: did it take `QUICK_S`?"""
         self._wary_until = float("-inf")
-        self._cut = float(MOST_INLINE), 0.0
+        self._cut = float(MAX_INLINE_FILES), 0.0
         """How many files a round in place might have, when the last one ran out of time; and when that was."""
         self._duplicates = duplicates
         self._waiting = self._round()
@@ -226,7 +226,7 @@ class GroupCommit:
 
     def _most_files(self) -> int:
         files, at = self._cut
-        return max(INLINE_FILES, int(min(files + REGAINED * max(0.0, self._system.monotonic() - at), MOST_INLINE)))
+        return max(INLINE_FILES, int(min(files + REGAINED * max(0.0, self._system.monotonic() - at), MAX_INLINE_FILES)))
 
     def _sync_at_once(self, files: dict[int, Syncable], done: ErrorCallback) -> list[Syncable]:
         """The commonest round: files that were written to, in place and by their own descriptors. Returns those for which there was

@@ -61,7 +61,7 @@ class ReadOnlyFile:
 
 
 @dataclass(slots=True)
-class Damage:
+class Corruption:
     """The place where a chain of batches ends although the log went on there."""
 
     segment: str
@@ -81,7 +81,7 @@ class PartitionFiles:
     durable: Position | None
     """How far the log was once synced, by its checkpoint or the node's marks; None if neither can be read."""
     quarantined: bool
-    damage: list[Damage] = field(default_factory=list)
+    damage: list[Corruption] = field(default_factory=list)
     end: Position = START
     """Where the last walk ended."""
 
@@ -155,7 +155,7 @@ class PartitionFiles:
         why = f"the log went on to {goal}" + (
             "" if following is not None else ", by the node's notes of what it synced"
         )
-        self.damage.append(Damage(os.path.basename(self.path(base)), at, self.end, why))
+        self.damage.append(Corruption(os.path.basename(self.path(base)), at, self.end, why))
         return True
 
 

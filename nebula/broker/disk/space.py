@@ -22,14 +22,14 @@ P = ParamSpec("P")
 R = TypeVar("R")
 BALLAST_BYTES = 4 << 20
 """Ballots (1 MiB between two rewrites, and the rewrite itself), and some kilobytes for each partition's small files."""
-ROOM_BYTES = 16 << 20
+MIN_FREE_BYTES = 16 << 20
 """How much must be free beside the ballast before logs are written to again: two segments. With less, the disk would be full again at
 once, and each time clients are refused."""
 LEAST_BYTES = 1 << 20
 """A node does not start with less: it would fail at its first ballot."""
 
 
-class Room(Protocol):
+class DiskSpace(Protocol):
     """The part of a `Space` that writers need."""
 
     full: bool
@@ -37,7 +37,7 @@ class Room(Protocol):
     def ran_out(self, error: BaseException | None = None) -> None: ...
 
 
-def with_room(room: Room, call: Callable[P, R], *args: P.args, **more: P.kwargs) -> R:
+def with_room(room: DiskSpace, call: Callable[P, R], *args: P.args, **more: P.kwargs) -> R:
     """Make a call that writes something small. If the disk is full, give up the ballast and call once more."""
     try:
         return call(*args, **more)
@@ -51,7 +51,7 @@ def with_room(room: Room, call: Callable[P, R], *args: P.args, **more: P.kwargs)
 class Space:
     log = Logger()
 
-    def __init__(self, disk: Disk, directory: str, *, ballast: int = BALLAST_BYTES, room: int = ROOM_BYTES) -> None:
+    def __init__(self, disk: Disk, directory: str, *, ballast: int = BALLAST_BYTES, room: int = MIN_FREE_BYTES) -> None:
         self._disk = disk
         self._directory = directory
         self._path = NodeLayout(directory).ballast
@@ -143,7 +143,7 @@ class Space:
                 " LimitNOFILE), or the system's (fs.file-max). No restart is needed for what goes on now."
             )
 
-    def look(self) -> bool:
+    def tick(self) -> bool:
         """Called about once a second; True when there is room again."""
         if not self.full:
             self.hold()

@@ -8,7 +8,7 @@ REST API for records, and the schema registry.
 
 Rules:
 
-1. The server decides nothing about the cluster. It reaches the node only through `NodeSource`, `ConsoleSource` and `AnswerCall`.
+1. The server decides nothing about the cluster. It reaches the node only through `NodeSource`, `ConsoleSource` and `HttpHandler`.
 2. Every response is bounded, and so is every listener's buffer. A client that stops reading is disconnected, and nothing waits for it.
 3. Names that clients chose (of topics and groups) are escaped, by JSON or by Prometheus' own rules.
 """

@@ -15,7 +15,7 @@ from twisted.web.resource import Resource
 from twisted.web.server import NOT_DONE_YET, Request
 from zope.interface import implementer
 
-from nebula.broker.http.console.responses.changes import ActionAnswer
+from nebula.broker.http.console.responses.changes import ActionResponse
 from nebula.broker.http.console.responses.paths import ApiPages
 from nebula.broker.http.console.responses.records import SearchLine
 from nebula.broker.http.downloads import encoded, form_of
@@ -41,7 +41,7 @@ class ConsoleSource(Protocol):
     def records(self, query: Query, reader: Any) -> AsyncIterator[SearchLine]:
         """The lines of a search."""
 
-    def act(self, name: str, body: object, reader: Any) -> Awaitable[ActionAnswer]:
+    def act(self, name: str, body: object, reader: Any) -> Awaitable[ActionResponse]:
         """Change something, or tell what would change."""
 
 
@@ -90,7 +90,7 @@ class Leaf(Resource):
         return status, encoded({"error": {"code": code, "text": text, "todo": todo or None}})
 
 
-class AnswersLeaf(Leaf):
+class ApiResource(Leaf):
     """Everything that is read once."""
 
     def render_GET(self, request: Request) -> int:
@@ -279,7 +279,7 @@ class Api(Resource):
 
     def __init__(self, console: Callable[[], ConsoleSource], reactor: IReactorTime) -> None:
         super().__init__()
-        self._answers = AnswersLeaf(console)
+        self._answers = ApiResource(console)
         self._follow = EventsLeaf(console, reactor)
         self.putChild(b"events", self._follow)
         self.putChild(b"records", RecordsLeaf(console))

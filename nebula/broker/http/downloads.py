@@ -16,7 +16,7 @@ from nebula.model import NebulaError
 LINES, TABLE = b"application/x-ndjson", b"text/csv; charset=utf-8"
 SAMPLE, SAMPLE_BYTES = 1000, 8 << 20
 """The columns of a table are those of so many first records, for its head has to be sent before the rest is found."""
-MOST_COLUMNS, DEEPEST = 500, 8
+MAX_COLUMNS, MAX_DEPTH = 500, 8
 BYTES = "base64:"
 """Marks what is no text, as in `nebula consume -J`."""
 FORMULA = ("=", "+", "-", "@", "\t", "\r")
@@ -85,7 +85,7 @@ def _plain(record: RecordRow) -> bytes:
 
 def _fields(name: str, value: object, depth: int = 0) -> Iterator[tuple[str, object]]:
     """The fields of an object, those of inner ones with dots in their names."""
-    if isinstance(value, dict) and value and depth < DEEPEST:
+    if isinstance(value, dict) and value and depth < MAX_DEPTH:
         for inner, each in value.items():
             yield from _fields(f"{name}.{inner.replace('.', '..')}", each, depth + 1)
     else:
@@ -129,7 +129,7 @@ class RecordTable:
         names = dict.fromkeys(name for row in first for name in row if name.startswith("value."))
         whole = ["value"] if not names or any(row.get("value") is not None for row in first) else []
         self._columns = dict.fromkeys(
-            ["partition", "offset", "time", "key", *whole, *[*names][:MOST_COLUMNS], "headers"]
+            ["partition", "offset", "time", "key", *whole, *[*names][:MAX_COLUMNS], "headers"]
         )
         return "\ufeff".encode() + self._lines([[*self._columns, "other fields"], *map(self._cells, first)])
 

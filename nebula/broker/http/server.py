@@ -26,7 +26,7 @@ from nebula.broker.http.api import CHALLENGE, Api, ConsoleSource, PacedSender, q
 from nebula.broker.http.console.static import mount
 from nebula.broker.http.downloads import encoded
 from nebula.broker.http.events import Events
-from nebula.broker.http.source import AnswerCall, HttpCall, HttpReply
+from nebula.broker.http.source import HttpCall, HttpHandler, HttpReply
 from nebula.broker.monitoring.metrics import MetricsSnapshot, render
 from nebula.broker.monitoring.types import NodeSource
 from nebula.model import NebulaError
@@ -37,24 +37,24 @@ HEADER_S = 5.0
 """Seconds within which a client sends the whole header of its first request."""
 IDLE_S = 60.0
 """Seconds without a request, or for one to be sent, before a connection is closed."""
-MOST_AT_ONCE = 8
+MAX_PIPELINED_REQUESTS = 8
 """Requests that one read may bring: clients wait for each answer. Thousands of tiny ones fit into a read, and would all be answered in one
 turn of the event loop."""
-MOST_SENT = 4 << 20
+MAX_BODY_BYTES = 4 << 20
 """Bytes of one request's body: a record that is published from the console."""
-MOST_HEARD = 128 << 20
+MAX_DISCARDED_BYTES = 128 << 20
 """A request that goes on beyond so many bytes loses its connection without an answer."""
 INDEX = b"""<!doctype html><title>Nebula</title><h1>Nebula</h1><ul><li><a href="healthz">healthz</a><li><a href="readyz">readyz</a>
 <li><a href="metrics">metrics</a><li><a href="events">events</a></ul>
 """
 
 
-PageAnswer = tuple[int, bytes, bytes]
+PageResource = tuple[int, bytes, bytes]
 """Status, content type, body."""
 
 
 class Page(Resource):
-    """A leaf that answers GET with what `body` gives: a `PageAnswer`, or a Deferred of one."""
+    """A leaf that answers GET with what `body` gives: a `PageResource`, or a Deferred of one."""
 
     isLeaf = True
     log = Logger()
@@ -68,7 +68,7 @@ class Page(Resource):
         gone: list[Failure] = []
         request.notifyFinish().addErrback(gone.append)
 
-        def answer(outcome: PageAnswer) -> None:
+        def answer(outcome: PageResource) -> None:
             if gone:
                 return
             status, kind, body = outcome
@@ -110,11 +110,11 @@ class SmallRequest(Request):
         """Answer it, once the password is checked that came with it."""
         if not self.channel.transport.takes_one_more():  # type: ignore[union-attr,attr-defined]
             return
-        if self._taken > MOST_SENT:
+        if self._taken > MAX_BODY_BYTES:
             text = {
                 "code": "NEB-2401",
                 "text": "The request is too large.",
-                "todo": f"Send {MOST_SENT >> 20} MiB at most.",
+                "todo": f"Send {MAX_BODY_BYTES >> 20} MiB at most.",
             }
             return send(self, 413, encoded({"error": text}))
         site: Any = self.channel.site  # type: ignore[union-attr,attr-defined]
@@ -130,9 +130,9 @@ class SmallRequest(Request):
     def handleContentChunk(self, data: bytes) -> None:
         """Take a part of its body. One that is too long is read on without being kept, for most clients hear no answer before."""
         self._taken += len(data)
-        if self._taken <= MOST_SENT:
+        if self._taken <= MAX_BODY_BYTES:
             super().handleContentChunk(data)
-        elif self._taken > MOST_HEARD and self.channel is not None:
+        elif self._taken > MAX_DISCARDED_BYTES and self.channel is not None:
             self.channel.forceAbortClient()
 
 
@@ -215,9 +215,9 @@ class PromptConnection(ProtocolWrapper):
     def takes_one_more(self) -> bool:
         """Is this request to be answered? Whoever sends too many at once loses the connection."""
         self._at_once += 1
-        if self._at_once > MOST_AT_ONCE:
+        if self._at_once > MAX_PIPELINED_REQUESTS:
             self.abortConnection()
-        return self._at_once <= MOST_AT_ONCE
+        return self._at_once <= MAX_PIPELINED_REQUESTS
 
     def dataReceived(self, data: bytes) -> None:
         self._at_once = 0
@@ -278,7 +278,7 @@ class HttpServer:
         prove: Callable[[str, str], Deferred[None] | None] | None = None,
         metrics_by: str = "partition",
         has_tls: Callable[[], bool] = lambda: False,
-        rest: AnswerCall | None = None,
+        rest: HttpHandler | None = None,
     ) -> None:
         """:param listen: begins to listen with a factory and gives the port, or raises StartRefused.
         :param console: gives the node's console once the node has begun. Without it there is none.
@@ -314,18 +314,18 @@ class HttpServer:
             mount(root)
         return root
 
-    async def _metrics(self) -> PageAnswer:
+    async def _metrics(self) -> PageResource:
         """The text is made on another thread: with five thousand partitions that takes a fifth of a second."""
         taken = MetricsSnapshot(self._metrics_by)
         await taken.take(self._source, lambda: deferLater(self.connections.reactor, 0))
         return 200, CONTENT_TYPE_LATEST.encode(), await self._aside(render, taken)
 
-    def _health(self) -> PageAnswer:
+    def _health(self) -> PageResource:
         wrong = self._source.alive()
         return (503, TEXT, f"{wrong}\n".encode()) if wrong else (200, TEXT, b"alive\n")
 
-    def _ready(self) -> Deferred[PageAnswer]:
-        def told(missing: list[str]) -> PageAnswer:
+    def _ready(self) -> Deferred[PageResource]:
+        def told(missing: list[str]) -> PageResource:
             text = "".join(f"{line}\n" for line in missing) or "ready\n"
             return (503 if missing else 200, TEXT, text.encode())
 
@@ -399,7 +399,7 @@ AT_ONCE = 256 << 10
 """Bytes that are handed to the socket between two looks at whether it is full."""
 
 
-class PacedAnswer(PacedSender):
+class PacedResponse(PacedSender):
     """Sends one reply."""
 
     def __init__(self, request: Request, reactor: IReactorTime) -> None:
@@ -454,7 +454,7 @@ class RestLeaf(Resource):
     isLeaf = True
     log = Logger()
 
-    def __init__(self, answer: AnswerCall, reactor: IReactorTime) -> None:
+    def __init__(self, answer: HttpHandler, reactor: IReactorTime) -> None:
         super().__init__()
         self._answer = answer
         self._reactor = reactor
@@ -474,10 +474,10 @@ class RestLeaf(Resource):
         }
         method, body = request.method.decode().replace("HEAD", "GET"), cast(IO[bytes], request.content).read()
         call = HttpCall(method, path if path[-1] else path[:-1], queried(request), headers, body, who(request))
-        Deferred.fromCoroutine(self._reply(call, PacedAnswer(request, self._reactor)))
+        Deferred.fromCoroutine(self._reply(call, PacedResponse(request, self._reactor)))
         return NOT_DONE_YET
 
-    async def _reply(self, call: HttpCall, answer: PacedAnswer) -> None:
+    async def _reply(self, call: HttpCall, answer: PacedResponse) -> None:
         try:
             try:
                 reply = await self._answer(call)

@@ -40,5 +40,5 @@ class HttpReply(NamedTuple):
     headers: Mapping[str, str] = {}
 
 
-AnswerCall = Callable[[HttpCall], Awaitable[HttpReply]]
+HttpHandler = Callable[[HttpCall], Awaitable[HttpReply]]
 """Answers for the schema registry, and for records."""

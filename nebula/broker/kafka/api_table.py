@@ -60,7 +60,7 @@ from nebula.broker.kafka.auth.request_checks import (
     CoordinatorLookup,
     EachRow,
     Idempotence,
-    Right,
+    RequiredAcl,
     ShownRows,
     TransactionTopics,
     WholeRequest,
@@ -182,7 +182,7 @@ class CatchUp(Enum):
 class Call(NamedTuple):
     kafka_name: str
     method: CallMethod
-    needs: tuple[Right, ...]
+    needs: tuple[RequiredAcl, ...]
     """The rights that its caller must have."""
     rows: Rows = NO_ROWS
     catch_up: CatchUp = CatchUp.NEVER
@@ -207,8 +207,8 @@ PRODUCER = WholeRequest(WRITE, TRANSACTIONAL_ID, "transactional_id")
 DESCRIBED_GROUPS = Rows("group_ids", "groups", "group_id", in_slices=100)
 OFFSETS = Rows("topics", "topics", "name", refuse=parts())
 BATCHES = parts("partition_data", "index", called="partition_responses", numbered="index", base_offset=-1)
-CONFIGS_TOLD = "{}_CONFIGS on the topic or group; for a broker, on the cluster"
-TOKEN_TOLD = "none, for its owner and its renewers"
+AUDITED_CONFIGS = "{}_CONFIGS on the topic or group; for a broker, on the cluster"
+AUDITED_TOKEN = "none, for its owner and its renewers"
 
 CALLS: dict[int, Call] = {
     wire.NUMBERS[call.kafka_name]: call
@@ -301,15 +301,15 @@ CALLS: dict[int, Call] = {
         # Configs.
         Call(
             "DescribeConfigs", ConfigApi.describe_configs, (EachRow(DESCRIBE_CONFIGS, TOPIC, configured),), ConfigApi.DESCRIBED, TO_READ,
-            told=CONFIGS_TOLD.format("DESCRIBE"),
+            told=AUDITED_CONFIGS.format("DESCRIBE"),
         ),
         Call(
             "AlterConfigs", ConfigApi.alter_configs, (EachRow(ALTER_CONFIGS, TOPIC, configured),), ConfigApi.ALTERED, TO_CHANGE,
-            changed_rows, CONFIGS_TOLD.format("ALTER"),
+            changed_rows, AUDITED_CONFIGS.format("ALTER"),
         ),
         Call(
             "IncrementalAlterConfigs", ConfigApi.incremental_alter_configs, (EachRow(ALTER_CONFIGS, TOPIC, configured),), ConfigApi.ALTERED,
-            TO_CHANGE, changed_rows, CONFIGS_TOLD.format("ALTER"),
+            TO_CHANGE, changed_rows, AUDITED_CONFIGS.format("ALTER"),
         ),
         Call("ListConfigResources", ConfigApi.list_config_resources, (WholeRequest(DESCRIBE_CONFIGS, CLUSTER),)),
         # The cluster.
@@ -334,8 +334,10 @@ CALLS: dict[int, Call] = {
             "CreateDelegationToken", TokenApi.create_delegation_token, (CheckedByCall(Operation.CREATE_TOKENS, Resource.USER),),
             catch_up=TO_CHANGE, changes=made_token, told="CREATE_TOKENS on the user, to make one for somebody else",
         ),
-        Call("RenewDelegationToken", TokenApi.renew_delegation_token, FREE, catch_up=TO_CHANGE, changes=changed_token, told=TOKEN_TOLD),
-        Call("ExpireDelegationToken", TokenApi.expire_delegation_token, FREE, catch_up=TO_CHANGE, changes=changed_token, told=TOKEN_TOLD),
+        Call("RenewDelegationToken", TokenApi.renew_delegation_token, FREE, catch_up=TO_CHANGE, changes=changed_token,
+             told=AUDITED_TOKEN),
+        Call("ExpireDelegationToken", TokenApi.expire_delegation_token, FREE, catch_up=TO_CHANGE, changes=changed_token,
+             told=AUDITED_TOKEN),
         Call(
             "DescribeDelegationToken", TokenApi.describe_delegation_token, (CheckedByCall(DESCRIBE, Resource.DELEGATION_TOKEN),),
             catch_up=TO_READ, told="DESCRIBE on the token; none for one's own",
@@ -379,13 +381,13 @@ class Calls:
         owners: Sequence[object],
         cluster: ClusterView,
         replicas: Replicas,
-        rights: Authorizer,
+        authorizer: Authorizer,
         quotas: ClientQuotas,
         turns: Turns,
     ) -> None:
         """:param owners: one object of each class in `apis`."""
         self._cluster, self._replicas = cluster, replicas
-        self._rights, self._quotas, self._turns = rights, quotas, turns
+        self._authorizer, self._quotas, self._turns = authorizer, quotas, turns
         self._methods = {number: bound(call.method, owners) for number, call in CALLS.items()}
 
     def dispatch(self, request: wire.Request, caller: Caller) -> Any:
@@ -403,7 +405,7 @@ class Calls:
         return known.addCallback(lambda _none: self._answer(call, request, caller))
 
     def _answer(self, call: Call, request: wire.Request, caller: Caller) -> Any:
-        rights, version = self._rights, request.version
+        authorizer, version = self._authorizer, request.version
 
         def answered(body: Any) -> Any:
             outcome = self._methods[request.api_key](body, version, caller)
@@ -412,13 +414,13 @@ class Calls:
             return outcome.addCallback(audited, call.changes, body)  # who changes something is a coroutine
 
         def audited(answer: Any, changes: Changes, body: Any) -> Any:
-            tell_changes(rights.audit, caller, call.kafka_name, changes(call.rows, body, answer))
+            tell_changes(authorizer.audit, caller, call.kafka_name, changes(call.rows, body, answer))
             return answer
 
         def judged(body: Any) -> Any:
-            return judge(call.needs, answered, CheckedRequest(rights, caller, version, body, call.rows))
+            return judge(call.needs, answered, CheckedRequest(authorizer, caller, version, body, call.rows))
 
-        answer = judged if call.needs and rights.guarded else answered
+        answer = judged if call.needs and authorizer.enabled else answered
         return call.rows.in_slices(self._turns, request, answer) if call.rows.slice else answer(request.body)
 
 

@@ -1,7 +1,7 @@
 """Everyday publishes, and the answers that a connection is owed.
 
 A client that publishes is lent to the lanes (`replicas/fast_path.py`). What Python reads of it has a short way if it is one plain
-batch (`EverydayPublishes.short_way`).
+batch (`ProduceShortcut.short_way`).
 
 The kernel takes a client's publishes only to topics that it was *granted*, under the client id and transactional id that it had then.
 In front of any other request the client comes back, and Python answers that. It is lent again with its next publish.
@@ -22,7 +22,7 @@ from nebula.broker.kafka.quotas import ClientQuotas
 from nebula.broker.kafka.refusals import code_of, known_code
 from nebula.broker.process.clock import Clock
 from nebula.broker.process.turns import at_turn_end
-from nebula.broker.replicas.fast_path import CLIENT, NEVER, Grants, Lanes, LentConnection, Owed, Released
+from nebula.broker.replicas.fast_path import CLIENT, NEVER, AttachableConnection, FastPath, Grants, PendingAck, Released
 from nebula.broker.replicas.replicas import Replicas
 from nebula.cluster.access.acls import Operation, Resource
 from nebula.cluster.admission import PLAIN
@@ -36,14 +36,14 @@ if TYPE_CHECKING:
     from nebula.broker.replicas.replica import Replica
     from nebula.wire.bodies.core import ProduceAnswer
 
-MOST_PASSED = 63
+MAX_SKIPPED_REQUESTS = 63
 """Publishes that a client waits at most to be lent again, if the kernel could take none of them: lending costs some microseconds."""
 SILENT_S = 3.0
 """A client without a whole publish for so long is taken back: Python looks after those that are idle or stuck (`IdleClients`)."""
 
 
 class ClientSockets:
-    def __init__(self, reactor: Clock, everyday: EverydayPublishes | None, lanes: Lanes | None) -> None:
+    def __init__(self, reactor: Clock, everyday: ProduceShortcut | None, lanes: FastPath | None) -> None:
         self._reactor = reactor
         self._everyday = everyday
         self._lanes = lanes
@@ -53,7 +53,7 @@ class ClientSockets:
         """Clients whose answers may leave, as far as they are at the head of their rows."""
 
     @property
-    def by_lanes(self) -> int:
+    def on_fast_path(self) -> int:
         """How many publishes the kernel has answered."""
         return self._lanes.answered if self._lanes is not None else 0
 
@@ -76,7 +76,7 @@ class ClientSockets:
         elif lanes is not None:
             lanes.offer(connection, partial(self._lend, lanes, connection))
 
-    def _lend(self, lanes: Lanes, connection: AnsweredConnection) -> None:
+    def _lend(self, lanes: FastPath, connection: AnsweredConnection) -> None:
         writable = connection.writable
         grants = writable.granted(lanes.rules, writable.who)
         allowance = self._everyday.allowance(connection) if self._everyday is not None else None
@@ -88,9 +88,9 @@ class ClientSockets:
             self._lent[connection] = number, 0
         else:
             give_back(nbytes)
-            writable.passed = MOST_PASSED
+            writable.passed = MAX_SKIPPED_REQUESTS
 
-    def look(self) -> None:
+    def tick(self) -> None:
         """Called about once a second."""
         now = perf_counter()
         for connection, (number, before) in list(self._lent.items()):
@@ -102,7 +102,7 @@ class ClientSockets:
                 connection.recall()
 
     def _back(
-        self, lanes: Lanes, connection: AnsweredConnection, give_back: Callable[[int], None], released: Released
+        self, lanes: FastPath, connection: AnsweredConnection, give_back: Callable[[int], None], released: Released
     ) -> None:
         """Python owes the client what the kernel did. `give_back` gets what is left of its quota's advance."""
         give_back(released.allowance)
@@ -110,8 +110,8 @@ class ClientSockets:
             connection.asked = perf_counter()
         if not connection.open:
             return
-        rows: list[Owed] = []
-        for row in map(Owed._make, released.owed):
+        rows: list[PendingAck] = []
+        for row in map(PendingAck._make, released.owed):
             rows.append(row)
             if row.answer:
                 self._owe(lanes, connection, rows)
@@ -119,13 +119,13 @@ class ClientSockets:
         granted = released.asks is not None and self._grant(lanes, connection, released.asks, released.rest)
         writable = connection.writable
         writable.passed = writable.patience = (
-            0 if granted or released.publishes else min(MOST_PASSED, 2 * writable.patience + 1)
+            0 if granted or released.publishes else min(MAX_SKIPPED_REQUESTS, 2 * writable.patience + 1)
         )
 
-    def _owe(self, lanes: Lanes, connection: AnsweredConnection, rows: list[Owed]) -> None:
+    def _owe(self, lanes: FastPath, connection: AnsweredConnection, rows: list[PendingAck]) -> None:
         """The answer to one request."""
         headers = b"".join(row.header for row in rows)
-        slot = PublishAnswer(connection, rows[-1].answer, rows[-1].version, headers)
+        slot = PendingProduceResponse(connection, rows[-1].answer, rows[-1].version, headers)
         connection.owe(slot)
         for number, row in enumerate(rows):
             replica = lanes.led[row.group]
@@ -133,9 +133,9 @@ class ClientSockets:
                 slot.committed()
             else:
                 replica.appends.wait(Position(row.term, row.end), partial(slot.settled, number))
-                lanes.heed(replica)
+                lanes.commit_changed(replica)
 
-    def _grant(self, lanes: Lanes, connection: AnsweredConnection, who: bytes, rest: bytes) -> bool:
+    def _grant(self, lanes: FastPath, connection: AnsweredConnection, who: bytes, rest: bytes) -> bool:
         """Grant the topics of the request at the head of `rest`. False if one of them has to stay in Python."""
         try:
             request = wire.decode_request(memoryview(rest)[4 : 4 + int.from_bytes(rest[:4], "big")])
@@ -144,7 +144,7 @@ class ClientSockets:
             return False
 
 
-class AnsweredConnection(KafkaConnection, LentConnection, Protocol):
+class AnsweredConnection(KafkaConnection, AttachableConnection, Protocol):
     """What those must know of a connection who owe it answers. `server.py` explains the members."""
 
     asked: float
@@ -152,12 +152,12 @@ class AnsweredConnection(KafkaConnection, LentConnection, Protocol):
 
     def caller(self, client_id: str | None) -> Caller: ...
     def recall(self) -> None: ...
-    def owe(self, slot: AnswerSlot) -> AnswerSlot: ...
-    def slot_filled(self, slot: AnswerSlot, seconds: float) -> None: ...
+    def owe(self, slot: ResponseSlot) -> ResponseSlot: ...
+    def slot_filled(self, slot: ResponseSlot, seconds: float) -> None: ...
     def flush(self) -> None: ...
 
 
-class AnswerSlot:
+class ResponseSlot:
     """A place in the row of answers that a connection owes. They leave in the order of their requests (gotcha 7)."""
 
     __slots__ = ("api", "began", "chunks", "connection", "done")
@@ -176,7 +176,7 @@ class AnswerSlot:
         self.connection.slot_filled(self, perf_counter() - self.began)
 
 
-class PublishAnswer(AnswerSlot):
+class PendingProduceResponse(ResponseSlot):
     """The answer to an everyday publish, ready made. It becomes true when all of its batches are committed."""
 
     __slots__ = ("_headers", "_left", "_version")
@@ -215,7 +215,7 @@ class PublishAnswer(AnswerSlot):
 
 BY_ID = b"\0"
 """Before a topic's id. Names have no such byte."""
-IN_LANES = ("cleanup.policy", "min.insync.replicas")
+ON_FAST_PATH = ("cleanup.policy", "min.insync.replicas")
 """Configs that lanes keep to, whatever they say."""
 
 
@@ -252,18 +252,18 @@ class Writable:
         self._allowed.add(topic.name)
 
 
-class EverydayPublishes:
+class ProduceShortcut:
     """What the lanes may take of a node's clients, and Python's short way. Nothing is refused here: the generic call does that."""
 
     def __init__(
         self,
         cluster: ClusterView,
         replicas: Replicas,
-        rights: Authorizer,
+        authorizer: Authorizer,
         quotas: ClientQuotas,
         wall_ms: Callable[[], int],
     ) -> None:
-        self._cluster, self._replicas, self._rights = cluster, replicas, rights
+        self._cluster, self._replicas, self._authorizer = cluster, replicas, authorizer
         self._quotas, self._wall_ms = quotas, wall_ms
 
     def allowance(self, connection: AnsweredConnection) -> tuple[int, Callable[[int], None]] | None:
@@ -271,9 +271,9 @@ class EverydayPublishes:
         caller = connection.writable.caller
         return self._quotas.allowance(caller) if caller is not None and self._cluster.state.access.quotas.rows else None
 
-    def is_guarded(self) -> bool:
+    def is_auth_required(self) -> bool:
         """Are rights checked? That may begin while the node runs."""
-        return self._rights.guarded
+        return self._authorizer.enabled
 
     def short_way(self, connection: AnsweredConnection, single: SingleBatch) -> bool:
         """Append the batch where it lies, and owe `connection` the answer; or do nothing at all and return False."""
@@ -294,7 +294,7 @@ class EverydayPublishes:
         )
         if not header:
             return False
-        answer = PublishAnswer(connection, b"", layout.version, bytes(records[:HEADER_SIZE]))
+        answer = PendingProduceResponse(connection, b"", layout.version, bytes(records[:HEADER_SIZE]))
         try:
             replica.append_then(records, header, partial(answer.appended, layout, serial, index, replica))
         except NebulaError:
@@ -302,10 +302,10 @@ class EverydayPublishes:
         connection.owe(answer)
         return True
 
-    def grant(self, lanes: Lanes, connection: AnsweredConnection, who: bytes, request: wire.Request) -> bool:
+    def grant(self, lanes: FastPath, connection: AnsweredConnection, who: bytes, request: wire.Request) -> bool:
         """Let lanes take what the client publishes as in this request. False: Python has to look at that."""
         caller, transaction = connection.caller(request.client_id), request.body["transactional_id"]
-        if transaction is not None and not self._rights.may(
+        if transaction is not None and not self._authorizer.may(
             caller, Operation.WRITE, Resource.TRANSACTIONAL_ID, transaction
         ):
             return False
@@ -317,7 +317,9 @@ class EverydayPublishes:
             if topic is None or topic.name in INTERNAL or not self._may_write(connection, topic):
                 return False
             if topic.name not in lanes.wanted:
-                if any(effective(topic.configs, key) != value for key, value in PLAIN.items() if key not in IN_LANES):
+                if any(
+                    effective(topic.configs, key) != value for key, value in PLAIN.items() if key not in ON_FAST_PATH
+                ):
                     return False
                 lanes.wanted[topic.name] = (
                     topic.configs,
@@ -329,10 +331,10 @@ class EverydayPublishes:
 
     def _may_write(self, connection: AnsweredConnection, topic: Topic) -> bool:
         """Has the client the right to write there? It is judged again only when a rule has changed."""
-        if not self._rights.guarded or connection.writable.allows(topic, self._cluster.state.access.acls.version):
+        if not self._authorizer.enabled or connection.writable.allows(topic, self._cluster.state.access.acls.version):
             return True
         caller = connection.caller(connection.client_id)
-        if not self._rights.may(caller, Operation.WRITE, Resource.TOPIC, topic.name):
+        if not self._authorizer.may(caller, Operation.WRITE, Resource.TOPIC, topic.name):
             return False
         connection.writable.allow(topic)
         return True

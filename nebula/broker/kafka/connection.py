@@ -32,7 +32,7 @@ class Caller(NamedTuple):
     principal: str = ANONYMOUS
 
 
-class ConnectionLogin(Protocol):
+class ConnectionAuthentication(Protocol):
     """What others must know of a connection's login (`auth/authentication.py` has it)."""
 
     @property
@@ -80,9 +80,9 @@ class KafkaConnection(Protocol):
 
     # ── logins ──────────────────────────────────────────────────────────────────────────────────────────────────────
 
-    login: ConnectionLogin | None
+    login: ConnectionAuthentication | None
     """How its client logs in; None if clients need not."""
-    gate: ConnectionLogin | None
+    gate: ConnectionAuthentication | None
     """Asked about every frame, unless it is None."""
     principal: str
     client_id: str | None
@@ -153,7 +153,7 @@ KNOWN = {
 """Errors that the partition's own memory of the producer repeats, or after which the batch is in the log."""
 LOOKED_BACK = 16
 """Produce requests after which a refusal is forgotten: idempotent clients have at most five on their way."""
-MOST = 4096
+MAX_REFUSALS = 4096
 """Refusals kept for one connection, some 300 bytes each; the oldest go first."""
 
 NamedPartition = tuple[str | bytes | None, int]
@@ -183,7 +183,7 @@ class RefusedBatches:
         self._request += 1
         while self.rows:
             oldest = next(iter(self.rows))
-            if len(self.rows) <= MOST and self.rows[oldest].request > self._request - LOOKED_BACK:
+            if len(self.rows) <= MAX_REFUSALS and self.rows[oldest].request > self._request - LOOKED_BACK:
                 break
             del self.rows[oldest]
 

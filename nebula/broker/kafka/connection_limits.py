@@ -143,7 +143,7 @@ class IdleClients:
         self._moving: dict[LimitedConnection, tuple[object, int, float]] = {}
         """What each client is in the middle of, how many bytes were left of it, and when that was seen first."""
 
-    def look(self) -> None:
+    def tick(self) -> None:
         """Called about once a second."""
         now = perf_counter()
         if now < self._next:

@@ -30,7 +30,7 @@ from nebula.broker.kafka.api_table import CALLS, Calls
 from nebula.broker.kafka.apis.acls import AclApi, QuotaApi
 from nebula.broker.kafka.apis.assigned_groups import AssignedGroupApi, InternalTopics
 from nebula.broker.kafka.apis.cluster import ClusterApi, CoordinatorApi, QuorumApi
-from nebula.broker.kafka.apis.configs import AnswerReport, CarryOutOrder, ConfigApi
+from nebula.broker.kafka.apis.configs import CarryOutOrder, ConfigApi, ReportBuilder
 from nebula.broker.kafka.apis.fetch import FetchApi, Sessions
 from nebula.broker.kafka.apis.group_offsets import OffsetApi
 from nebula.broker.kafka.apis.groups import GroupApi
@@ -43,10 +43,10 @@ from nebula.broker.kafka.apis.topics import PlacementApi, TopicApi
 from nebula.broker.kafka.apis.transactions import TransactionApi
 from nebula.broker.kafka.apis.users import TokenApi, UserApi
 from nebula.broker.kafka.auth.audit import Audit
-from nebula.broker.kafka.auth.authentication import Checks, Logins
+from nebula.broker.kafka.auth.authentication import Authenticator, Checks
 from nebula.broker.kafka.auth.authorizer import Authorizer
 from nebula.broker.kafka.auth.tokens import TokenKeys
-from nebula.broker.kafka.client_sockets import EverydayPublishes
+from nebula.broker.kafka.client_sockets import ProduceShortcut
 from nebula.broker.kafka.connection_limits import IdleClients
 from nebula.broker.kafka.partition_servers import FollowerReads, PartitionServers
 from nebula.broker.kafka.pattern_topics import PatternTopics
@@ -59,7 +59,7 @@ from nebula.broker.process.counters import Sample
 from nebula.broker.process.jobs import JobRunner
 from nebula.broker.process.turns import Turns
 from nebula.broker.replicas.environment import ServeCall
-from nebula.broker.replicas.fast_path import Lanes
+from nebula.broker.replicas.fast_path import FastPath
 from nebula.broker.replicas.replicas import Replicas
 from nebula.broker.settings import NodeSettings
 from nebula.broker.trust.node_trust import NodeTrust
@@ -86,11 +86,11 @@ class ServiceHost:
         jobs: Callable[[], JobRunner],
         trust: NodeTrust | None,
         rebalanced: Callable[[Rebalance], None],
-        report: AnswerReport,
+        report: ReportBuilder,
         order: CarryOutOrder,
         awaited: Callable[[], str],
         wall_ms: Callable[[], int],
-        lanes: Lanes | None = None,
+        lanes: FastPath | None = None,
     ) -> None:
         """:param jobs: makes a thread for work that takes long. :param trust: None unless the cluster has a secret.
         :param awaited: says why this node belongs to no cluster yet; nothing if it does."""
@@ -103,7 +103,7 @@ class ServiceHost:
         self._guard(trust, jobs)
         self.partitions = PartitionServers(cluster, replicas, peers, listeners, settings.rack)
         self.follower_reads = FollowerReads(replicas, peers.call, serve, clock.seconds)
-        self.everyday = EverydayPublishes(cluster, replicas, self.rights, self.quotas, self.wall_ms)
+        self.everyday = ProduceShortcut(cluster, replicas, self.authorizer, self.quotas, self.wall_ms)
         self.backlog = PublishQueues(reactor)
         self.topic_metadata = TopicMetadataCache(cluster, replicas)
         self.share_sessions = ShareSessions(self._session_ended)
@@ -123,9 +123,9 @@ class ServiceHost:
             self.schemas,
         )
         owners = produce, *self._owners(serve, listeners, report, order, awaited)
-        self.calls = Calls(owners, cluster, replicas, self.rights, self.quotas, self.turns)
+        self.calls = Calls(owners, cluster, replicas, self.authorizer, self.quotas, self.turns)
         self.server = NodeServer(
-            reactor, self.calls.dispatch, everyday=self.everyday, lanes=lanes, log_in=self.logins.begin,
+            reactor, self.calls.dispatch, everyday=self.everyday, lanes=lanes, log_in=self.authenticator.begin,
             limits=client_limits(settings.connections, settings.connections_each, self.quotas.connect),
         )  # fmt: skip
         self._idle = IdleClients(self.server.connections, settings.client_idle)
@@ -137,14 +137,14 @@ class ServiceHost:
         """Set up logins, rights, quotas and the audit log."""
         cluster, settings, reactor = self.cluster, self.settings, self.reactor
         self.audit = Audit(settings.audit_log, settings.node)
-        self.rights = Authorizer(cluster, settings, self.identity, self.audit)
+        self.authorizer = Authorizer(cluster, settings, self.identity, self.audit)
         self.quotas = ClientQuotas(cluster, reactor)
         self.checks = Checks(jobs())
         self.tokens = TokenKeys(
             cluster, self.wall_ms, lambda: trust.secrets if trust is not None else (), self.checks.compute
         )
-        self.logins = Logins(
-            cluster, self.rights, settings, self.tokens, self.checks, reactor, self.wall_ms, jobs(),
+        self.authenticator = Authenticator(
+            cluster, self.authorizer, settings, self.tokens, self.checks, reactor, self.wall_ms, jobs(),
             optional=trust is not None and settings.login == "auto",
         )  # fmt: skip
 
@@ -167,15 +167,15 @@ class ServiceHost:
         self,
         serve: ServeCall,
         listeners: Addresses,
-        report: AnswerReport,
+        report: ReportBuilder,
         order: CarryOutOrder,
         awaited: Callable[[], str],
     ) -> list[object]:
         """The objects whose methods answer the calls, but for publishes."""
-        cluster, replicas, partitions, rights = self.cluster, self.replicas, self.partitions, self.rights
+        cluster, replicas, partitions, authorizer = self.cluster, self.replicas, self.partitions, self.authorizer
         topics, groups, quotas, reactor = self.topics, self.groups, self.quotas, self.reactor
-        patterns = PatternTopics(cluster, groups, rights, self.turns)
-        internal_topics = InternalTopics(cluster, topics, rights, quotas, reactor)
+        patterns = PatternTopics(cluster, groups, authorizer, self.turns)
+        internal_topics = InternalTopics(cluster, topics, authorizer, quotas, reactor)
         sessions = Sessions(random.SystemRandom(), time.monotonic)
         producer_ids = ProducerIds(lambda count: cluster.submit(AllocateProducerIds(cluster.me.node, count)))
         placement = PlacementApi(cluster, replicas, topics, self.peers)
@@ -185,22 +185,22 @@ class ServiceHost:
         return [
             placement,
             quorum,
-            FetchApi(cluster, replicas, partitions, rights, quotas, self.follower_reads, sessions, self.turns),
+            FetchApi(cluster, replicas, partitions, authorizer, quotas, self.follower_reads, sessions, self.turns),
             LogApi(cluster, replicas, partitions, self.settings, reactor, self.turns),
-            MetadataApi(cluster, replicas, partitions, rights, topics, self.identity, self.topic_metadata, self.turns),
-            TopicApi(cluster, rights, quotas, topics, self.settings),
-            ConfigApi(cluster, rights, groups, listeners, self.settings, report, order),
-            ClusterApi(cluster, partitions, rights, self.identity, self.level, awaited),
+            MetadataApi(cluster, replicas, partitions, authorizer, topics, self.identity, self.topic_metadata, self.turns),
+            TopicApi(cluster, authorizer, quotas, topics, self.settings),
+            ConfigApi(cluster, authorizer, groups, listeners, self.settings, report, order),
+            ClusterApi(cluster, partitions, authorizer, self.identity, self.level, awaited),
             CoordinatorApi(cluster, partitions, topics, groups, self.transactions),
-            AclApi(cluster, rights),
+            AclApi(cluster, authorizer),
             QuotaApi(cluster, quotas),
             UserApi(cluster, self.turns),
-            TokenApi(cluster, rights, self.tokens, self.wall_ms),
-            GroupApi(rights, groups),
-            OffsetApi(cluster, partitions, rights, groups, self.transactions, self.wall_ms, self.turns),
-            AssignedGroupApi(cluster, rights, topics, groups, self.shares, patterns, internal_topics),
-            ShareApi(cluster, partitions, rights, quotas, self.shares, self.share_sessions, self.turns),
-            ShareOffsetApi(cluster, replicas, rights, topics, groups, self.shares, self.peers),
+            TokenApi(cluster, authorizer, self.tokens, self.wall_ms),
+            GroupApi(authorizer, groups),
+            OffsetApi(cluster, partitions, authorizer, groups, self.transactions, self.wall_ms, self.turns),
+            AssignedGroupApi(cluster, authorizer, topics, groups, self.shares, patterns, internal_topics),
+            ShareApi(cluster, partitions, authorizer, quotas, self.shares, self.share_sessions, self.turns),
+            ShareOffsetApi(cluster, replicas, authorizer, topics, groups, self.shares, self.peers),
             TransactionApi(cluster, partitions, topics, groups, self.transactions, producer_ids, self.wall_ms),
         ]  # fmt: skip
 
@@ -215,19 +215,19 @@ class ServiceHost:
         self.transactions.tick()
         self.shares.tick()
 
-    def look(self) -> None:
+    def expire(self) -> None:
         """Called about once a second: what is over is forgotten."""
-        self.server.sockets.look()
-        self._idle.look()
-        self.audit.look()
-        self.quotas.look()
-        self.follower_reads.look()
-        self.schemas.look()
+        self.server.sockets.tick()
+        self._idle.tick()
+        self.audit.tick()
+        self.quotas.tick()
+        self.follower_reads.tick()
+        self.schemas.tick()
 
     def samples(self) -> Iterator[Sample]:
         """For metrics: connections, batches that wait, and how long each kind of request took."""
         yield "nebula_client_connections", (), len(self.server.connections)
-        yield "nebula_lane_publishes", (), self.server.sockets.by_lanes
+        yield "nebula_lane_publishes", (), self.server.sockets.on_fast_path
         yield "nebula_publishes_waiting", (), self.backlog.waiting
         for api, timing in sorted(self.server.timings.items()):
             yield "nebula_request_seconds", (CALLS[api].name,), timing

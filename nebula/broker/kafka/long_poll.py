@@ -18,7 +18,7 @@ from nebula.broker.kafka.connection import KafkaConnection
 from nebula.broker.process.clock import Timer
 from nebula.broker.process.turns import Turns
 
-MOST_WAIT_MS = 60_000
+MAX_WAIT_MS = 60_000
 """An answer waits no longer, whatever is asked: it still comes when its client's login has ended."""
 A = TypeVar("A")
 """The answer."""
@@ -63,7 +63,7 @@ class LongPoll(Generic[A]):
         self._waits = True
         self.watch(watched)
         self._connection.at_close.add(self._left)
-        self._timer = self._turns.clock.callLater(max(0, min(max_wait_ms, MOST_WAIT_MS)) / 1000, self._expire)
+        self._timer = self._turns.clock.callLater(max(0, min(max_wait_ms, MAX_WAIT_MS)) / 1000, self._expire)
         if first is not None:
             self._follow(first, last=False)
         return self._done

@@ -27,7 +27,7 @@ from nebula.model import GroupID, NebulaError, NotLeading, Offset, Term, TopicPa
 from nebula.wire import bodies, errors
 
 NO_ID = bytes(16)
-AnswerRow = Any
+RowHandler = Any
 """A partition's part of an answer, with an `error_code`."""
 NOBODY = -1
 """No node's id."""
@@ -152,7 +152,7 @@ def epoch_end(replica: Replica, epoch: int) -> tuple[int, int]:
     return (term, end) if term >= 0 or epoch < 0 else (epoch, replica.end.offset)
 
 
-async def confirm_leadership(replica: Replica, row: AnswerRow) -> None:
+async def confirm_leadership(replica: Replica, row: RowHandler) -> None:
     """Wait until it is certain that `row` holds the word of the partition's leader. If this node was replaced, the row says that.
 
     A leader that was cut off from the others does not know for a second that another one has newer records. If it said that a
@@ -204,7 +204,7 @@ class FollowerReads:
                 self._heard[group] = self._seconds()
                 replica.members.tell_commits_at_once(True)
 
-    def look(self) -> None:
+    def tick(self) -> None:
         """Called about once a second: forget what is over."""
         now = self._seconds()
         for group in [group for group, since in self._heard.items() if now - since >= LASTS_S]:

@@ -56,12 +56,12 @@ class PatternTopics:
 
     log = Logger()
 
-    def __init__(self, cluster: ClusterView, groups: Coordinators, rights: Authorizer, turns: Turns) -> None:
-        self._cluster, self._groups, self._rights, self._turns = cluster, groups, rights, turns
+    def __init__(self, cluster: ClusterView, groups: Coordinators, authorizer: Authorizer, turns: Turns) -> None:
+        self._cluster, self._groups, self._authorizer, self._turns = cluster, groups, authorizer, turns
         self._looked: WeakKeyDictionary[ConsumerGroup, dict[str, tuple[object, float]]] = WeakKeyDictionary()
         """By group and pattern: the versions of topics and rights that were looked at, and when that began."""
 
-    def look(self, group: ConsumerGroup, pattern: str, caller: Caller) -> None:
+    def refresh(self, group: ConsumerGroup, pattern: str, caller: Caller) -> None:
         """Tell the group which topics its pattern matches, if that may have changed. Only topics that `caller` may describe count."""
         now, looked = self._groups.now(), self._looked.setdefault(group, {})
         state = self._cluster.state
@@ -84,7 +84,7 @@ class PatternTopics:
         while some := list(islice(names, NAMES)):
             matching = search(some)
             found.update(
-                name for name in matching if self._rights.may(caller, Operation.DESCRIBE, Resource.TOPIC, name)
+                name for name in matching if self._authorizer.may(caller, Operation.DESCRIBE, Resource.TOPIC, name)
             )
             if pace.spend(8 * (len(some) + len(matching))):
                 await pace.rest()

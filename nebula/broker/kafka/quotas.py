@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 
 WINDOWS = 11
 """Of a second each. The newest is not over yet."""
-LONGEST_S = 60.0
+MAX_THROTTLE_S = 60.0
 """Seconds that a connection is not read at most. Whatever is left then counts for the next request."""
 ADVANCE_S = 0.25
 """Seconds of its quota that a client gets at a time for lanes."""
@@ -89,7 +89,7 @@ class ClientQuotas:
         """Has anybody in the cluster a quota?"""
         self._meters: dict[tuple[str, Entity], Meter] = {}
 
-    def look(self) -> None:
+    def tick(self) -> None:
         """Called about once a second: are there quotas, and who is not heard of any more?"""
         self.on = bool(self._cluster.state.access.quotas.rows)
         now = self._clock.seconds()
@@ -118,7 +118,7 @@ class ClientQuotas:
             keys.append(FETCHED)
         elif request.api_key in CHANGES:
             keys.append(MUTATIONS)
-        seconds = min(LONGEST_S, max(self.wait(key, caller) for key in keys))
+        seconds = min(MAX_THROTTLE_S, max(self.wait(key, caller) for key in keys))
         if seconds <= 0:
             return body
         self._hold(caller, seconds)

@@ -7,7 +7,7 @@ import sys
 from pathlib import Path
 
 from nebula.broker.kafka.api_table import CALLS
-from nebula.broker.kafka.auth.request_checks import EachRow, Right, ShownRows
+from nebula.broker.kafka.auth.request_checks import EachRow, RequiredAcl, ShownRows
 from nebula.wire.differences import remarks
 
 HEAD = """# Rights of each call
@@ -23,14 +23,14 @@ Who may READ, WRITE, DELETE or ALTER something may also DESCRIBE it. Who may ALT
 """
 
 
-def said(right: Right) -> str:
+def said(right: RequiredAcl) -> str:
     """One right in words."""
     thing = right.resource.name.lower().replace("_", " ")
     either = " or the cluster" if isinstance(right, EachRow | ShownRows) and right.or_cluster else ""
     return f"{right.operation.name} on the {thing}{either}"
 
 
-def rights_page() -> str:
+def acls_page() -> str:
     rows = []
     for call in sorted(CALLS.values(), key=lambda call: call.kafka_name):
         rights = dict.fromkeys(map(said, call.needs))
@@ -50,5 +50,5 @@ def with_calls(page: str) -> str:
 
 if __name__ == "__main__":
     _rights, _protocol = (Path(sys.argv[1], name) for name in ("rights.md", "protocol.md"))
-    _rights.write_text(rights_page())
+    _rights.write_text(acls_page())
     _protocol.write_text(with_calls(_protocol.read_text()))

@@ -28,7 +28,7 @@ MAX_BYTES = 100 << 20
 """Of an answer, as of a request: who asks for more (the configs of ten thousand topics with their docs) is not answered."""
 Refuse = Callable[[Any, int, str | None], Any]
 """Makes what is answered from what was asked, an error code, and a text for people. With the code 0 it is how a good row begins."""
-RowsAnswer = Callable[[dict[str, Any]], Any]
+RowsResponse = Callable[[dict[str, Any]], Any]
 """Answers the body of a request, now or by a Deferred."""
 
 
@@ -157,13 +157,13 @@ class Rows:
             ]
         }
 
-    def in_slices(self, turns: Turns, request: wire.Request, call: RowsAnswer) -> Any:
+    def in_slices(self, turns: Turns, request: wire.Request, call: RowsResponse) -> Any:
         """What `call(request.body)` answers; at once if it is short."""
         if len(self.listed(request.body)[1]) > self.slice:
             return Deferred.fromCoroutine(self._in_turns(turns, request, call))
         return call(request.body)
 
-    async def _in_turns(self, turns: Turns, request: wire.Request, call: RowsAnswer) -> dict[str, Any]:
+    async def _in_turns(self, turns: Turns, request: wire.Request, call: RowsResponse) -> dict[str, Any]:
         (field, asked), count, size, data = self.listed(request.body), 0, 0, []
         answer: dict[str, Any] = {}
         for start in range(0, len(asked), self.slice):

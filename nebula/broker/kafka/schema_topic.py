@@ -32,13 +32,13 @@ from nebula.storage import DamagedLog
 
 PIECE = 64 << 10
 """Bytes that are read and applied in one turn."""
-ANSWER_S, PATIENCE_S, AGAIN_S = 1.0, 3.0, 0.05
+RESPONSE_TIMEOUT_S, PATIENCE_S, AGAIN_S = 1.0, 3.0, 0.05
 """How long one piece may take, how long a leader is looked for, and the pause between two tries."""
 TELL_S = 0.25
 """How long a change waits for the other nodes to have it."""
 STALE_S = 600.0
 """A copy that could not follow for so long is read anew: compaction may have removed tombstones that it has not seen."""
-MISSED_S, MOST_MISSED = 30.0, 1000
+MISSED_S, MAX_MISSED = 30.0, 1000
 
 
 class SchemaTopic:
@@ -76,7 +76,7 @@ class SchemaTopic:
             raise NotLeading(f"{SCHEMAS_TOPIC} is not led by {self._cluster.me.node}")
         return replica
 
-    def look(self) -> None:
+    def tick(self) -> None:
         """Called about once a second."""
         if not self._following and (self._topic_id or self.topic is not None) and self._cluster.finalized(FOURTH):
             self.catch_up(False)
@@ -138,7 +138,7 @@ class SchemaTopic:
                 if here
                 else self._peers.call(leader, "schemas_read", [*asked])
             )
-            data, until, end = await within(self._clock, ANSWER_S, answer)
+            data, until, end = await within(self._clock, RESPONSE_TIMEOUT_S, answer)
             self._apply(store, base64.b64decode(data), offset)
             offset, sure = max(offset, until), False
             if same:
@@ -207,7 +207,7 @@ class SchemaTopic:
         if any(context_of(each.subject)[1] == subject and not each.deleted for each in found):
             return ""
         now = self._clock.seconds()
-        if len(self._missed) >= MOST_MISSED:
+        if len(self._missed) >= MAX_MISSED:
             self._missed.clear()
         if now - self._missed.setdefault(name, now) > MISSED_S:
             self._missed[name] = now

@@ -25,14 +25,14 @@ from twisted.python.failure import Failure
 from nebula import wire
 from nebula.broker.disk.descriptors import connections
 from nebula.broker.disk.system import allowed
-from nebula.broker.kafka.client_sockets import AnswerSlot, ClientSockets, EverydayPublishes, Writable
-from nebula.broker.kafka.connection import ANONYMOUS, Caller, ConnectionLogin, RefusedBatches
+from nebula.broker.kafka.client_sockets import ClientSockets, ProduceShortcut, ResponseSlot, Writable
+from nebula.broker.kafka.connection import ANONYMOUS, Caller, ConnectionAuthentication, RefusedBatches
 from nebula.broker.kafka.connection_limits import UNTAKEN_MS, WAITS, ConnectionLimits, RequestMemory, limit_silence
 from nebula.broker.kafka.refusals import NO_HTTP, CloseConnection
 from nebula.broker.network.transport import HIGH_WATER, FramedProtocol
 from nebula.broker.process.clock import Clock
 from nebula.broker.process.counters import Histogram
-from nebula.broker.replicas.fast_path import Lanes
+from nebula.broker.replicas.fast_path import FastPath
 from nebula.model import Buffer, DecodeError
 from nebula.wire import API_VERSIONS, errors
 from nebula.wire.fast_produce import SingleBatchReader
@@ -40,13 +40,13 @@ from nebula.wire.frames import SpeaksHTTP
 
 MAX_FRAME = 100 << 20
 """socket.request.max.bytes of Kafka."""
-FIRST_ANSWER = 256 << 10
+FIRST_RESPONSE = 256 << 10
 """Bytes of records in a client's first answer, if it asks for so many. Later ones grow with what it takes."""
 PRODUCE = b"\0\0"
 """How a publish begins: with the call's number."""
-MAX_OWED = 256
+MAX_PENDING_RESPONSES = 256
 """Answers owed to one connection before reading pauses; librdkafka pipelines far fewer."""
-MAX_OWED_STRANGER = 8
+MAX_PENDING_UNAUTHENTICATED = 8
 """The same before a login. Four thousand tiny requests fit into one read, and a turn looks at so many of each connection."""
 
 
@@ -65,14 +65,14 @@ class ClientProtocol(FramedProtocol):
     def __init__(self, server: NodeServer) -> None:
         super().__init__()
         self._server = server
-        self.row: deque[AnswerSlot] = deque()
-        """An `AnswerSlot` for each answer that the client is owed, in the order of its requests."""
+        self.row: deque[ResponseSlot] = deque()
+        """An `ResponseSlot` for each answer that the client is owed, in the order of its requests."""
         self._singles = SingleBatchReader()
         self.refused = RefusedBatches()
         self.software = ""
         self.writable = Writable()
         """What it may publish to, as far as that was asked (`client_sockets.py`)."""
-        self.most_owed = MAX_OWED
+        self.max_pending = MAX_PENDING_RESPONSES
         self.paused = False
         """No request is looked at now."""
         self._blocked = False
@@ -80,8 +80,8 @@ class ClientProtocol(FramedProtocol):
         """Bytes of answers that were filled and not sent; everyday publishes' do not count."""
         self._largest = 0
         """Bytes of the largest answer."""
-        self._appetite = FIRST_ANSWER
-        self.high_water = min(HIGH_WATER, 2 * FIRST_ANSWER)
+        self._appetite = FIRST_RESPONSE
+        self.high_water = min(HIGH_WATER, 2 * FIRST_RESPONSE)
         self._held = 0
         """Batches of the latest publish that wait for room in their partitions (`apis/produce.py`), or a request that takes turns."""
         self._large = False
@@ -102,9 +102,9 @@ class ClientProtocol(FramedProtocol):
         self.made = perf_counter()
         self.asked = 0.0
         """When the latest request came; 0 before the first."""
-        self.login: ConnectionLogin | None = None
+        self.login: ConnectionAuthentication | None = None
         """How this client logs in; None if it need not."""
-        self._gate: ConnectionLogin | None = None
+        self._gate: ConnectionAuthentication | None = None
         self.principal = ANONYMOUS
         self.client_id: str | None = None
         """What the client has called itself last."""
@@ -138,12 +138,12 @@ class ClientProtocol(FramedProtocol):
             self.login.connection_lost()
 
     @property
-    def gate(self) -> ConnectionLogin | None:
+    def gate(self) -> ConnectionAuthentication | None:
         """The client's `login` while it has to log in. It is asked about each frame before anything else looks at it."""
         return self._gate
 
     @gate.setter
-    def gate(self, login: ConnectionLogin | None) -> None:
+    def gate(self, login: ConnectionAuthentication | None) -> None:
         self._gate = login
         self.recall()
 
@@ -231,7 +231,7 @@ class ClientProtocol(FramedProtocol):
         except DecodeError as error:
             self.frame_error(error)
             return
-        answer = self.owe(AnswerSlot(self))
+        answer = self.owe(ResponseSlot(self))
         answer.api = request.api_key
         caller = self.caller(request.client_id)
         try:
@@ -249,8 +249,8 @@ class ClientProtocol(FramedProtocol):
         return Caller(self, client_id, self._peer_host, self.listener, self._local, self.principal)
 
     @property
-    def is_lendable(self) -> bool:
-        return super().is_lendable and not (self.paused or self.gate is not None or self.refused.rows)
+    def is_attachable(self) -> bool:
+        return super().is_attachable and not (self.paused or self.gate is not None or self.refused.rows)
 
     @property
     def is_free(self) -> bool:
@@ -262,13 +262,13 @@ class ClientProtocol(FramedProtocol):
             self._let_go()
         return begun
 
-    def owe(self, slot: AnswerSlot) -> AnswerSlot:
+    def owe(self, slot: ResponseSlot) -> ResponseSlot:
         """Keep a place for an answer behind those that are owed already."""
         self.row.append(slot)
         if not self.asked and self.gate is None:
             self._server.connections.spoke(self)
         self.asked = slot.began
-        if len(self.row) >= self.most_owed:
+        if len(self.row) >= self.max_pending:
             self._hold()
         return slot
 
@@ -282,11 +282,11 @@ class ClientProtocol(FramedProtocol):
         low, high = wire.SERVED[API_VERSIONS]
         served = {"api_key": API_VERSIONS, "min_version": low, "max_version": high}
         body = {"error_code": errors.UNSUPPORTED_VERSION, "api_keys": [served]}
-        answer = self.owe(AnswerSlot(self))
+        answer = self.owe(ResponseSlot(self))
         answer.api = unsupported.api_key
         answer.fill(wire.encode_response(API_VERSIONS, 0, unsupported.correlation_id, body))
 
-    def _answered(self, body: Any, answer: AnswerSlot, request: wire.Request) -> None:
+    def _answered(self, body: Any, answer: ResponseSlot, request: wire.Request) -> None:
         chunks: list[Buffer] = []
         if body is not None:
             try:
@@ -336,13 +336,13 @@ class ClientProtocol(FramedProtocol):
     def limit_frames(self, size: int | None = None) -> None:
         """Take no larger frame from now on; None: the usual size, for the client has logged in."""
         self._frames.max = size or self.max_frame
-        self.most_owed = MAX_OWED_STRANGER if size else MAX_OWED
+        self.max_pending = MAX_PENDING_UNAUTHENTICATED if size else MAX_PENDING_RESPONSES
         if size is None:
             self.writable = Writable()  # the old one says what whoever had logged in before may do
             self._server.connections.spoke(self)
 
     def say(self, token: bytes) -> None:
-        self.owe(AnswerSlot(self)).fill([len(token).to_bytes(4, "big") + token])
+        self.owe(ResponseSlot(self)).fill([len(token).to_bytes(4, "big") + token])
 
     def complain(self, why: str) -> None:
         """Write a line about this client to the log."""
@@ -373,7 +373,7 @@ class ClientProtocol(FramedProtocol):
 
     # ── answers ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
-    def slot_filled(self, slot: AnswerSlot, seconds: float) -> None:
+    def slot_filled(self, slot: ResponseSlot, seconds: float) -> None:
         """The request of `slot` took so long, its waits included."""
         self._server.timings[slot.api].observe(seconds)
         self._server.sockets.ready(self)
@@ -423,7 +423,7 @@ class ClientProtocol(FramedProtocol):
         """End the pause if nothing speaks for it any more: first with what was read already."""
         if not self.paused or self._blocked or self._held or self._waits or self._leaving:
             return
-        if self._unsent > self.high_water or len(self.row) >= self.most_owed // 2:
+        if self._unsent > self.high_water or len(self.row) >= self.max_pending // 2:
             return
         self.paused = False
         while self._later and self.open and not self.paused:
@@ -449,9 +449,9 @@ class NodeServer(Factory):
         reactor: Clock,
         dispatch: Callable[[wire.Request, Caller], Any],
         *,
-        everyday: EverydayPublishes | None = None,
-        lanes: Lanes | None = None,
-        log_in: Callable[[ClientProtocol], ConnectionLogin | None] = lambda _connection: None,
+        everyday: ProduceShortcut | None = None,
+        lanes: FastPath | None = None,
+        log_in: Callable[[ClientProtocol], ConnectionAuthentication | None] = lambda _connection: None,
         limits: ConnectionLimits | None = None,
     ) -> None:
         """Requests are answered by `dispatch`, but for the publishes that `everyday` accepts.
@@ -463,7 +463,7 @@ class NodeServer(Factory):
         self.timings: dict[int, Histogram] = {api: Histogram() for api in wire.SERVED}
         self.sockets = ClientSockets(reactor, everyday, lanes)
         if lanes is not None and everyday is not None:
-            lanes.timings, lanes.is_guarded = self.timings[0], everyday.is_guarded
+            lanes.timings, lanes.is_auth_required = self.timings[0], everyday.is_auth_required
         self.dispatch, self.everyday, self.log_in = dispatch, everyday, log_in
 
     def buildProtocol(self, addr: Any) -> ClientProtocol:

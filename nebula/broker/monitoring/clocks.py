@@ -26,7 +26,7 @@ ALIKE_S = 5.0
 """Clocks that differ by no more agree."""
 EVERY_S, ACCOUNT_S = 10.0, 50.0
 """Seconds between two questions to a node, and so many more where the answer is a whole account."""
-ANSWER_S = 4.0
+RESPONSE_TIMEOUT_S = 4.0
 """An answer that takes longer says too little of when it was given."""
 UNKNOWN_MS = 1 << 42
 """The doubt of a node that has heard nobody yet: more than the time since 1970."""
@@ -77,7 +77,7 @@ class ClusterClock(NodeClock):
         others = {machine: steady + zero - now for machine, zero in self._by_machine().items()}
         return {self._machine: self.wall_s() - now, **others}
 
-    def look(self, links: Links, nodes: Collection[NodeName]) -> None:
+    def tick(self, links: Links, nodes: Collection[NodeName]) -> None:
         """Ask those of the cluster's `nodes` for their time whose turn it is."""
         now, zero = self.seconds(), self.wall_s() - self._steady()
         if abs(zero - self._own_zero) > ALIKE_S:  # the others may be set about now, too
@@ -107,7 +107,7 @@ class ClusterClock(NodeClock):
         except NebulaError:
             asked = -math.inf
         answered = self._steady()
-        if answered - asked > ANSWER_S:
+        if answered - asked > RESPONSE_TIMEOUT_S:
             self._due[name] = self.seconds()
         else:
             self._zeros[name] = None if told is None else told - (asked + answered) / 2

@@ -11,7 +11,7 @@ from twisted.python.failure import Failure
 
 from nebula.broker.control.links import Links
 from nebula.broker.control.view import ClusterView
-from nebula.broker.disk.space import Room
+from nebula.broker.disk.space import DiskSpace
 from nebula.broker.process.clock import Clock, pause
 from nebula.broker.process.counters import Sample
 from nebula.broker.process.turns import Pace, Turns, WaitList
@@ -39,7 +39,7 @@ class Health:
         cluster: ClusterView,
         replicas: Replicas,
         links: Links,
-        space: Room,
+        space: DiskSpace,
         clock: Clock,
         awaited: Callable[[], str],
         refusals: Callable[[], list[str]] = list,

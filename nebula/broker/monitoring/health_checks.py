@@ -21,18 +21,18 @@ from nebula.broker.control.links import Links
 from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.consumer_groups import AnyGroup, Coordinators
 from nebula.broker.coordinators.lag import LagWatch, PartitionLag
-from nebula.broker.coordinators.transaction_coordinators import TIMEOUT_MOST_MS
+from nebula.broker.coordinators.transaction_coordinators import MAX_TRANSACTION_TIMEOUT_MS
 from nebula.broker.monitoring.clocks import ALIKE_S, ClusterClock
-from nebula.broker.monitoring.types import Trouble, TroubleKind
+from nebula.broker.monitoring.types import HealthProblem, ProblemKind
 from nebula.broker.process.counters import Sample
-from nebula.broker.process.stalls import LongTurns
+from nebula.broker.process.stalls import StallProfiler
 from nebula.broker.process.turns import Pace, Turns
 from nebula.broker.replicas.replicas import Replicas
 from nebula.broker.trust.own_certificates import SOON, OwnCertificates, name_of
 from nebula.errors.words import counted, span
 from nebula.model import NodeName, Offset, TopicPartition
 
-MOST = 20
+MAX_PROBLEMS_PER_KIND = 20
 """Troubles of one kind that a node names."""
 LOOK_S = 10.0
 FILLS = 0.9
@@ -40,7 +40,7 @@ FILLS = 0.9
 PACE_S, LEAST_PACE_S, FULL_SOON_S = 3 * 3600, 3600, 12 * 3600
 """The pace at which a disk fills is that of the last three hours, and is believed after one. Half a day's warning is enough."""
 UNREAD_S = 300.0
-HANGS_S = TIMEOUT_MOST_MS / 1000 + 300
+HANGS_S = MAX_TRANSACTION_TIMEOUT_MS / 1000 + 300
 """A coordinator would have ended the transaction long before."""
 STANDS_S = 0.5
 """A turn that takes half as long as the others wait for a leader."""
@@ -54,11 +54,11 @@ class HeldPartition(NamedTuple):
     first: Offset
 
 
-def _trouble(kind: TroubleKind, about: str, text: str, todo: str, bad: bool = False) -> Trouble:
+def _trouble(kind: ProblemKind, about: str, text: str, todo: str, bad: bool = False) -> HealthProblem:
     return {"kind": kind, "about": about, "status": "bad" if bad else "warn", "text": text, "todo": todo}
 
 
-def filling(node: NodeName, free: int, size: int, full_in_s: float = FULL_SOON_S) -> Iterator[Trouble]:
+def filling(node: NodeName, free: int, size: int, full_in_s: float = FULL_SOON_S) -> Iterator[HealthProblem]:
     """The trouble with a disk that fills up, if it does."""
     used = 1 - free / max(1, size)
     if used >= FILLS or full_in_s < FULL_SOON_S:
@@ -77,7 +77,7 @@ def unread(group: AnyGroup, lags: Sequence[PartitionLag], now_ms: int) -> str | 
     return f"nobody reads for it: {waiting} unread, the oldest {span(oldest)} old" if idle >= UNREAD_S else None
 
 
-class Troubles:
+class HealthChecks:
     """Those of one node. `look` is to be called about once a second."""
 
     def __init__(
@@ -88,7 +88,7 @@ class Troubles:
         links: Links,
         groups: Coordinators,
         lag: LagWatch,
-        turns: LongTurns,
+        turns: StallProfiler,
         certificates: Callable[[], Iterable[OwnCertificates]],
         room: Callable[[], tuple[int, int]],
     ) -> None:
@@ -108,9 +108,9 @@ class Troubles:
         self._open: dict[HeldPartition, int] = {}
         """When each was first seen. Followers note it too, so that a new leader knows."""
 
-    def look(self) -> None:
+    def tick(self) -> None:
         """Note what is judged by how long it lasts."""
-        self._clock.look(self._links, self._cluster.state.nodes)
+        self._clock.tick(self._links, self._cluster.state.nodes)
         now = self._clock.seconds()
         if now >= self._next:
             self._next = now + LOOK_S
@@ -136,10 +136,10 @@ class Troubles:
             and replica.producers.state.transactions.open.get(each.producer_id) == each.first
         ]
 
-    def all(self) -> list[Trouble]:
+    def all(self) -> list[HealthProblem]:
         """What is wrong now."""
         kinds = self._ending, self._clocks, self._restores, self._hanging, self._disk, self._unread, self._standing
-        return [trouble for kind in kinds for trouble in islice(kind(), MOST)]
+        return [trouble for kind in kinds for trouble in islice(kind(), MAX_PROBLEMS_PER_KIND)]
 
     def samples(self) -> Iterator[Sample]:
         """A series for each trouble, and the numbers that they are judged by."""
@@ -165,7 +165,7 @@ class Troubles:
 
     # ── the kinds ───────────────────────────────────────────────────────────────────────────────────────────────────
 
-    def _ending(self) -> Iterator[Trouble]:
+    def _ending(self) -> Iterator[HealthProblem]:
         now = self._now()
         for own in self._certificates():
             for certificate, end in own.ends.items():
@@ -176,7 +176,7 @@ class Troubles:
                     todo = f"Replace {own.place} on {self._me}. No restart is needed."
                     yield _trouble("certificate", self._me, text, todo, bad=end < now)
 
-    def _clocks(self) -> Iterator[Trouble]:
+    def _clocks(self) -> Iterator[HealthProblem]:
         (here, own), *others = self._clock.ahead_s().items()
         undecided = self._clock.doubt_ms() > 0
         for name, ahead in [(here, own), *(each for each in others if self._links.up(each[0]))]:
@@ -191,7 +191,7 @@ class Troubles:
                     "clock", name, text, f"Set the clock of {name}, and turn on NTP there. No restart is needed."
                 )
 
-    def _restores(self) -> Iterator[Trouble]:
+    def _restores(self) -> Iterator[HealthProblem]:
         for name, topic in self._cluster.state.topics.topics.items():
             if topic.own.get("nebula.restoring") == "true":
                 todo = (
@@ -202,7 +202,7 @@ class Troubles:
                     "restore", name, f"The topic {name} takes no records until its restore is finished.", todo
                 )
 
-    def _hanging(self) -> Iterator[Trouble]:
+    def _hanging(self) -> Iterator[HealthProblem]:
         for (place, producer_id, first), seconds in self.held():
             if seconds >= HANGS_S:
                 text = (
@@ -212,13 +212,13 @@ class Troubles:
                 todo = "Find it with `nebula txn list`, and end it with `nebula txn abort`."
                 yield _trouble("transaction", str(place), text, todo)
 
-    def _disk(self) -> Iterator[Trouble]:
+    def _disk(self) -> Iterator[HealthProblem]:
         (free, size), now = self._room(), self._clock.seconds()
         began, before = self._free[0] if self._free else (now, free)
         shrinks = now - began >= LEAST_PACE_S and free < before
         return filling(self._me, free, size, free * (now - began) / (before - free) if shrinks else FULL_SOON_S)
 
-    def _unread(self) -> Iterator[Trouble]:
+    def _unread(self) -> Iterator[HealthProblem]:
         lags: dict[str, list[PartitionLag]] = {}
         for row in self._lag.rows():
             if row.records:
@@ -232,7 +232,7 @@ class Troubles:
                     )
                     yield _trouble("group", name, f"The group {name} stands still, and {said}.", todo)
 
-    def _standing(self) -> Iterator[Trouble]:
+    def _standing(self) -> Iterator[HealthProblem]:
         worst = max(self.turns.lately(), key=lambda turn: turn.seconds, default=None)
         if worst is not None and worst.seconds >= STANDS_S:
             text = f"{self._me} answered nobody for {worst.seconds:.1f} s lately, because it computed in {worst.doing}."

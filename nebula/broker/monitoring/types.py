@@ -26,13 +26,13 @@ Event = TypedDict(
 )
 Event.__doc__ = "Something that happened. Fields that do not apply are null."
 VerdictStatus = Literal["ok", "warn", "bad"]
-TroubleKind = Literal["clock", "certificate", "disk", "restore", "group", "transaction", "turn"]
+ProblemKind = Literal["clock", "certificate", "disk", "restore", "group", "transaction", "turn"]
 
 
-class Trouble(TypedDict):
+class HealthProblem(TypedDict):
     """Something that somebody has to see to."""
 
-    kind: Annotated[TroubleKind, "as in the metric `nebula_trouble`"]
+    kind: Annotated[ProblemKind, "as in the metric `nebula_trouble`"]
     about: Annotated[str, "the node, topic, partition or group"]
     status: Annotated[VerdictStatus, "`bad`: clients fail because of it"]
     text: Annotated[str, "what is wrong"]

@@ -17,7 +17,7 @@ from nebula.model import NodeName, StartRefused
 
 START_S = 10.0
 """Seconds for which a node counts as just started; peers that run answer within milliseconds."""
-TOLD_MOST = 1000
+MAX_REPORTED_PEERS = 1000
 """Strangers that are remembered as told of: anybody may connect, under any name."""
 
 
@@ -41,7 +41,7 @@ class ForeignPeers:
     def met(self, hello: Hello, mine: str, dialled: NodeName | None) -> None:
         """A node of another cluster: it came here, or it answers where `dialled` should be."""
         who = hello["node"], hello["cluster"]
-        if who not in self._told and len(self._told) < TOLD_MOST:
+        if who not in self._told and len(self._told) < MAX_REPORTED_PEERS:
             self._told.add(who)
             self.log.warn(
                 "NEB-1205 {node} at {address} belongs to cluster {theirs}, this node to {mine}: refused. Remove it"

@@ -229,12 +229,12 @@ class Listeners:
         """Those that the operator gave to the listeners for clients."""
         return [each.tls for each in self.clients if isinstance(each.tls, OwnCertificates)]
 
-    def look(self) -> None:
+    def tick(self) -> None:
         """Show new certificates, if files with some were replaced. Called about once a second."""
         for each in self.own_certificates:
-            each.look()
+            each.tick()
         if self.trust is not None:
-            self.trust.look()
+            self.trust.tick()
 
     def open(self, server: Any, raft: Any, failed: Callable[[StartRefused], None]) -> None:
         """Listen everywhere.

@@ -34,7 +34,7 @@ from nebula.broker.network.tls import TLSFactory, TLSProtocol, why_no_handshake
 from nebula.broker.network.tls_or_plain import TLSOrPlain
 from nebula.broker.network.transport import FramedProtocol, connect_tcp
 from nebula.broker.replicas.environment import Hello
-from nebula.broker.replicas.fast_path import INLET, Lanes
+from nebula.broker.replicas.fast_path import INLET, FastPath
 from nebula.broker.trust.node_trust import NodeTrust
 from nebula.broker.trust.stage import SecurityStage
 from nebula.gossip.member import UNSPECIFIED
@@ -93,7 +93,7 @@ class Peers:
         reactor: Any,
         hello: Callable[[], Hello],
         on_call: Callable[[str, Any], Deferred[Any]],
-        on_stranger: Callable[[Hello, str, NodeName | None], None],
+        on_foreign_peer: Callable[[Hello, str, NodeName | None], None],
         trust: NodeTrust | None = None,
         on_refused: Callable[[str, NodeName], None] = lambda _twin, _by: None,
         seconds: Callable[[], float] = time.monotonic,
@@ -111,7 +111,7 @@ class Peers:
         self.reactor = reactor
         self.hello = numbered(hello)
         self.on_call = on_call
-        self.on_stranger = on_stranger
+        self.on_foreign_peer = on_foreign_peer
         self.on_refused = on_refused
         self.trust = trust
         self.seconds = seconds
@@ -130,7 +130,7 @@ class Peers:
         self.sending: list[PeerLink] = []
         """Links that have messages to send at the end of the turn."""
         self._encoder = MessageEncoder()
-        self.lanes: Lanes | None = None
+        self.lanes: FastPath | None = None
         self.apart: frozenset[NodeName] = frozenset()
         """Nodes that this one has no connections with: in clusters for coding links may be cut on purpose."""
 
@@ -175,7 +175,7 @@ class Peers:
         """Is it of this cluster, or of none yet? `dialled` is the name under which it was looked for."""
         mine = self.hello()["cluster"]
         if mine and hello["cluster"] and hello["cluster"] != mine:
-            self.on_stranger(hello, mine, dialled)
+            self.on_foreign_peer(hello, mine, dialled)
             return False
         return True
 
@@ -270,7 +270,7 @@ class Peers:
         if link.protocol_now is not None and link.remote is not None and link.remote["incarnation"] == to.incarnation:
             link.queue(*self._encoder.encode(group, message, link.protocol_now.level))
 
-    def lend_to(self, lanes: Lanes) -> None:
+    def attach_to(self, lanes: FastPath) -> None:
         """Let lanes read the connections that others make."""
         self.lanes = lanes
 

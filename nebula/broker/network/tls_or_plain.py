@@ -13,7 +13,7 @@ HANDSHAKE = b"\x16"
 """The first byte of TLS (RFC 8446, 5.1). Frames begin with a zero, for they are shorter than 16 MiB at first; HTTP with a letter."""
 FIRST_S = 10.0
 """Seconds within which the first byte comes."""
-MOST = 128
+MAX_SILENT_CONNECTIONS = 128
 """Connections that have not said anything; for one more, the oldest goes."""
 
 
@@ -75,7 +75,7 @@ class TLSOrPlain(Factory):
         self._tls.doStop()
 
     def buildProtocol(self, addr: Any) -> Any:
-        if len(self.silent) >= MOST:
+        if len(self.silent) >= MAX_SILENT_CONNECTIONS:
             next(iter(self.silent)).abort()
         protocol = Undecided(addr)
         protocol.factory = self

@@ -136,7 +136,7 @@ class FramedProtocol(Protocol):
             self.take_back()
 
     @property
-    def is_lendable(self) -> bool:
+    def is_attachable(self) -> bool:
         return self._writer is not None and self._reading and not self._transport.disconnecting
 
     @property

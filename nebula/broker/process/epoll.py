@@ -22,7 +22,7 @@ from nebula import native
 
 MAX_PASSES = 8
 """How often hooks registered by hooks still run in the same turn: drain -> responses -> flush takes three."""
-LONGEST_S = 3600.0
+MAX_WAIT_S = 3600.0
 EVENTS = 256
 """Most events of one turn, so that thousands of clients do not make it a long one. epoll tells the others next."""
 
@@ -48,7 +48,7 @@ class TurnReactor(EPollReactor):
         super().__init__()  # type: ignore[no-untyped-call]
 
     @property
-    def takes_lanes(self) -> bool:
+    def supports_fast_path(self) -> bool:
         """Can the kernel wait in this reactor's place? Of several nodes in one process, it does so for the first."""
         return hasattr(native.IN_C, "wait_for_python") and (self.lanes is None or self.lanes.stopped)
 
@@ -81,7 +81,7 @@ class TurnReactor(EPollReactor):
             self._run_turn_end()  # a partition with work that waits is not lent
         if lanes is not None and not lanes.stopped:
             lanes.prepare()
-            left = [each for each in (timeout, self.timeout(), LONGEST_S) if each is not None]
+            left = [each for each in (timeout, self.timeout(), MAX_WAIT_S) if each is not None]
             return lanes.wait(self._poller.fileno(), 0 if self._turn_end else min(left))
         try:
             seconds = 0 if self._turn_end else self.timeout() if lanes is not None and timeout else timeout

@@ -1,4 +1,4 @@
-"""LongTurns: notes each turn of the reactor that takes more than 50 ms of its thread's processor time, and what it did.
+"""StallProfiler: notes each turn of the reactor that takes more than 50 ms of its thread's processor time, and what it did.
 
 Turns themselves pay nothing for it. The system interrupts the process after each 10 ms of processor time, and so never while it idles.
 The handler then asks the reactor for a call, which comes in its next turn. If the handler runs again before that, the turn still goes on,
@@ -69,7 +69,7 @@ def interrupt(handler: Callable[[int, FrameType | None], None] | None) -> None:
         signal.setitimer(signal.ITIMER_PROF, STEP_S, STEP_S)
 
 
-class LongTurns:
+class StallProfiler:
     """Those of one node. It notes some only while it is `Attached` to a node that has its process to itself."""
 
     log = Logger()

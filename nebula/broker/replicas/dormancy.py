@@ -84,7 +84,7 @@ class Dormancy:
         if now >= self._beat_at:
             self._beat_at = now + self._heartbeat
             self._others.beat()
-            self._presence.look()
+            self._presence.tick()
         for name in list(self._greetings):
             self._greet_some(name)
         self.election_queue.tick()
@@ -184,7 +184,7 @@ class Dormancy:
 
     # ── falling asleep ──────────────────────────────────────────────────────────────────────────────────────────────
 
-    def look(self) -> None:
+    def propose_sleep(self) -> None:
         """Once in `LOOK_S`: ask the other members of groups that have not changed since the last look whether these may sleep."""
         now = self._clock()
         if now < self._look_at:

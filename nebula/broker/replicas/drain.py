@@ -8,7 +8,7 @@ The order is the contract of `RaftNode.ready()` (durability rule 2):
 4. one sync round covers all files written this turn; only when it is done do the partitions hear `persisted`, and only
    then do Raft's replies, votes and acknowledgements exist at all. A topic with write.caching hears it at once.
 
-Nearly all that happens to a partition under load goes a shorter way in the same order (`StraightLane`).
+Nearly all that happens to a partition under load goes a shorter way in the same order (`SteadyState`).
 
 A partition that is stopped (deleted, damaged, closed) wants nothing any more: neither its `Ready` nor the end of a sync round
 reaches it. Closing one, deleting its files and making a new one wait until the turn's work is done (`afterwards`), because a
@@ -40,12 +40,12 @@ class Ballots(Protocol):
     def append(self, ballots: Sequence[tuple[GroupID, int, Voter | None]]) -> None: ...
 
 
-class Lender(Protocol):
-    """Who has to know when Python changes a replica: the node's `Lanes`."""
+class FastPathHooks(Protocol):
+    """Who has to know when Python changes a replica: the node's `FastPath`."""
 
     def recall(self, replica: Replica) -> None: ...
-    def heed(self, replica: Replica) -> None: ...
-    def forsake(self, replica: Replica) -> None: ...
+    def commit_changed(self, replica: Replica) -> None: ...
+    def leadership_lost(self, replica: Replica) -> None: ...
     def stop(self) -> None: ...
 
 
@@ -82,7 +82,7 @@ class Drain:
         self._votes: list[tuple[Replica, Any]] = []
         self._writes: dict[Replica, tuple[Position, int, int]] = {}
         """What the turn has written to a log: up to where, how many bytes, and after how many cuts."""
-        self.lanes: Lender | None = None
+        self.lanes: FastPathHooks | None = None
         self.write_caching = WriteCaching(environment.log_syncs, self.guard, self.disk_failed)
 
     def mark(self, replica: Replica) -> None:
@@ -91,16 +91,16 @@ class Drain:
             replica.wake()
             replica.raft.call_leader()
         replica.unusual = True
-        self.look(replica)
+        self.check_later(replica)
 
-    def look(self, replica: Replica) -> None:
-        """Look at the end of this turn whether clients have sent `replica` something, and what is committed (`StraightLane`)."""
+    def check_later(self, replica: Replica) -> None:
+        """Look at the end of this turn whether clients have sent `replica` something, and what is committed (`SteadyState`)."""
         self.dirty[replica.group] = replica
         self.recall(replica)
         self.soon()
 
     def recall(self, replica: Replica) -> None:
-        """Take `replica` back from the lanes, because it changes. `mark` and `look` do that."""
+        """Take `replica` back from the lanes, because it changes. `mark` and `check_later` do that."""
         if self.lanes is not None:
             self.lanes.recall(replica)
 

@@ -9,7 +9,7 @@ from typing import Any, NotRequired, Protocol, TypedDict
 
 from twisted.internet.defer import Deferred
 
-from nebula.broker.disk.space import Room, Unlimited
+from nebula.broker.disk.space import DiskSpace, Unlimited
 from nebula.levels import FinalizedLevel
 from nebula.model import GroupID, NodeName, Position, Voter
 from nebula.records.entries import StartRecord
@@ -103,7 +103,7 @@ class ReplicaEnvironment:
     rng: random.Random
     stirred: Callable[[], None] = lambda: None
     """Something has begun that needs ticks: the next one must not wait as long as on an idle node."""
-    space: Room = field(default_factory=Unlimited)
+    space: DiskSpace = field(default_factory=Unlimited)
     background: Background = field(default_factory=ImmediateBackground)
     """For files that nobody waits for."""
     spare_bytes: int = HELD_BYTES

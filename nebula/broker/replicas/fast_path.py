@@ -39,7 +39,7 @@ Grants = dict[bytes, dict[int, GroupID]]
 """What a client calls a topic -> the groups of its partitions."""
 
 
-class LentConnection(Protocol):
+class AttachableConnection(Protocol):
     """What can be lent: a `FramedProtocol`."""
 
     take_back: Callable[[], None] | None
@@ -47,7 +47,7 @@ class LentConnection(Protocol):
     @property
     def is_free(self) -> bool: ...
     @property
-    def is_lendable(self) -> bool: ...
+    def is_attachable(self) -> bool: ...
     def wires(self) -> tuple[int, int, int, int] | None: ...
     def hand_over(self) -> bytes: ...
     def take_up(self, begun: bytes) -> None: ...
@@ -61,10 +61,10 @@ class Outlets(Protocol):
 
     heard: dict[NodeName, float]
 
-    def outlet(self, to: Voter, bulk: bool) -> LentConnection | None: ...
+    def outlet(self, to: Voter, bulk: bool) -> AttachableConnection | None: ...
 
 
-class Owed(NamedTuple):
+class PendingAck(NamedTuple):
     """A batch whose commit a client waits for. The last one of a request has the answer."""
 
     group: GroupID
@@ -82,7 +82,7 @@ class Released(NamedTuple):
     rest: bytes
     """What was read and not taken."""
     owed: list[Any]
-    """The fields of an `Owed` for each batch."""
+    """The fields of an `PendingAck` for each batch."""
     publishes: int
     allowance: int
     """Bytes that were left of it."""
@@ -115,7 +115,7 @@ class Moved(NamedTuple):
     """See `ReplicaProducers.followed`."""
 
 
-class Loan:
+class AttachedReplica:
     """A replica while it is lent."""
 
     __slots__ = ("fed", "file", "replica")
@@ -126,7 +126,7 @@ class Loan:
         """The followers that the kernel sends to, by their numbers as senders."""
 
 
-class Lanes:
+class FastPath:
     log = Logger()
 
     def __init__(
@@ -135,23 +135,23 @@ class Lanes:
         self._replicas, self._drain, self._links, self._syncs, self._wall_ms = replicas, drain, links, syncs, wall_ms
         self._c: Any = native.IN_C
         self._all = self._c.new_lanes()
-        self.loans: dict[GroupID, Loan] = {}
+        self.loans: dict[GroupID, AttachedReplica] = {}
         self._back: dict[GroupID, Replica] = {}
         """Replicas that have changed since the last wait. One that cannot be lent then is tried after its next change."""
-        self._heeded: dict[GroupID, Replica] = {}
+        self._commit_changed: dict[GroupID, Replica] = {}
         """Those whose commit has moved, or who waits for it."""
         self.led: dict[GroupID, Replica] = {}
         """Those for whose commits answers may wait in the kernel."""
         self.wanted: dict[str, tuple[Mapping[str, str], dict[int, GroupID]]] = {}
         """The topics that clients were granted: their configs, and the groups of their partitions."""
-        self.is_guarded: Callable[[], bool] = bool
+        self.is_auth_required: Callable[[], bool] = bool
         self.rules: object = None
         """How far the cluster's state was applied, and whether rights were checked, when grants were last withdrawn."""
-        self.clients: dict[int, LentConnection] = {}
-        self._lent: dict[int, tuple[LentConnection, Callable[[Released], None]]] = {}
-        self._offered: dict[LentConnection, Callable[[], object]] = {}
-        self._outlets: dict[LentConnection, int] = {}
-        self._busy: dict[int, LentConnection] = {}
+        self.clients: dict[int, AttachableConnection] = {}
+        self._lent: dict[int, tuple[AttachableConnection, Callable[[Released], None]]] = {}
+        self._offered: dict[AttachableConnection, Callable[[], object]] = {}
+        self._outlets: dict[AttachableConnection, int] = {}
+        self._busy: dict[int, AttachableConnection] = {}
         """Connections to which the kernel may not write."""
         self._senders: dict[Voter, int] = {}
         self._names: list[NodeName] = []
@@ -171,16 +171,16 @@ class Lanes:
             loan.file.recall = None
             self._c.recall(self._all, replica.group)
 
-    def recall_all(self) -> None:
+    def detach_all(self) -> None:
         for loan in list(self.loans.values()):
             self.recall(loan.replica)
 
-    def heed(self, replica: Replica) -> None:
+    def commit_changed(self, replica: Replica) -> None:
         """The commit of `replica` has moved, or somebody waits for that."""
         if replica.group in self.loans or replica.group in self.led:
-            self._heeded[replica.group] = replica
+            self._commit_changed[replica.group] = replica
 
-    def forsake(self, replica: Replica) -> None:
+    def leadership_lost(self, replica: Replica) -> None:
         """`replica` leads no more. The answers that wait for it come back to Python, which refuses them."""
         self.recall(replica)
         if replica.group in self.led:
@@ -212,8 +212,8 @@ class Lanes:
             _offset(raft.persisted_end, term), replica.caching, *rules, replica.producers.state.rows, peers,
         ):  # fmt: skip
             file.recall = partial(self.recall, replica)
-            self.loans[replica.group] = Loan(replica, file, fed)
-            self._heeded[replica.group] = replica
+            self.loans[replica.group] = AttachedReplica(replica, file, fed)
+            self._commit_changed[replica.group] = replica
             if lead is not None:
                 self.led[replica.group] = replica
 
@@ -263,13 +263,13 @@ class Lanes:
             self._names.append(voter.node)
         return self._senders[voter]
 
-    def offer(self, connection: LentConnection, lend: Callable[[], object]) -> None:
+    def offer(self, connection: AttachableConnection, lend: Callable[[], object]) -> None:
         """Have `lend` called before the next wait, unless the connection cannot be lent then. It calls `watch`."""
         self._offered[connection] = lend
 
     def watch(
         self,
-        connection: LentConnection,
+        connection: AttachableConnection,
         kind: int,
         back: Callable[[Released], None] = lambda _released: None,
         sender: int = 0,
@@ -294,7 +294,7 @@ class Lanes:
 
     def _outlet(self, to: Voter, bulk: bool) -> int:
         connection = self._links.outlet(to, bulk)
-        if connection is None or not connection.is_lendable:
+        if connection is None or not connection.is_attachable:
             return -1
         if connection not in self._outlets and (number := self.watch(connection, OUTLET)) >= 0:
             self._outlets[connection] = number
@@ -307,7 +307,7 @@ class Lanes:
         self._busy.pop(number, None)
         self.clients.pop(number, None)
         if self._outlets.pop(connection, None) is not None:
-            self.recall_all()  # they know its number (invariant 6)
+            self.detach_all()  # they know its number (invariant 6)
         released = Released(*self._c.release(self._all, number))
         back(released)
         return released.rest
@@ -337,7 +337,7 @@ class Lanes:
     def stop(self) -> None:
         """Python does everything from now on."""
         self.stopped = True
-        self.recall_all()
+        self.detach_all()
         while self._lent:
             self._take_back(next(reversed(self._lent)))
 
@@ -346,7 +346,7 @@ class Lanes:
     def prepare(self) -> None:
         """Lend what can be lent, and tell the kernel what Python has done since the last wait."""
         controller = self._replicas.groups.get(CONTROLLER)
-        rules = controller and controller.applied, self.is_guarded()
+        rules = controller and controller.applied, self.is_auth_required()
         if rules != self.rules:  # rights, quotas, topics and configs may be others
             self.rules = rules
             self.wanted.clear()
@@ -354,7 +354,7 @@ class Lanes:
             for replica in self.led.values():
                 self.recall(replica)
         if self._drain.space.full:
-            self.recall_all()
+            self.detach_all()
             self._back.clear()
         if self._back:
             back, self._back = self._back, {}
@@ -364,7 +364,7 @@ class Lanes:
         if self._offered:
             offered, self._offered = self._offered, {}
             for connection, lend in offered.items():
-                if connection.take_back is None and connection.is_lendable:
+                if connection.take_back is None and connection.is_attachable:
                     lend()
         self._tell()
 
@@ -374,13 +374,13 @@ class Lanes:
                 self._busy[number] = connection
                 self._c.set_free(self._all, number, False)
         for number, connection in list(self._busy.items()) if self._busy else ():
-            if not connection.is_lendable:
+            if not connection.is_attachable:
                 self._take_back(number)
             elif connection.is_free:
                 del self._busy[number]
                 self._c.set_free(self._all, number, True)
-        while self._heeded:
-            group, replica = self._heeded.popitem()
+        while self._commit_changed:
+            group, replica = self._commit_changed.popitem()
             self._c.tell(self._all, group, *replica.applied, min(replica.awaited, NEVER))
 
     # ── a wait, and after it ────────────────────────────────────────────────────────────────────────────────────────
@@ -447,7 +447,7 @@ class Lanes:
         for connection, rest in rests:
             connection.returned(rest)
 
-    def _moved(self, row: Moved) -> tuple[Loan, Moved]:
+    def _moved(self, row: Moved) -> tuple[AttachedReplica, Moved]:
         """Note what has happened in a lane. This calls nobody."""
         loan = self.loans[row.group]
         replica, raft = loan.replica, loan.replica.raft
@@ -492,7 +492,7 @@ class Lanes:
             self._failed_write(loan, row.unwritten)
         return loan, row
 
-    def _failed_write(self, loan: Loan, unwritten: bytearray | None) -> None:
+    def _failed_write(self, loan: AttachedReplica, unwritten: bytearray | None) -> None:
         """Leave nothing behind the log's end. What a leader has taken waits in memory, as Raft's entries do that find no room."""
         replica, raft = loan.replica, loan.replica.raft
         with suppress(OSError):
@@ -506,7 +506,7 @@ class Lanes:
             replica.short = True
         self._drain.mark(replica)
 
-    def _go_on(self, loan: Loan, row: Moved) -> None:
+    def _go_on(self, loan: AttachedReplica, row: Moved) -> None:
         """Tell those who wait for a lane's replica."""
         replica, raft, drain = loan.replica, loan.replica.raft, self._drain
         if row.commit > raft.commit.offset:

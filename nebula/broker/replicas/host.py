@@ -29,7 +29,7 @@ from nebula.storage import BallotJournal
 
 TICK = 0.02
 """Seconds between ticks of all groups while one of them may need an election; a fifth of the heartbeat interval."""
-TICKED_EASILY, TICK_MOST = 200, 0.05
+TICKED_EASILY, MAX_TICK_S = 200, 0.05
 """Where more groups are awake, they are ticked less often: a tick of a thousand takes some milliseconds. At most this long
 between two ticks: heartbeats are late by half their interval then, and elections by a twentieth of their timeout."""
 TICK_CALM, TICK_IDLE = 0.1, 0.2
@@ -92,12 +92,12 @@ class ReplicaHost:
             and all(replica.raft.elector.is_calm for replica in active.values())
         ):
             return self._idle_pause if len(active) == 1 else self._calm_pause
-        return min(TICK * (1 + len(active) / TICKED_EASILY), TICK_MOST)
+        return min(TICK * (1 + len(active) / TICKED_EASILY), MAX_TICK_S)
 
     def tick(self, late: float = 0.0) -> None:
         """Let time pass for all replicas. `late`: by how many seconds this tick comes later than it was due."""
         if not self.replicas.step_down_after_pause():
-            self.dormancy.look()  # first: with a heartbeat due no group falls asleep, and one may be due at every tick
+            self.dormancy.propose_sleep()  # first: with a heartbeat due no group falls asleep, and one may be due at every tick
             self.replicas.tick(late)
         self.dormancy.tick()
         self.sleeping_reads.tick()

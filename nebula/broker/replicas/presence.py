@@ -53,7 +53,7 @@ class Presence:
         self._disks[voter.node] = voter.incarnation
         (self.opening.add if opening else self.opening.discard)(voter.node)
 
-    def look(self) -> None:
+    def tick(self) -> None:
         """Called at each heartbeat of this node: who has fallen silent, and who is back?"""
         now = self._clock()
         late, self._looked = now - self._looked > LATE_BEATS * self._heartbeat, now

@@ -17,7 +17,7 @@ from nebula.storage import DamagedLog, NebulaLog
 from nebula.storage.disk import Disk
 from nebula.storage.survey import survey
 
-FIRST_S, LONGEST_S = 1.0, 3600.0
+FIRST_S, MAX_DELAY_S = 1.0, 3600.0
 """Seconds before a replica's first repair since the node's start, and at most. They double each time: a disk that rots all the time is
 not read, and its replicas are not sent again, all the time."""
 
@@ -47,7 +47,7 @@ class Repairs:
     def begin(self, group: GroupID, name: str, path: str, mark: tuple[int, Position] | None) -> None:
         """Repair the replica in `path`, which is closed, after a pause. `mark`: see `survey`."""
         times = self._begun[group] = self._begun.get(group, 0) + 1
-        timer = self._later(min(FIRST_S * 2.0 ** min(times - 1, 30), LONGEST_S), lambda: read())
+        timer = self._later(min(FIRST_S * 2.0 ** min(times - 1, 30), MAX_DELAY_S), lambda: read())
         self._withdraw[group] = timer.cancel
 
         def read() -> None:
@@ -81,7 +81,7 @@ class Repairs:
             self.forget(group)
 
 
-class DamageReports:
+class CorruptionReports:
     """Logs damage and loss of a replica's records, and stops the replica if it cannot go on."""
 
     log = Logger()

@@ -26,7 +26,7 @@ from nebula.broker.replicas.appends import (
 from nebula.broker.replicas.drain import Drain
 from nebula.broker.replicas.environment import StateMachine
 from nebula.broker.replicas.members import Members
-from nebula.broker.replicas.repair import DamageReports
+from nebula.broker.replicas.repair import CorruptionReports
 from nebula.cluster.admission import NOTHING_KNOWN, Admission
 from nebula.cluster.topics import INTERNAL
 from nebula.model import (
@@ -104,8 +104,8 @@ class Replica:
         self._listener = listener or ReplicaListener()
         self._machine: StateMachine | None = None
         self.unusual = True
-        """Something else has happened than the events of `StraightLane`, or is waited for: the drain has to look at everything."""
-        self.lane = StraightLane(self, drain)
+        """Something else has happened than the events of `SteadyState`, or is waited for: the drain has to look at everything."""
+        self.lane = SteadyState(self, drain)
         self.members = Members(raft, self.wake, self.touch)
         self.appends = Appends(self, drain)
         self.append, self.append_then = self.appends.append, self.appends.append_then
@@ -132,7 +132,7 @@ class Replica:
         """The group has had a leader since this node's start. From then on Raft alone decides about elections."""
         self.stopped = False
         """Broken, deleted, or closed with its node: it takes part in nothing any more."""
-        self._damage = DamageReports(name, log, self._stop)
+        self._damage = CorruptionReports(name, log, self._stop)
         self.damaged = self._damage.found
         self.caching = False
         """The topic has write.caching: a batch counts as persisted once it is in a majority's page caches."""
@@ -242,7 +242,7 @@ class Replica:
         """Call `wake` whenever the high watermark moves or leadership changes."""
         self._watchers[wake] = None
         if self._drain.lanes is not None:
-            self._drain.lanes.heed(self)
+            self._drain.lanes.commit_changed(self)
 
     @property
     def awaited(self) -> float:
@@ -376,7 +376,7 @@ class Replica:
     def _look_asleep(self) -> None:
         """Let the drain look at this replica this turn, without waking it."""
         self.unusual = True
-        self._drain.look(self)
+        self._drain.check_later(self)
 
     def persisted(self, end: Position, cuts: int) -> None:
         """The log is on disk up to `end`, as it was written after `cuts` cuts.
@@ -511,7 +511,7 @@ class Replica:
     def _fail_waiting(self) -> None:
         """Fail all calls that wait for a commit or a confirmation: their clients ask the next leader."""
         if self._drain.lanes is not None:
-            self._drain.lanes.forsake(self)
+            self._drain.lanes.leadership_lost(self)
         self.appends.fail()
         self.start_agreement.fail()
         rounds, self._rounds = self._rounds, []
@@ -525,7 +525,7 @@ class Replica:
             self.raft.applied_end = commit  # the log is all the state there is
         self.appends.advance(commit)
         if self._drain.lanes is not None:
-            self._drain.lanes.heed(self)
+            self._drain.lanes.commit_changed(self)
         if self.raft.start_goal and self.log.log_start < self.raft.start_goal <= self.raft.commit.offset:
             self._listener.start_lags(self)
         if self.start_agreement.waited_for:
@@ -576,7 +576,7 @@ class Replica:
         loosen(self.log, self.log.chain)
 
 
-class StraightLane:
+class SteadyState:
     """A replica's everyday events, without a `Ready` and all that the drain asks for it.
 
     Under load nearly everything that happens to a partition is one of these:
@@ -616,7 +616,7 @@ class StraightLane:
         following.took(message)
         replica.producers.wrote(entries)
         drain.written(replica, entry.end, len(entry.data))
-        drain.look(replica)
+        drain.check_later(replica)
         return True
 
     def acknowledged(self, sender: Voter, message: AppendReply) -> None:
@@ -642,7 +642,7 @@ class StraightLane:
         elif raft.busy:
             drain.mark(replica)
         elif raft.commit is not raft.applied_end:
-            drain.look(replica)
+            drain.check_later(replica)
 
     def carry_out(self) -> bool:
         """Send and write what was appended in this turn, and answer what is committed. False: there is more to do."""
@@ -724,7 +724,7 @@ class Appends:
             replica.producers.state.append(header, end)
         replica.produced.add(width, len(batch))
         replica.producers.end = end
-        (self._drain.look if waiters is self._waiters else self._drain.mark)(replica)
+        (self._drain.check_later if waiters is self._waiters else self._drain.mark)(replica)
         waiters.wait(end, base, done)
 
     def end_transaction(self, batch: bytearray, done: CommitCallback) -> None:
@@ -745,7 +745,7 @@ class Appends:
         end = raft.propose(batch, 1, TRANSACTION_END)
         producers.state.append(header, end, ended)
         producers.end = end
-        self._drain.look(replica)
+        self._drain.check_later(replica)
         self._waiters.wait(end, end.offset - 1, done)
 
     def _require_voters(self, lead: Leader) -> None:

@@ -47,7 +47,7 @@ CROWD, CROWD_BEAT = 300, 4
 """More groups awake than this, and each leader beats this many times less often: a thousand groups that were all woken at
 once (their node came back, they are new) must not take so much of a busy machine that they never get to sleep again. Four
 heartbeats are less than half an election timeout."""
-MOST_WOKEN = 1000
+MAX_AWAKE_GROUPS = 1000
 """While more groups are awake, candidates wake no other: they ask again, in order. Otherwise nodes that hardly get on with thousands of
 elections would have more and more of them."""
 SAVED_FROM_BYTES, SAVED_AT_A_STOP = 1 << 14, 1000
@@ -58,7 +58,7 @@ CLOSED_AT_ONCE = 200
 """Sleeping replicas that are closed in the turn of their deletion. The others only stop, and are closed when their files go."""
 VISITED = 1000
 """Replicas of one lot of `Replicas.visit`. They have not been used for a while, and each takes some microseconds."""
-CHECKPOINTS_A_LOOK = 8
+CHECKPOINTS_PER_TICK = 8
 """At most so many at once: they wait in one line with the preparation of files."""
 
 
@@ -249,7 +249,7 @@ class Replicas(ReplicaListener):
         def delete() -> None:
             for number, group in enumerate(groups):
                 self._delete(group, number < CLOSED_AT_ONCE)
-            self._removal.look()
+            self._removal.tick()
 
         self._drain.afterwards(delete)
 
@@ -288,7 +288,7 @@ class Replicas(ReplicaListener):
         self.step_down_after_pause()
         replica = self.groups.get(group)
         if replica is not None:
-            if replica.dormant and type(message) is PreVote and len(self.active) > MOST_WOKEN:
+            if replica.dormant and type(message) is PreVote and len(self.active) > MAX_AWAKE_GROUPS:
                 return
             self._drain.guard(replica, replica.step, sender, message)
         elif group > self._newest:
@@ -332,7 +332,7 @@ class Replicas(ReplicaListener):
         """
         self._pace()
         if self._removal:
-            self._drain.afterwards(self._removal.look)
+            self._drain.afterwards(self._removal.tick)
         if late > LATE_S:
             for replica in self.active.values():
                 if replica.raft.lead is None:
@@ -501,7 +501,7 @@ class Replicas(ReplicaListener):
         for replica in self._to_save.some():
             if replica.log.behind_checkpoint >= at_least:
                 saved += bool(self._drain.guard(replica, replica.save_soon, at_least))
-            if saved == CHECKPOINTS_A_LOOK:
+            if saved == CHECKPOINTS_PER_TICK:
                 return
 
     def give_up(self, replica: Replica, error: NebulaError) -> None:
@@ -653,7 +653,7 @@ class FileRemoval:
         self._forgotten.update(groups)
         self._forget()
 
-    def look(self) -> None:
+    def tick(self) -> None:
         """Delete the next files. To be called until there are none."""
         self._remove(list(islice(self._waiting, AT_ONCE)))
         self._forget()

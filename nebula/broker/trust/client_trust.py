@@ -25,7 +25,7 @@ from nebula.broker.trust.watched_files import WatchedFiles
 from nebula.model import StartRefused
 
 HTTP = b"http/1.1"
-LONGEST_CHAIN = 3
+MAX_CHAIN_LENGTH = 3
 """So many replaced secrets ago a client may have got the certificate that it trusts."""
 ALWAYS = ("localhost", "127.0.0.1", "::1")
 """Names under which clients on the same machine reach it."""
@@ -79,17 +79,17 @@ class ClientTrust:
         )
         self._options.clear()
 
-    def look(self) -> None:
+    def tick(self) -> None:
         """Believe other authorities for clients, if the file with them has changed."""
         if self._watched is not None:
-            self._watched.look()
+            self._watched.tick()
 
     def use(self, secrets: Sequence[Secret]) -> None:
         """Show certificates by the authority of the first secret from now on. Clients that trust the one before go on to work."""
         before, self._authority = self._authority, Authority(secrets[0], "clients")
         mine = self._authority.certificate.public_key()
         if before is not None and before.certificate.public_key() != mine:
-            self._chain = [before.cross_sign(self._authority), *self._chain][:LONGEST_CHAIN]
+            self._chain = [before.cross_sign(self._authority), *self._chain][:MAX_CHAIN_LENGTH]
             self._keep()
         if self._chain and self._chain[0].public_key() != mine:
             self._chain = []
@@ -108,7 +108,7 @@ class ClientTrust:
             found = x509.load_pem_x509_certificates(former.encode()) if former else []
         mine = self._authority.certificate.public_key() if self._authority is not None else None
         if found and not self._chain and found[0].public_key() == mine:
-            self._chain = found[:LONGEST_CHAIN]
+            self._chain = found[:MAX_CHAIN_LENGTH]
             self._options.clear()
             self._keep()
 
@@ -120,7 +120,7 @@ class ClientTrust:
 
     def serverConnectionForTLS(self, protocol: Any) -> Connection:
         """The node's side of one connection. Clients may connect to any address of a node that listens everywhere."""
-        self.look()
+        self.tick()
         here = getattr(protocol.transport.getHost(), "host", "localhost")
         if here not in self._options or is_due(self._options[here][0], self._now()):
             self._options[here] = self._issue(here)

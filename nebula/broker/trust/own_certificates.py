@@ -78,13 +78,13 @@ class OwnCertificates:
         self._now = now
         self._watched = WatchedFiles(self.place, files.all, self._read, seconds)
 
-    def look(self) -> None:
+    def tick(self) -> None:
         """Take the files' new contents, if they have changed."""
-        self._watched.look()
+        self._watched.tick()
 
     def serverConnectionForTLS(self, protocol: Any) -> SSL.Connection:
         """The node's side of one connection."""
-        self.look()
+        self.tick()
         here = getattr(protocol.transport.getHost(), "host", "")
         return self._by_name.get(here, self._default).serverConnectionForTLS(protocol)
 

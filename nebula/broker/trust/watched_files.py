@@ -38,7 +38,7 @@ class WatchedFiles:
         """Why the present files are not used, until that is told. They may be in the middle of being replaced."""
         read()
 
-    def look(self) -> None:
+    def tick(self) -> None:
         """Read the files again if they have changed."""
         if self._seconds() - self._looked < LOOKS_S:
             return

@@ -103,7 +103,7 @@ class Cleaner(ReplicaListener):
 def _failed(replica: Replica, error: BaseException) -> None:
     """Raise a job's error inside `guard`, which knows what it ends: damage ends the replica, a failing disk ends the node."""
     if isinstance(error, DamagedLog | InvalidBatch):
-        replica.log.report_damage(str(error))
+        replica.log.report_corruption(str(error))
     # Files are missing if the log was reset, and space may return.
     if not isinstance(error, FileNotFoundError) and not is_full(error):
         raise error

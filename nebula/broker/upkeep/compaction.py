@@ -163,7 +163,7 @@ class CompactionRounds:
         self._looking = False
         self._current: Replica | None = None
 
-    def look(self) -> None:
+    def tick(self) -> None:
         """Begin a pass over the log that needs it most, when the last pass is over and it is time for another."""
         now = self._clock.seconds()
         every = min(self._backoff_s(), self._every_s)

@@ -57,7 +57,7 @@ class RetentionRounds:
         self._next = clock.seconds() + every_s
         self._running = False
 
-    def look(self) -> None:
+    def tick(self) -> None:
         """Begin a round when it is time and the last is over."""
         now = self._clock.seconds()
         if self._running or now < self._next:

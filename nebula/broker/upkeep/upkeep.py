@@ -48,20 +48,20 @@ class Upkeep:
         self._producers = ProducerExpiry()
         replicas.listen(self.cleaner)
 
-    def look(self, current: bool) -> None:
+    def tick(self, current: bool) -> None:
         """`current`: has this node applied all that was decided before its start? Only then it knows what may go."""
-        self._scrubber.look(hurry=not current)
+        self._scrubber.tick(hurry=not current)
         if current:
             configs = self._state().cluster_configs
-            self._producers.look(self._replicas.groups.values(), self._clock.seconds(), configs)
-            self.retention.look()
-            self.compaction.look()
+            self._producers.tick(self._replicas.groups.values(), self._clock.seconds(), configs)
+            self.retention.tick()
+            self.compaction.tick()
 
     def samples(self) -> Iterator[Sample]:
         yield "nebula_scrubbed_bytes", (), self._scrubber.checked_bytes
 
 
-EVERY_S, A_LOOK = 10.0, 2000
+EVERY_S, PER_TICK = 10.0, 2000
 """Seconds between rounds over all replicas, and how many of them one look takes."""
 MAX_BYTES = 64 << 20
 """Memory for the producers of all replicas of a node: 240,000 that all write, 340,000 that wrote once. A limit for each
@@ -77,14 +77,14 @@ class ProducerExpiry:
         self._remembering: list[Replica] = []
         """Those of this round that have producers."""
 
-    def look(self, partitions: Collection[Replica], now: float, cluster: Mapping[str, str]) -> None:
+    def tick(self, partitions: Collection[Replica], now: float, cluster: Mapping[str, str]) -> None:
         """Called about once a second, with the cluster's configs."""
         if now < self._next and not self._left:
             return
         after = float(in_force(PRODUCER_EXPIRATION, cluster)) / 1000
         if not self._left:
             self._next, self._left = now + min(EVERY_S, after / MARKS), list(partitions)
-        lot, self._left = self._left[:A_LOOK], self._left[A_LOOK:]
+        lot, self._left = self._left[:PER_TICK], self._left[PER_TICK:]
         for replica in lot:
             if replica.producers.state and not replica.stopped:
                 replica.producers.expire(now, after, replica.high_watermark)
@@ -109,7 +109,7 @@ def _level(sizes: Collection[int], room: int) -> int:
     return room // max(1, left)
 
 
-BYTES_PER_LOOK = 4 << 20
+BYTES_PER_TICK = 4 << 20
 """There is a look every second. So this is a few percent of what a slow disk can read, and 340 GB a day."""
 LEAST = 256 << 10
 """A small segment counts as so many bytes, because opening it is work, too. So 5,000 nearly empty partitions are read in five minutes."""
@@ -118,7 +118,7 @@ BATCH_BYTES = 1 << 10
 whose producers send single records."""
 ROUND_S = 30.0
 """A round takes so long at least, or as long as one of retention: a node with few records does not read them every second."""
-SAVED_LOOKS = 4
+SAVED_TICKS = 4
 """The budget of so many looks may be saved up, so that a segment of the usual size can be read at once."""
 
 
@@ -148,9 +148,9 @@ class Scrubber:
         """Until the next round may begin."""
         self.checked_bytes = 0
 
-    def look(self, hurry: bool = False) -> None:
+    def tick(self, hurry: bool = False) -> None:
         """Called about once a second: begin with the next segment, if it is time. `hurry`: the last round may have missed replicas."""
-        self._budget = min(self._budget + BYTES_PER_LOOK, BYTES_PER_LOOK * SAVED_LOOKS)
+        self._budget = min(self._budget + BYTES_PER_TICK, BYTES_PER_TICK * SAVED_TICKS)
         self._looks_left -= 1
         if not self._busy:
             self._next()
@@ -199,7 +199,7 @@ class Scrubber:
         if error is not None:
             self.log.warn("{name}: a segment cannot be read: {error}", name=replica.name, error=error)
         elif what and not replica.log.is_alone:
-            self._guard(replica, replica.log.report_damage, what)
+            self._guard(replica, replica.log.report_corruption, what)
         elif what:
             self.log.critical(
                 "NEB-1303 {name}: {what}. There is no other replica to fetch it from; the rest is served.",

@@ -12,7 +12,7 @@ import click
 from nebula.cli.command_groups import NearGroup
 from nebula.cli.generate import alert_rules, dashboard, scrape_config, unit
 from nebula.cli.generate.systemd import HOMES
-from nebula.worker_names import MOST
+from nebula.worker_names import MAX_WORKERS
 
 
 @click.group(cls=NearGroup)
@@ -26,7 +26,9 @@ def generate() -> None:
 @click.option("--id", "node", required=True, help="The node's name.")
 @click.option("--user", default=None, help="The user that runs it (default: you).")
 @click.option("--data-dir", default=None, help="Its data directory (default /var/lib/nebula/ID).")
-@click.option("--workers", default=1, type=click.IntRange(1, MOST), help="How many nodes this machine runs as one.")
+@click.option(
+    "--workers", default=1, type=click.IntRange(1, MAX_WORKERS), help="How many nodes this machine runs as one."
+)
 @click.argument("arguments", nargs=-1, type=click.UNPROCESSED)
 def systemd(node: str, user: str | None, data_dir: str | None, workers: int, arguments: tuple[str, ...]) -> None:
     """Write a systemd unit for one node. Any other flags, such as --peers and --config, become flags of the node."""

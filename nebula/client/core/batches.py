@@ -182,7 +182,7 @@ class OutgoingBatch:
         return first, second
 
 
-class Lane:
+class PartitionQueue:
     """The batches of one partition: those that wait, those that are sent, and those to be sent again.
 
     Rules: batches get their sequence numbers once, in order, and reach the log in that order. A batch is sent again only when no other

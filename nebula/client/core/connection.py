@@ -350,7 +350,7 @@ class Connection:
 SaslCall = Callable[[int, dict[str, Any]], Awaitable[dict[str, Any]]]
 """Sends a request, and returns the answer's body."""
 SaslTokens = Generator[bytes, bytes, None]
-MOST_ITERATIONS = 100_000
+MAX_ITERATIONS = 100_000
 """A broker says how long the client has to compute, and may say far too much: a million iterations take most of a second."""
 OPEN = ("PLAIN", "OAUTHBEARER")
 """Mechanisms that send the password or the token itself."""
@@ -395,8 +395,8 @@ def _scram(settings: Settings) -> SaslTokens:
         client = ScramClient([settings.mechanism], "user", "password")
         client.username.username, client.password.password = prepared(settings.user), prepared(settings.password)
         client.set_server_first((yield client.get_client_first().encode()).decode())
-        if int(client.iterations) > MOST_ITERATIONS:
-            raise AuthenticationFailed(f"the broker asks for {client.iterations} iterations; {MOST_ITERATIONS} at most")
+        if int(client.iterations) > MAX_ITERATIONS:
+            raise AuthenticationFailed(f"the broker asks for {client.iterations} iterations; {MAX_ITERATIONS} at most")
         client.set_server_final((yield client.get_client_final().encode()).decode())
     except (ScramException, UnicodeDecodeError) as wrong:
         raise AuthenticationFailed(

@@ -27,7 +27,7 @@ from nebula.model import InvalidBatch, TopicPartition
 from nebula.wire import errors
 from nebula.wire.errors import OFFSET_OUT_OF_RANGE
 
-MOST = 1000
+DEFAULT_MAX_RECORDS = 1000
 """Most records of one poll, by default."""
 
 
@@ -122,7 +122,7 @@ class Consumer:
 
     # Records.
 
-    def poll(self, most: int = MOST, mark: bool = True) -> list[Message]:
+    def poll(self, most: int = DEFAULT_MAX_RECORDS, mark: bool = True) -> list[Message]:
         """Return the fetched records, at most `most`. With `mark`, the records returned before now count as processed.
 
         :raises OffsetOutOfRange: a partition does not hold the next offset. :raises ClientError: another error stops the consumer.

@@ -17,12 +17,12 @@ if TYPE_CHECKING:
     from nebula.client.core.positions import ReadPosition
 
 TRIES = 6
-PAUSE_S, LONGEST_PAUSE_S = 0.5, 30.0
+PAUSE_S, MAX_PAUSE_S = 0.5, 30.0
 """The first pause before another try, and the longest. With six tries they add up to 15 s: a restart of a database is over sooner."""
 OF_THE_RECORD = ValueError, TypeError, LookupError, ArithmeticError, AttributeError
 """Errors that come again with each try, because something is wrong with the record."""
 HEADER = "dead."
-LONGEST_TEXT = 2000
+MAX_ERROR_LENGTH = 2000
 """Of an error, in letters: some quote all that they were about."""
 AT_ONCE = 500
 """Dead letters that are sent back together."""
@@ -64,7 +64,7 @@ class Rules(NamedTuple):
         if position.tries >= (self.tries or (1 if isinstance(error, OF_THE_RECORD) else TRIES)):
             return None
         position.again, position.handed = True, position.handed - 1
-        return min(LONGEST_PAUSE_S, self.pause * 2.0 ** min(position.tries - 1, 16))
+        return min(MAX_PAUSE_S, self.pause * 2.0 ** min(position.tries - 1, 16))
 
     def _letter(self, record: Message, error: Exception) -> dict[str, Any]:
         """The arguments with which `publish` sets a record aside."""
@@ -79,7 +79,7 @@ class Rules(NamedTuple):
 
 
 def _shown(error: Exception) -> str:
-    return f"{type(error).__name__}: {error}"[:LONGEST_TEXT]
+    return f"{type(error).__name__}: {error}"[:MAX_ERROR_LENGTH]
 
 
 class Resent(NamedTuple):

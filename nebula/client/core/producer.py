@@ -7,9 +7,9 @@ from collections.abc import Iterable, Sequence
 from typing import Any
 
 from nebula.client.core.batches import (
-    Lane,
     Outgoing,
     OutgoingBatch,
+    PartitionQueue,
     Publication,
     Publications,
     PublishCall,
@@ -51,7 +51,7 @@ class Producer:
         self._loop = cluster.loop
         self._settings = settings
         self._routes = Routes(cluster.environment)
-        self._busy: dict[Lane, None] = {}
+        self._busy: dict[PartitionQueue, None] = {}
         """Lanes that have batches, in the order in which they got them. The next `_pump` removes idle ones."""
         self._unrouted: dict[str, list[UnroutedRecord]] = {}
         """Records of topics whose partitions are not known yet, in order."""
@@ -228,7 +228,7 @@ class Producer:
             raise
         self._put(lane, row[0], row[1], target, index)
 
-    def _put(self, lane: Lane, row: Any, size: int, target: Target, index: int) -> None:
+    def _put(self, lane: PartitionQueue, row: Any, size: int, target: Target, index: int) -> None:
         waiting = lane.waiting
         if not waiting or waiting[-1].closed or waiting[-1].size + size > self._settings.batch_bytes:
             if waiting:
@@ -352,7 +352,7 @@ class Producer:
             wake = min((self._sender.consider(lane, now, flushing) for lane in busy), default=float("inf"))
         self._alarm.at(wake)
 
-    def _expire(self, lane: Lane, now: float) -> None:
+    def _expire(self, lane: PartitionQueue, now: float) -> None:
         for queue in (lane.again, lane.waiting):
             while queue and queue[0].deadline <= now:
                 batch = queue.pop(0)
@@ -366,7 +366,7 @@ class Producer:
                 self.settle(batch, self._too_late(lane, batch))
                 batch.size = 0
 
-    def _too_late(self, lane: Lane, batch: OutgoingBatch) -> ClientError:
+    def _too_late(self, lane: PartitionQueue, batch: OutgoingBatch) -> ClientError:
         error = batch.error or self._sender.last_error
         text = f"{counted(len(batch.rows), 'record')} for {lane.place} waited {self._settings.delivery_timeout:g} s"
         if error is not None:
@@ -382,15 +382,15 @@ class Route:
 
     __slots__ = ("_every", "_lanes", "_sticky", "_topic", "current")
 
-    def __init__(self, topic: str, environment: Environment, every: list[Lane]) -> None:
+    def __init__(self, topic: str, environment: Environment, every: list[PartitionQueue]) -> None:
         self._topic = topic
-        self._lanes: list[Lane | None] = []
+        self._lanes: list[PartitionQueue | None] = []
         self._sticky = StickyPartitioner(environment)
         self._every = every
-        self.current: Lane | None = None
+        self.current: PartitionQueue | None = None
         """The lane for records without a key, until its batch is full."""
 
-    def lane(self, known: KnownTopic, key: bytes | None, partition: int | None, batch_bytes: int) -> Lane:
+    def lane(self, known: KnownTopic, key: bytes | None, partition: int | None, batch_bytes: int) -> PartitionQueue:
         """The lane that a record goes to. :raises NoSuchTopic: the given partition does not exist."""
         count = len(known.leaders)
         if partition is None:
@@ -401,17 +401,17 @@ class Route:
             raise NoSuchTopic(f"{self._topic}-{partition}: the topic has {count} partitions")
         return self._at(partition)
 
-    def _at(self, partition: int) -> Lane:
+    def _at(self, partition: int) -> PartitionQueue:
         lanes = self._lanes
         while partition >= len(lanes):
             lanes.append(None)
         lane = lanes[partition]
         if lane is None:
-            lane = lanes[partition] = Lane(TopicPartition(self._topic, partition))
+            lane = lanes[partition] = PartitionQueue(TopicPartition(self._topic, partition))
             self._every.append(lane)
         return lane
 
-    def _keyless(self, known: KnownTopic, batch_bytes: int) -> Lane:
+    def _keyless(self, known: KnownTopic, batch_bytes: int) -> PartitionQueue:
         lane = self.current
         if lane is not None and lane.waiting:
             last = lane.waiting[-1]
@@ -426,7 +426,7 @@ class Routes:
     """The routes of all topics that were published to."""
 
     def __init__(self, environment: Environment) -> None:
-        self.lanes: list[Lane] = []
+        self.lanes: list[PartitionQueue] = []
         """All lanes: at most one for each partition of these topics."""
         self._environment = environment
         self._topics: dict[str, Route] = {}

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Protocol
 
 from nebula.client.core.apis import INIT_PRODUCER_ID, PRODUCE
-from nebula.client.core.batches import Lane, OutgoingBatch
+from nebula.client.core.batches import OutgoingBatch, PartitionQueue
 from nebula.client.core.cluster import Cluster, pause
 from nebula.client.core.connection import Connection, NodeAnswer
 from nebula.client.core.network import Address
@@ -40,7 +40,7 @@ UNCLEAR = {errors.REQUEST_TIMED_OUT, 20}
 OF_SOME_RECORDS = {errors.INVALID_TIMESTAMP, errors.INVALID_RECORD}
 """Errors for which some records of a batch are to blame. The others are sent again without them."""
 CHAIN = {errors.OUT_OF_ORDER_SEQUENCE_NUMBER, errors.INVALID_PRODUCER_EPOCH, UNKNOWN_PRODUCER}
-Planned = list[tuple[Lane, OutgoingBatch]]
+Planned = list[tuple[PartitionQueue, OutgoingBatch]]
 
 
 class SettlesBatches(Protocol):
@@ -76,7 +76,7 @@ class Sender:
 
     # Which batch may go now.
 
-    def consider(self, lane: Lane, now: float, flushing: bool) -> float:
+    def consider(self, lane: PartitionQueue, now: float, flushing: bool) -> float:
         """Plan the lane's next batch if it may be sent now. Returns when to call this again."""
         if lane.sent and lane.node.late:
             self._leave(lane)
@@ -109,7 +109,7 @@ class Sender:
             self._plans.setdefault(connection, []).append((lane, batch))
         return wake
 
-    def _next(self, lane: Lane, now: float, flushing: bool) -> tuple[OutgoingBatch | None, float]:
+    def _next(self, lane: PartitionQueue, now: float, flushing: bool) -> tuple[OutgoingBatch | None, float]:
         """The next batch to send; or None, and when the first waiting one has lingered long enough."""
         if lane.again:
             # If the chain is broken, batches with old numbers are sent first, to learn whether they are in the log.
@@ -123,7 +123,7 @@ class Sender:
             return batch, FOREVER
         return None, batch.created + self._settings.linger
 
-    def _number(self, lane: Lane, batch: OutgoingBatch) -> bool:
+    def _number(self, lane: PartitionQueue, batch: OutgoingBatch) -> bool:
         """Give the batch its sequence number. False: not possible yet; the producer is pumped when it is."""
         if self._transactions is not None:
             return self._transactions.number(lane, batch)
@@ -150,7 +150,7 @@ class Sender:
 
     # Where it goes.
 
-    def _leader(self, lane: Lane) -> Connection | None:
+    def _leader(self, lane: PartitionQueue) -> Connection | None:
         """A usable connection to the leader. None while there is none; the producer is pumped when there is one."""
         if not self._reachable(lane):
             self._look_for(lane)
@@ -163,13 +163,13 @@ class Sender:
             connection.ready.then(lambda ready: self._connected(connection, ready.error))
         return None
 
-    def _leave(self, lane: Lane) -> None:
+    def _leave(self, lane: PartitionQueue) -> None:
         """A node has owed answers for too long. If another node leads now, close the connection: the batches must go to that one."""
         address = self._cluster.metadata.nodes.get(self._cluster.metadata.leader(lane.place))
         if address not in (None, lane.node.address):
             lane.node.close(NodeSilent(f"{lane.node.address} was silent, and {address} leads {lane.place} now"))
 
-    def _reachable(self, lane: Lane) -> bool:
+    def _reachable(self, lane: PartitionQueue) -> bool:
         """Is the leader known, and has it neither hung nor just refused a connection?"""
         address = self._cluster.metadata.nodes.get(self._cluster.metadata.leader(lane.place))
         if address is None or self._cluster.hangs(address):
@@ -187,14 +187,14 @@ class Sender:
             self.last_error = error if isinstance(error, ClientError) else None
         self._owner.pump_soon()
 
-    def _look_for(self, lane: Lane) -> None:
+    def _look_for(self, lane: PartitionQueue) -> None:
         """Refresh the topic's metadata, with pauses, until the lane has a leader or has no more batches."""
         topic = lane.place.topic
         if topic not in self._looking:
             self._looking.add(topic)
             self._loop.background(self._look(topic, lane))
 
-    async def _look(self, topic: str, lane: Lane) -> None:
+    async def _look(self, topic: str, lane: PartitionQueue) -> None:
         failures = 0
         try:
             while not lane.idle and not self._cluster.closed:
@@ -231,7 +231,7 @@ class Sender:
                 self._request(connection, going, topics)
         return bool(plans)
 
-    def _take(self, lane: Lane, batch: OutgoingBatch) -> bytearray | None:
+    def _take(self, lane: PartitionQueue, batch: OutgoingBatch) -> bytearray | None:
         """Encode the batch and move it to those sent. None: it cannot be built, and has failed."""
         (lane.again if batch in lane.again else lane.waiting).remove(batch)
         lane.sent.append(batch)
@@ -289,7 +289,7 @@ class Sender:
                 self._one_answer(lane, batch, rows.get(lane.place))
         self._owner.pump_soon()
 
-    def _one_answer(self, lane: Lane, batch: OutgoingBatch, row: dict[str, Any] | None) -> None:
+    def _one_answer(self, lane: PartitionQueue, batch: OutgoingBatch, row: dict[str, Any] | None) -> None:
         code = row["error_code"] if row is not None else errors.UNKNOWN_SERVER_ERROR
         if row is not None and code in (errors.NONE, DUPLICATE_SEQUENCE):
             lane.sent.remove(batch)
@@ -315,7 +315,7 @@ class Sender:
         else:
             self._give_up(lane, batch, error)
 
-    def _retry(self, lane: Lane, batch: OutgoingBatch, error: ClientError, at_once: bool = False) -> None:
+    def _retry(self, lane: PartitionQueue, batch: OutgoingBatch, error: ClientError, at_once: bool = False) -> None:
         if self._transactions is not None and self._transactions.aborts:
             self._give_up(lane, batch, error)
             return
@@ -329,7 +329,7 @@ class Sender:
             self._cluster.metadata.lost(lane.place)
             lane.pause_until = self._loop.now + pause(self._settings, self._cluster.environment, batch.attempts - 1)
 
-    def _give_up(self, lane: Lane, batch: OutgoingBatch, error: ClientError) -> None:
+    def _give_up(self, lane: PartitionQueue, batch: OutgoingBatch, error: ClientError) -> None:
         lane.sent.remove(batch)
         lane.break_chain()
         if batch.doubt:  # this attempt was refused, but an earlier one may have been stored
@@ -339,7 +339,7 @@ class Sender:
             )
         self._owner.settle(batch, error)
 
-    def _out_of_chain(self, lane: Lane, batch: OutgoingBatch, error: ClientError) -> None:
+    def _out_of_chain(self, lane: PartitionQueue, batch: OutgoingBatch, error: ClientError) -> None:
         """The broker says that an earlier batch of the chain is missing, so this one is not in the log."""
         older = any(other.serial < batch.serial and other.producer[0] >= 0 for other in lane.again)
         lane.sent.remove(batch)
@@ -353,7 +353,7 @@ class Sender:
             lane.break_chain()
         lane.put_back(batch)
 
-    def _without_bad(self, lane: Lane, batch: OutgoingBatch, error: ClientError, row: dict[str, Any]) -> None:
+    def _without_bad(self, lane: PartitionQueue, batch: OutgoingBatch, error: ClientError, row: dict[str, Any]) -> None:
         """Nothing of the batch was stored because of some records. Those that the answer names have failed; the rest is sent again."""
         named = {each["batch_index"]: each["batch_index_error_message"] for each in row.get("record_errors") or ()}
         bad = sorted(index for index in named if 0 <= index < len(batch.rows))
@@ -371,7 +371,7 @@ class Sender:
         else:
             self._owner.settle(batch, None)
 
-    def _free_numbers(self, lane: Lane, batch: OutgoingBatch) -> None:
+    def _free_numbers(self, lane: PartitionQueue, batch: OutgoingBatch) -> None:
         """A batch was refused as it is: what becomes of it gets other numbers or, in a transaction, the same again."""
         if self._transactions is None:
             lane.break_chain()
@@ -379,7 +379,7 @@ class Sender:
             lane.sequence = batch.producer[2]
         batch.producer = NO_NUMBERS
 
-    def _split(self, lane: Lane, batch: OutgoingBatch) -> None:
+    def _split(self, lane: PartitionQueue, batch: OutgoingBatch) -> None:
         """The batch is too large: send it as two halves, with new numbers."""
         lane.sent.remove(batch)
         self._free_numbers(lane, batch)

@@ -14,12 +14,12 @@ from nebula.client.core.apis import SHARE_HEARTBEAT
 from nebula.client.core.building import Message
 from nebula.client.core.cluster import Cluster
 from nebula.client.core.commits import Coordinator
-from nebula.client.core.consumer import MOST, Consumer
+from nebula.client.core.consumer import DEFAULT_MAX_RECORDS, Consumer
 from nebula.client.core.coordinated_group import CoordinatedGroupConsumer, CoordinatedMembership
 from nebula.client.core.group import REST_S
 from nebula.client.core.loop import Promise
 from nebula.client.core.positions import ReadPosition
-from nebula.client.core.share_sessions import MOST_AT_ONCE, REJECT, RELEASE, ShareFetcher, SharePosition
+from nebula.client.core.share_sessions import MAX_RECORDS_AT_ONCE, REJECT, RELEASE, ShareFetcher, SharePosition
 from nebula.client.core.starts import Start
 from nebula.client.core.values import refused
 from nebula.errors.client import CommitFailed, UnsupportedByBroker
@@ -39,9 +39,9 @@ class ShareGroupConsumer(CoordinatedGroupConsumer):
         self._shares = ShareFetcher(cluster, name, group, membership, self._wake, self.outage)
         self._fetcher: Any = self._shares
 
-    def poll(self, most: int = MOST, mark: bool = True) -> list[Message]:
+    def poll(self, most: int = DEFAULT_MAX_RECORDS, mark: bool = True) -> list[Message]:
         """As in `Consumer`. Unless `most` is given, there are as many records as the program can do in about a second."""
-        self._shares.most = min(most, MOST_AT_ONCE)
+        self._shares.most = min(most, MAX_RECORDS_AT_ONCE)
         self._shares.lost = False
         for each in self._shares.positions.values():
             if each.taken == each.handed:  # whoever asks for more has processed what came, also before the loop began

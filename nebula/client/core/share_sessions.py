@@ -29,7 +29,7 @@ WITH_RENEWALS = 2
 WITH_OTHERS, ALONE = 1, 2
 """What a leader is told: the member asks other leaders too, or only this one. Only then does it get a record on its last try, which must
 not fail because of another one."""
-MOST_AT_ONCE = 500
+MAX_RECORDS_AT_ONCE = 500
 WORK_S = 1.0
 """A member takes as many records as it can work off in about this time, so that others have work too."""
 RENEWALS = 3
@@ -147,7 +147,7 @@ class ShareFetcher:
         self.positions: dict[TopicPartition, SharePosition] = {}
         self.lost = False
         """Others may have records that the program has got since it last asked for some."""
-        self.most = MOST_AT_ONCE
+        self.most = MAX_RECORDS_AT_ONCE
         """Records that the program wants at most."""
         self.delay_max_ms = 0
         """The longest delay with which the brokers take a record back; 0 if they know no delays."""
@@ -183,7 +183,7 @@ class ShareFetcher:
         count, since = self._given
         if count:
             took = max(self._loop.now - since, 0.001)
-            self._pace, self._given = max(1.0, min(MOST_AT_ONCE, 2 * count, count * WORK_S / took)), (0, 0.0)
+            self._pace, self._given = max(1.0, min(MAX_RECORDS_AT_ONCE, 2 * count, count * WORK_S / took)), (0, 0.0)
         by_leader: dict[int, list[SharePosition]] = {}
         for each in (each for each in self.positions.values() if not each.leaving):
             by_leader.setdefault(self._cluster.metadata.leader(each.place), []).append(each)

@@ -44,7 +44,7 @@ from nebula.model import TopicPartition
 from nebula.wire import errors
 
 if TYPE_CHECKING:
-    from nebula.client.core.batches import Lane, OutgoingBatch
+    from nebula.client.core.batches import OutgoingBatch, PartitionQueue
     from nebula.client.core.cluster import Cluster
     from nebula.client.core.group import GroupConsumer
     from nebula.client.core.loop import Promise
@@ -146,7 +146,7 @@ class ClientTransactions:
         """Is it useless to send a batch again?"""
         return self.phase is not TransactionPhase.OPEN or self._error is not None
 
-    def number(self, lane: Lane, batch: OutgoingBatch) -> bool:
+    def number(self, lane: PartitionQueue, batch: OutgoingBatch) -> bool:
         """Give a batch its sequence number. False: its partition has to be added first; the producer is pumped when it is."""
         if lane.place not in self._places:
             self._wanted.add(lane.place)

@@ -28,9 +28,9 @@ IN_SECONDS = "this is in seconds, as time.time() gives them: multiply it by 1000
 RECENT_SECONDS = range(10**9 + 1, (1 << 31) - 1)
 """A whole number of these is a time in seconds, from the years 2001 to 2038: in milliseconds it would be in January 1970. The round numbers
 at both ends are left out, for programs use them for other things."""
-LONGEST_S = 315_360_000.0
+MAX_TIMEOUT_S = 315_360_000.0
 """Ten years, for timeouts without an end."""
-LONGEST_TEXT = 32_767
+MAX_STRING_BYTES = 32_767
 """Bytes of a name in Kafka's protocol."""
 _repr = Repr()
 _repr.maxstring = _repr.maxother = 60
@@ -79,7 +79,7 @@ def seconds(name: str, value: Any) -> float:
         value = float(value)
     if value != value:
         raise refused(name, value, "a number of seconds")
-    return min(max(value, 0.0), LONGEST_S)
+    return min(max(value, 0.0), MAX_TIMEOUT_S)
 
 
 def text(name: str, value: Any, wanted: str = "a str") -> str:
@@ -87,8 +87,8 @@ def text(name: str, value: Any, wanted: str = "a str") -> str:
     if not isinstance(value, str):
         raise refused(name, value, wanted)
     try:
-        if len(value.encode()) > LONGEST_TEXT:
-            raise refused(name, value, f"{wanted} of at most {LONGEST_TEXT} bytes")
+        if len(value.encode()) > MAX_STRING_BYTES:
+            raise refused(name, value, f"{wanted} of at most {MAX_STRING_BYTES} bytes")
     except UnicodeEncodeError as why:
         raise refused(name, value, f"{wanted} that can be written as UTF-8") from why
     return value if value.__class__ is str else "".join((value,))

@@ -12,7 +12,7 @@ A group's coordinator is the leader of one partition of ``__consumer_offsets``, 
 """
 
 from nebula.cluster.groups.classic.group import Group, GroupSettings, Host, restore
-from nebula.cluster.groups.classic.member import GroupMember, JoinAnswer, JoinRequest, SyncAnswer
+from nebula.cluster.groups.classic.member import GroupMember, JoinRequest, JoinResult, SyncResult
 from nebula.cluster.groups.description import describe_group
 from nebula.cluster.groups.group_error import GroupError
 from nebula.cluster.groups.rebalances import Cause, Rebalance, RebalanceLog
@@ -26,11 +26,11 @@ __all__ = [
     "GroupMember",
     "GroupSettings",
     "Host",
-    "JoinAnswer",
     "JoinRequest",
+    "JoinResult",
     "Rebalance",
     "RebalanceLog",
-    "SyncAnswer",
+    "SyncResult",
     "describe_group",
     "restore",
 ]

@@ -9,9 +9,9 @@ from nebula.cluster.groups.assigned.member import JOINS, NEVER, ReconciliationSt
 from nebula.cluster.groups.classic.group import Group
 from nebula.cluster.groups.classic.member import (
     CONSUMER,
-    JoinAnswer,
     JoinRequest,
-    SyncAnswer,
+    JoinResult,
+    SyncResult,
     reads_of,
     topics_of,
 )
@@ -73,7 +73,7 @@ def _assignment(group: ConsumerGroup, member: ConsumerMember) -> bytes:
 
 
 def join_classic(
-    group: ConsumerGroup, ask: JoinRequest, new_id: str, now: float, reply: GroupReply[JoinAnswer]
+    group: ConsumerGroup, ask: JoinRequest, new_id: str, now: float, reply: GroupReply[JoinResult]
 ) -> None:
     """Handle a JoinGroup. `new_id`: for a member that has no id yet. :raises GroupError: it may not join."""
     member_id = ask.member_id or f"{ask.instance_id or ask.client_id}-{new_id}"
@@ -82,7 +82,7 @@ def join_classic(
         raise GroupError(errors.MEMBER_ID_REQUIRED, member_id=member_id)
     if ask.member_id and ask.member_id not in group.members and heartbeat.owned:
         raise GroupError(errors.UNKNOWN_MEMBER_ID)  # others may read its partitions by now
-    joined = JoinAnswer(member_id, group.beat(heartbeat, now).epoch, CONSUMER, ask.protocols[0][0])
+    joined = JoinResult(member_id, group.beat(heartbeat, now).epoch, CONSUMER, ask.protocols[0][0])
     group.when_saved(answer_if_saved(reply, joined, member_id))
 
 
@@ -128,7 +128,7 @@ def sync_classic(
     instance_id: str | None,
     generation: int,
     now: float,
-    reply: GroupReply[SyncAnswer],
+    reply: GroupReply[SyncResult],
 ) -> None:
     """Handle a SyncGroup: tell the member what it reads. :raises GroupError: it is not of this generation."""
     member = _known(group, member_id, instance_id, generation)
@@ -136,7 +136,7 @@ def sync_classic(
     mine = group.reads(member)
     places = [TopicPartition(topic, number) for topic, numbers in sorted(mine.items()) for number in numbers]
     protocol = member.classic.protocols[0][0] if member.classic is not None else None
-    group.when_saved(answer_if_saved(reply, SyncAnswer(CONSUMER, protocol, encode_assignment(places))))
+    group.when_saved(answer_if_saved(reply, SyncResult(CONSUMER, protocol, encode_assignment(places))))
 
 
 def beat_classic(group: ConsumerGroup, member_id: str, instance_id: str | None, generation: int, now: float) -> None:

@@ -128,7 +128,7 @@ class EpochHistory:
         """The group was loaded as it is."""
         self._seen[group] = SeenEpoch(group.epoch, frozenset(group.roster), group.topics_hash)
 
-    def look(self, group: AnyAssignedGroup, now: float) -> None:
+    def observe(self, group: AnyAssignedGroup, now: float) -> None:
         """Something about the group has changed."""
         seen = self._seen.get(group)
         if seen is None:  # a new one; members of the classic protocol were there before it

@@ -29,7 +29,7 @@ from nebula.cluster.groups.assigned.member import (
     AssignedMember,
     AssignedRoster,
     MemberHeartbeat,
-    MembershipAnswer,
+    MembershipResult,
     check_names,
     leaves,
 )
@@ -224,7 +224,7 @@ class ShareGroup(AssignedGroup[ShareHeartbeat, ShareMember, TopicIdPartition]):
         """Those that will have one soon."""
         self._complete_at = -1
         """The version of the topics for which it has begun with all that members want, or is about to."""
-        self._waiting: list[tuple[ShareHeartbeat, GroupReply[MembershipAnswer[TopicIdPartition]]]] = []
+        self._waiting: list[tuple[ShareHeartbeat, GroupReply[MembershipResult[TopicIdPartition]]]] = []
         """Members that join, and are told where to read when the group has begun there."""
 
     @property
@@ -262,7 +262,7 @@ class ShareGroup(AssignedGroup[ShareHeartbeat, ShareMember, TopicIdPartition]):
 
     # ── members ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
-    def heartbeat(self, ask: ShareHeartbeat, now: float, reply: GroupReply[MembershipAnswer[TopicIdPartition]]) -> None:
+    def heartbeat(self, ask: ShareHeartbeat, now: float, reply: GroupReply[MembershipResult[TopicIdPartition]]) -> None:
         """Handle a heartbeat. Who wants to read topics that are new to the group waits until it has begun with them."""
         if not self._refusal and not leaves(ask):
             topics, version = ask.topics or frozenset(), self._host.topics_version()

@@ -143,7 +143,7 @@ AVAILABLE, ACQUIRED, ACKNOWLEDGED, ARCHIVING, ARCHIVED = RecordState
 """Names for what goes through all spans with each answer of a member: thousands of them, and looking up an attribute takes longer than the
 rest."""
 GIVEN_UP = (ARCHIVING, ARCHIVED)
-MOST_DELAY_MS = 24 * 3_600_000
+MAX_DELAY_MS = 24 * 3_600_000
 """The longest delay with which a record may be given back."""
 ENDLESS: Offset = 1 << 63
 
@@ -156,7 +156,7 @@ class ShareRefused(NebulaError):
         self.kafka_code = kafka_code
 
 
-class MemberAnswers(NamedTuple):
+class MemberAcknowledgements(NamedTuple):
     """What a member says of the records from `first` to `last`, which is one of them."""
 
     first: Offset
@@ -212,7 +212,7 @@ class SharePartition:
         for first, end, state, deliveries, due_ms in stored:
             if end > self.end:
                 self._extend(first)
-                until = now + min(due_ms - wall_ms, MOST_DELAY_MS) / 1000 if due_ms > wall_ms else 0.0
+                until = now + min(due_ms - wall_ms, MAX_DELAY_MS) / 1000 if due_ms > wall_ms else 0.0
                 self._spans.append(RecordSpan(max(first, self.end), end, RecordState(state), deliveries, "", until))
                 self.end = end
         self._advance()
@@ -340,7 +340,7 @@ class SharePartition:
 
     # ── what comes of them ──────────────────────────────────────────────────────────────────────────────────────────
 
-    def answer(self, member: str, rows: Iterable[MemberAnswers], now: float, settings: ShareSettings) -> None:
+    def answer(self, member: str, rows: Iterable[MemberAcknowledgements], now: float, settings: ShareSettings) -> None:
         """Take a member's answers. If one of them is wrong, none counts. What lies before `start` is settled already.
 
         :raises ShareRefused: the records are not out to this member, or the request is not valid.
@@ -356,7 +356,7 @@ class SharePartition:
             raise
         self._advance()
 
-    def _answer(self, member: str, row: MemberAnswers, now: float, settings: ShareSettings) -> None:
+    def _answer(self, member: str, row: MemberAcknowledgements, now: float, settings: ShareSettings) -> None:
         size = row.last + 1 - row.first
         if size <= 0 or len(row.kinds) not in (1, size):
             text = f"{len(row.kinds)} answers for the records {row.first} to {row.last}; there must be one, or one for each."
@@ -364,10 +364,8 @@ class SharePartition:
         if row.last >= self.end:
             text = f"The record {row.last} was not given out: the next one that will be is {self.end}."
             raise ShareRefused(errors.INVALID_REQUEST, text)
-        if not 0 <= row.delay_ms <= MOST_DELAY_MS:
-            raise ShareRefused(
-                errors.INVALID_REQUEST, f"A delay of {row.delay_ms} ms; it must be 0 to {MOST_DELAY_MS}."
-            )
+        if not 0 <= row.delay_ms <= MAX_DELAY_MS:
+            raise ShareRefused(errors.INVALID_REQUEST, f"A delay of {row.delay_ms} ms; it must be 0 to {MAX_DELAY_MS}.")
         due = now + row.delay_ms / 1000 if row.delay_ms else 0.0
         runs = (
             [(row.kinds[0], size)]

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, NamedTuple, Protocol
 
-MOST = 500
+MAX_POLL_RECORDS = 500
 """How many records one `poll` returns at most."""
 
 
@@ -50,7 +50,7 @@ class LibrdkafkaConsumer:
     def poll(self, seconds: float) -> list[Got]:
         # One by one, as most programs do it.
         found: list[Any] = []
-        while len(found) < MOST and (message := self._consumer.poll(0 if found else seconds)) is not None:
+        while len(found) < MAX_POLL_RECORDS and (message := self._consumer.poll(0 if found else seconds)) is not None:
             found.append(message)
         return [Got(m.partition(), m.offset(), m.key(), m.value()) for m in found if m.error() is None]
 
@@ -73,7 +73,7 @@ class KafkaPythonConsumer:
             self._consumer.seek_to_beginning()
 
     def poll(self, seconds: float) -> list[Got]:
-        found = self._consumer.poll(timeout_ms=int(seconds * 1000), max_records=MOST)
+        found = self._consumer.poll(timeout_ms=int(seconds * 1000), max_records=MAX_POLL_RECORDS)
         return [Got(m.partition, m.offset, m.key, m.value) for each in found.values() for m in each]
 
     def close(self) -> None:

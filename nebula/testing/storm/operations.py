@@ -20,7 +20,7 @@ from nebula.testing.history.recorder import History
 from nebula.testing.storm.timeline import Timeline
 from nebula.testing.storm.topics import OperatedTopic, OperatedTopics
 
-MOST = 5
+MAX_TOPICS = 5
 """How many topics there may be at the same time."""
 CONFIGS: tuple[dict[str, str], ...] = (
     {},
@@ -86,7 +86,7 @@ ClusterOperation = Callable[[OperatedCluster, Random], Coroutine[Any, Any, None]
 
 async def create(cluster: OperatedCluster, dice: Random) -> None:
     """Create a topic, often with the name of a deleted one."""
-    if len(cluster.topics.live()) >= MOST:
+    if len(cluster.topics.live()) >= MAX_TOPICS:
         return await delete(cluster, dice)
     name, partitions = cluster.topics.name(dice)
     count = max(partitions, dice.randint(1, cluster.most_partitions // 2))

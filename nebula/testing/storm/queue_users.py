@@ -130,7 +130,7 @@ LOCK_S = 5
 """Seconds that a worker has for a task."""
 UNREAD = -1
 """The lag of a partition that the group has not read yet."""
-MOST_TRIES = 25
+MAX_DELIVERIES = 25
 """How often a task is given out at most. Workers give up more rarely."""
 ALTER_CONFIGS, OF_GROUPS = 44, 32
 
@@ -144,7 +144,7 @@ async def make_queue(cluster: OperatedCluster) -> None:
     await cluster.admin.create_topic(TOPIC, PARTITIONS, 3)
     configs = {
         "share.auto.offset.reset": "earliest", "share.record.lock.duration.ms": str(LOCK_S * 1000),
-        "share.delivery.count.limit": str(MOST_TRIES), "share.session.timeout.ms": "6000", "share.heartbeat.interval.ms": "500",
+        "share.delivery.count.limit": str(MAX_DELIVERIES), "share.session.timeout.ms": "6000", "share.heartbeat.interval.ms": "500",
     }  # fmt: skip
     rows = [{"name": name, "config_operation": 0, "value": value} for name, value in configs.items()]
     group = {"resource_type": OF_GROUPS, "resource_name": GROUP, "configs": rows}

@@ -365,7 +365,7 @@ def _record(record: KnownRecord, header: Header) -> KnownRecord:
     return record._replace(epoch=header.producer_epoch) if record.writer.startswith("librdkafka") else record
 
 
-MOST_WAITING = 2000
+MAX_RECORDS_IN_FLIGHT = 2000
 """How many unanswered records a writer may have. With more it waits, as a program with a bounded buffer does."""
 HOPELESS = 50
 """After so many refused records in a row, for topics that exist, a producer counts as broken and is replaced."""
@@ -418,7 +418,7 @@ class Writing(Thread):
             if topic is not None:
                 self._burst(producer, topic)
             producer.serve(self._dice.choice(PAUSES_S))
-            while self.waiting > MOST_WAITING and not self.stop.is_set():
+            while self.waiting > MAX_RECORDS_IN_FLIGHT and not self.stop.is_set():
                 producer.serve(0.05)
             if self._row > HOPELESS:
                 self._timeline.note(f"{self.kind} {self._senders[-1][0]} has ended for good and is replaced")

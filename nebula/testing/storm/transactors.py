@@ -19,7 +19,7 @@ from nebula.testing.storm.world import World
 TOPIC, PARTITIONS = "ledger", 3
 TIMEOUT_S = 10
 """The cluster aborts a transaction that is open for longer."""
-ANSWER_S = 10.0
+RESPONSE_TIMEOUT_S = 10.0
 """Seconds after which a library is asked again."""
 PATIENCE_S = 60.0
 """Seconds after which a program gives a transaction up, and begins anew."""
@@ -102,7 +102,7 @@ class LibrdkafkaTransactor:
         until = time.monotonic() + PATIENCE_S
         while True:
             try:
-                call(ANSWER_S)
+                call(RESPONSE_TIMEOUT_S)
                 return
             except KafkaException as failed:
                 if not failed.args[0].retriable() or time.monotonic() > until:

@@ -29,7 +29,7 @@ class DistrustCheckTests(SynchronousTestCase):
             (1, 61, 1),
         ):
             distrusted[0], now[0] = not trusted, second
-            check.look()
+            check.tick()
             client: Any = object()
             self.assertEqual(server.connections.take(client, "10.0.0.7") == "", bool(served), second)
         self.assertEqual(len(ended), 1)

@@ -6,7 +6,7 @@ import json
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.cluster_secret.node_security import MOST, Invitations
+from nebula.broker.cluster_secret.node_security import MAX_INVITATIONS, Invitations
 from nebula.broker.trust.secret import Secret
 from nebula.broker.trust.token import LASTS_S, JoinToken, NoToken, authority_of, digest_of
 
@@ -27,9 +27,9 @@ class TokensTests(SynchronousTestCase):
         tokens.add(token.id, token.digest)
         self.assertTrue(tokens.revoke(token.id))
         self.assertFalse(tokens.admits(token.id, token.digest))
-        for number in range(MOST + 5):
+        for number in range(MAX_INVITATIONS + 5):
             tokens.add(str(number), token.digest)
-        self.assertEqual(len(tokens.rows()), MOST)
+        self.assertEqual(len(tokens.rows()), MAX_INVITATIONS)
 
     def test_what_strangers_show(self) -> None:
         """If this failed, whoever reaches the port for nodes could write a traceback into the log with every attempt."""

@@ -18,5 +18,5 @@ class LookTests(SynchronousTestCase):
         security: Any = NodeSecurity.__new__(NodeSecurity)
         security._listeners, security._rotation, security._distrust, security._first = (Mock() for _ in range(4))
         security._rekeying = security._changeover = security._previous_certificate = None
-        security.look()
-        security._first.look.assert_called_once_with()
+        security.tick()
+        security._first.tick.assert_called_once_with()

@@ -89,7 +89,7 @@ class Nodes:
                 self.start(name)
             if name in self.sharing:
                 self.read(name)
-            self.nodes[name].look()
+            self.nodes[name].tick()
         return None
 
     def settle(self, expelled: str = "") -> None:
@@ -184,7 +184,7 @@ class RotationTests(SynchronousTestCase):
         nodes.nodes["a"].begin(nodes.new())
         write_secrets(nodes.path("a"), [OLD, Secret(b"fedcba9876543210" * 4)])
         nodes.secrets["a"] = read_secrets(nodes.path("a"))
-        nodes.nodes["a"].look()
+        nodes.nodes["a"].tick()
         self.assertIsNone(nodes.nodes["a"].new)
         self.assertIn(OLD, nodes.secrets["a"])
 
@@ -194,6 +194,6 @@ class RotationTests(SynchronousTestCase):
         first, second = successor([0]), successor([1])
         for new in (first, second, first):
             nodes.nodes["a"].begin(new)
-            nodes.nodes["a"].look()
+            nodes.nodes["a"].tick()
         self.assertEqual(nodes.secrets["a"], (second,))
         self.assertIs(step_of([OLD], first), RotationStep.NONE)

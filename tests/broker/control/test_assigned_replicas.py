@@ -325,9 +325,9 @@ class NoRoomTests(Beside):
     def told(self, level: Any) -> list[str]:
         return [event["name"] for event in self.events if event["log_level"] == level]
 
-    def look(self) -> None:
+    def tick(self) -> None:
         """What a node does every second."""
-        if self.space.look():
+        if self.space.tick():
             self.node.replicas.resume()
             self.assignment.resume()
             while self.turns:
@@ -341,12 +341,12 @@ class NoRoomTests(Beside):
         self.create("t", 20)
         self.create("gone", 1)
         self.apply(DeleteTopic("gone"))
-        self.look()
+        self.tick()
         missing = 20 - len(self.opened)
         self.assertGreater(missing, 0)
         self.assertEqual((len(self.told(LogLevel.warn)), self.told(LogLevel.critical)), (1, []))
         self.disk.capacity = 1 << 62
-        self.look()
+        self.tick()
         self.assertEqual(sorted(self.node.replicas.groups), list(range(21)))
         self.assertEqual((len(set(self.opened)), len(self.opened)), (20, 20))
         self.assertTrue(all(replica.serving for replica in self.node.replicas.groups.values()))
@@ -372,10 +372,10 @@ class NoRoomTests(Beside):
         self.start()
         self.assignment.restored(self.state)
         self.assignment.caught_up()
-        self.look()
+        self.tick()
         self.assertEqual((sorted(self.node.replicas.groups), self.node.replicas.damaged()), ([0, 3], 1))
         self.disk.capacity = 1 << 62
-        self.look()
+        self.tick()
         self.assertEqual((sorted(self.node.replicas.groups), self.node.replicas.damaged()), ([0, 2, 3], 1))
         self.assertEqual((self.told(LogLevel.warn), self.told(LogLevel.critical)), (["t-1"], ["t-0"]))
 

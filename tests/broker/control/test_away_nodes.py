@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.control.view import AWAY_S, AwayNodes
+from nebula.broker.control.view import UNREACHABLE_S, UnreachableNodes
 
 
 class AwayNodesTests(SynchronousTestCase):
@@ -13,19 +13,19 @@ class AwayNodesTests(SynchronousTestCase):
     def test_who_is_left_out(self) -> None:
         """Broken: tools that ask every node wait for dead ones; or a restart takes a node from clients' lists."""
         now, there = 100.0, {"n1", "n2", "n3"}
-        absence = AwayNodes(lambda: now, lambda name: name in there)
+        absence = UnreachableNodes(lambda: now, lambda name: name in there)
 
         def after(seconds: float) -> list[str]:
             nonlocal now
             now += seconds
-            absence.look(("n1", "n2", "n3"))
+            absence.tick(("n1", "n2", "n3"))
             return [name for name in ("n1", "n2", "n3") if name in absence]
 
         self.assertEqual(after(0), [])
         there.remove("n3")
-        self.assertEqual((after(1), after(AWAY_S - 1)), ([], []))
+        self.assertEqual((after(1), after(UNREACHABLE_S - 1)), ([], []))
         self.assertEqual(after(1), ["n3"])
         there.add("n3")
         self.assertEqual(after(1), [])
         there.remove("n3")
-        self.assertEqual((after(1), after(AWAY_S)), ([], ["n3"]))
+        self.assertEqual((after(1), after(UNREACHABLE_S)), ([], ["n3"]))

@@ -93,7 +93,7 @@ class ClusterFormationTests(SynchronousTestCase):
 
     def test_it_says_what_it_waits_for(self) -> None:
         """Broken: a node that serves nobody does not say why."""
-        self.assertFalse(self.formation.look())
+        self.assertFalse(self.formation.tick())
         self.assertEqual(
             self.formation.awaited, "its first start needs all of --peers, and n2, n3 cannot be reached yet"
         )
@@ -102,15 +102,15 @@ class ClusterFormationTests(SynchronousTestCase):
     def test_founds_once(self) -> None:
         """Broken: a hello that comes after the birth makes the node forget its cluster."""
         self.hellos = {name: hello(name) for name in ("n2", "n3")}
-        self.assertTrue(self.formation.look())
+        self.assertTrue(self.formation.tick())
         cluster = self.identity.cluster
         self.assertRegex(cluster, "^[0-9a-f]{32}$")
         self.assertEqual([voter.node for voter in self.identity.voters], ["n1", "n2", "n3"])
-        self.assertFalse(self.formation.look())
+        self.assertFalse(self.formation.tick())
         self.assertEqual(self.identity.cluster, cluster)
 
     def test_joins(self) -> None:
         """Broken: a new node of an old cluster counts itself among its founders, and votes before it knows anything."""
         self.hellos = {"n2": hello("n2", cluster="c", voters=[["n2", "disk-n2"]])}
-        self.assertTrue(self.formation.look())
+        self.assertTrue(self.formation.tick())
         self.assertEqual((self.identity.cluster, self.identity.voters), ("c", ()))

@@ -13,7 +13,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.broker.control.assigned_replicas import AssignedReplicas
 from nebula.broker.control.controller import CONTROLLER_TOPIC, Controller, ControllerUnreachable
 from nebula.broker.control.creation import leaders
-from nebula.broker.disk.space import Room
+from nebula.broker.disk.space import DiskSpace
 from nebula.broker.replicas.environment import CONTROLLER
 from nebula.broker.replicas.replica import Replica
 from nebula.cluster import state as cluster_state
@@ -37,16 +37,16 @@ from nebula.records.entries import StartRecord
 from nebula.records.record import build_batch
 from nebula.storage import DamagedLog
 from tests.simulator.disk import SimulatedDisk
-from tests.simulator.host import ME, HostInHand
+from tests.simulator.host import ME, ManualHost
 from tests.storage.world import PowerCut, StoppableDisk
 from tests.work import growth, lines_run
 
 
-class Alone(HostInHand):
+class Alone(ManualHost):
     """A node that is a cluster of one, from its disk up to its replicas."""
 
     def __init__(
-        self, disk: SimulatedDisk, me: Voter = ME, voters: tuple[Voter, ...] = (ME,), space: Room | None = None
+        self, disk: SimulatedDisk, me: Voter = ME, voters: tuple[Voter, ...] = (ME,), space: DiskSpace | None = None
     ) -> None:
         super().__init__(disk, me, space=space)
         replica = self.replicas.open(CONTROLLER, CONTROLLER_TOPIC, voters, None, 2000)
@@ -379,12 +379,12 @@ class HungLeaderTests(SynchronousTestCase):
         """Broken: what was asked of a controller that hangs is waited for, although another could answer long since."""
         result = self.controller.submit(AllocateProducerIds("n1", 10))
         for _ in range(3):
-            self.controller.look()
+            self.controller.tick()
         self.assertNoResult(result)
         self.patch(Controller, "leader", "n3")
-        self.controller.look()
+        self.controller.tick()
         self.assertNoResult(result)  # the old one may be about to answer
-        self.controller.look()
+        self.controller.tick()
         self.failureResultOf(result, ControllerUnreachable)
         self.asked.callback("too late")
 
@@ -392,7 +392,7 @@ class HungLeaderTests(SynchronousTestCase):
         """Broken: a command that was carried out is told as failed because leadership was handed over behind it."""
         result = self.controller.submit(AllocateProducerIds("n1", 10))
         self.patch(Controller, "leader", "n3")
-        self.controller.look()
+        self.controller.tick()
         self.asked.callback("done")
-        self.controller.look()
+        self.controller.tick()
         self.assertEqual(self.successResultOf(result), "done")

@@ -43,22 +43,22 @@ class FullDiskHandoverTests(SynchronousTestCase):
         self.others = sorted({"n1", "n2", "n3"} - {me})
         self.way: Any = FullDiskHandover(self.world.nodes[me].replicas, self.links, self.space)  # type: ignore[arg-type]
 
-    def look(self) -> bool:
-        changed: bool = self.way.look()
+    def tick(self) -> bool:
+        changed: bool = self.way.tick()
         self.world.run(2)
         return changed
 
     def test_somebody_with_room_leads(self) -> None:
         """If this failed, one full disk would stop publishes to a third of all partitions, though two nodes have room."""
-        self.assertFalse(self.look())
+        self.assertFalse(self.tick())
         self.assertTrue(self.leader.leads)
         self.space.full = True
         self.links.said[self.others[0]]["full"] = True
-        self.assertTrue(self.look(), "the others do not hear of it, and give leadership back")
+        self.assertTrue(self.tick(), "the others do not hear of it, and give leadership back")
         self.assertEqual(self.world.leader(1).raft.me.node, self.others[1])
-        self.assertFalse(self.look())
+        self.assertFalse(self.tick())
         self.space.full = False
-        self.assertTrue(self.look())
+        self.assertTrue(self.tick())
 
     def test_nobody_has_room(self) -> None:
         """If this failed, nodes without room would pass leadership round and round, and reads would stop with every turn."""
@@ -66,5 +66,5 @@ class FullDiskHandoverTests(SynchronousTestCase):
         for name in self.others:
             self.links.said[name]["full"] = True
         term = self.leader.raft.term
-        self.look()
+        self.tick()
         self.assertEqual((self.leader.leads, self.leader.raft.term), (True, term))

@@ -59,7 +59,7 @@ class LoneReplicasTests(SynchronousTestCase):
         answers: list[Deferred[Any]] = [succeed(True), fail(NebulaError("it is not there")), succeed(False)]
         lone_replicas = LoneReplicas(replicas, lambda _name, _method, _group: answers.pop(0))
         for second, outcome in enumerate(([], [], [OTHER]), 1):
-            lone_replicas.look(second, self.state)
+            lone_replicas.tick(second, self.state)
             self.assertEqual(went_on, outcome)
 
     def test_who_votes(self) -> None:

@@ -26,7 +26,7 @@ class UpgradeTests(SynchronousTestCase):
         self.assertEqual((node.cluster.state.level, node.cluster.state.racks), (SECOND, {}))
         node.submit(FinalizeLevel(THIRD))
         for _ in range(2):  # the second look has nothing left to say
-            node.membership.look()
+            node.membership.tick()
             node.run()
             self.assertEqual(node.cluster.state.racks, {"n1": "a"})
 
@@ -71,7 +71,7 @@ class StartTests(TestCase):
         await view.wait_until(lambda: view.state.racks == {"n1": "zone a"}, 30)
         self.assertEqual(view.state.racks, {"n1": "zone a"})
         applied = view.controller.applied
-        cluster.node.membership.registration.look()
+        cluster.node.membership.registration.tick()
         self.assertEqual(view.controller.applied, applied)
         with NebulaClient.at(cluster.bootstrap) as client:
             self.assertEqual([node.rack for node in await deferToThread(client.nodes)], ["zone a"])

@@ -31,7 +31,7 @@ class GivingBackTests(SynchronousTestCase):
     def looks(self, begin: float, seconds: float) -> None:
         """One a second, as the node does."""
         for second in range(int(seconds) + 1):
-            self.mover.look(begin + second, {GROUP: (BACK, ME)})
+            self.mover.tick(begin + second, {GROUP: (BACK, ME)})
 
     def test_not_before_its_clients_come_back(self) -> None:
         """Broken: after every restart of a node its partitions stand still for as long as clients do not try to reach it."""
@@ -67,7 +67,7 @@ class WorkTests(SynchronousTestCase):
         goals[GROUP] = (ME, BACK)
         for now, count in ((0.0, 99), (0.1, 1), (0.2, 1), (1.0, 99)):
             looked_at.clear()
-            mover.look(now, goals)
+            mover.tick(now, goals)
             self.assertEqual((len(looked_at), mover.moving), (count, 1))
 
 
@@ -89,5 +89,5 @@ class ArrivalTests(SynchronousTestCase):
         mover = ReplicaMover(replicas, lambda _voter: True, lambda group, _goal: told.append(group))
         for place, expected in ((5, [{ME, BACK}]), (5, [{ME, BACK}]), (6, [{ME, BACK}, GROUP])):
             replica.commit = Position(1, place)
-            mover.look(0, {GROUP: (ME, BACK)}, frozenset({GROUP}))
+            mover.tick(0, {GROUP: (ME, BACK)}, frozenset({GROUP}))
             self.assertEqual(told, expected)

@@ -29,23 +29,23 @@ class ReplicaRemovalTests(SynchronousTestCase):
         """There is nobody else."""
         return fail(NebulaError(name))
 
-    def look(self) -> None:
-        self.leaving.look(self.alone.controller)
+    def tick(self) -> None:
+        self.leaving.tick(self.alone.controller)
 
     def test_what_it_leads_stays(self) -> None:
         """If this failed, the only replica could be deleted: somebody with an old goal had moved the group back to it."""
         replica = self.alone.replicas.groups[1]
         self.alone.do(Reassign("t", 0, ("n2",)), FinishReassign(1, ("n2",)))
-        self.look()
+        self.tick()
         self.assertTrue(replica.leads)
         self.assertIn(1, self.alone.replicas.groups)
         replica.raft.become_follower(replica.raft.term, None)
-        self.look()
+        self.tick()
         self.assertNotIn(1, self.alone.replicas.groups)
 
     def test_when_to_look(self) -> None:
         """If this failed, a node would list its whole disk again and again while a topic with many partitions is made."""
-        self.look()
+        self.tick()
         self.leaving.applied(FinishReassign(1, ("n1", "n2")))
         self.assertFalse(self.leaving.due)
         self.leaving.applied(FinishReassign(1, ("n2",)))
@@ -61,7 +61,7 @@ class ReplicaRemovalTests(SynchronousTestCase):
         elsewhere: Any = SimpleNamespace(
             state=controller.state, knows_all=False, leader="n2"
         )  # another node leads the controller
-        self.leaving.look(elsewhere)
+        self.leaving.tick(elsewhere)
         self.alone.do(Reassign("t", 0, ("n1", "n2")))
         replica.raft.become_follower(replica.raft.term, None)
         answer.callback([1])
@@ -72,7 +72,7 @@ class ReplicaRemovalTests(SynchronousTestCase):
         self.alone.controller._on_applied = lambda _command, _outcome: None
         self.alone.do(DeleteTopic("t"))
         self.assertTrue(self.alone.replicas.groups[1].leads)
-        self.look()
+        self.tick()
         self.assertNotIn(1, self.alone.replicas.groups)
 
     def test_what_is_damaged_goes_too(self) -> None:
@@ -83,5 +83,5 @@ class ReplicaRemovalTests(SynchronousTestCase):
         self.alone.do(Reassign("t", 0, ("n2",)), FinishReassign(1, ("n2",)))
         replicas.give_up(replica, DamagedLog("rot"))
         self.assertEqual((1 in replicas.groups, 1 in replicas.held()), (False, True))
-        self.look()
+        self.tick()
         self.assertNotIn(1, replicas.held())

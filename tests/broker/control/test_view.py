@@ -17,7 +17,7 @@ from nebula.cluster.commands import CreateTopic, DeleteTopic, RegisterNode, enco
 from nebula.cluster.state import ClusterState
 from nebula.model import NodeName, TopicPartition, Voter
 from tests.broker.control.test_cluster_formation import hello
-from tests.simulator.host import ME, HostInHand
+from tests.simulator.host import ME, ManualHost
 
 
 class Links:
@@ -65,7 +65,7 @@ class ViewTestCase(SynchronousTestCase):
 
     def setUp(self) -> None:
         self.clock, self.links, self.heard = Clock(), Links(), Heard()
-        self.host = HostInHand(me=Voter("n1", "i"))
+        self.host = ManualHost(me=Voter("n1", "i"))
         self.hear("n2")
         self.view = ClusterView(Voter("n1", "i"), self.host.replicas, self.host.presence, self.links, self.clock)  # type: ignore[arg-type]
         self.view.listen(self.heard)
@@ -81,7 +81,7 @@ class ViewTestCase(SynchronousTestCase):
     def hear(self, name: str) -> None:
         """This node hears `name` now."""
         self.host.heard[name] = self.host.now
-        self.host.presence.look()
+        self.host.presence.tick()
 
 
 class AbreastTests(ViewTestCase):
@@ -119,7 +119,7 @@ class AwayTests(ViewTestCase):
 
     def wait(self) -> None:
         for _ in range(12):
-            self.view.look()
+            self.view.tick()
             self.clock.advance(1)
 
     def test_a_leader_is_listed(self) -> None:
@@ -137,7 +137,7 @@ class AwayTests(ViewTestCase):
         """As above, for a node that keeps its connections and does nothing."""
         for _ in range(20):
             self.host.now += 0.1
-            self.host.presence.look()
+            self.host.presence.tick()
         self.wait()
         self.assertEqual(self.told(), (["n1"], None))
 
@@ -253,7 +253,7 @@ class UnformedTests(SynchronousTestCase):
 
     def test_it_answers(self) -> None:
         """Broken: whatever a client asks an empty node ends in a traceback."""
-        host = HostInHand()
+        host = ManualHost()
         view = ClusterView(ME, host.replicas, host.presence, Links(), Clock())  # type: ignore[arg-type]
         self.assertEqual((view.formed, view.caught_up, view.topic("a")), (False, False, None))
         self.successResultOf(view.wait_for_controller())

@@ -16,7 +16,7 @@ from nebula.broker.coordinators.consumer_groups import GroupShard, GroupShards
 from nebula.broker.coordinators.shard import RETRY_S
 from nebula.broker.replicas.appends import ReplicasLost
 from nebula.broker.replicas.replica import Replica
-from nebula.cluster.groups import Cause, Committed, Group, GroupError, GroupSettings, JoinAnswer, JoinRequest, Rebalance
+from nebula.cluster.groups import Cause, Committed, Group, GroupError, GroupSettings, JoinRequest, JoinResult, Rebalance
 from nebula.cluster.groups import records as formats
 from nebula.cluster.groups.assigned import ConsumedTopic
 from nebula.cluster.groups.consumer import ConsumerGroup, ConsumerHeartbeat
@@ -29,7 +29,7 @@ from nebula.wire import errors
 from tests.broker.replicas.test_replica import failing
 from tests.cluster.outcomes import asked, code
 from tests.simulator.disk import SimulatedDisk
-from tests.simulator.host import HostInHand
+from tests.simulator.host import ManualHost
 
 SWEEP_S = GroupSettings().sweep_s
 WEEK_MS = GroupSettings().retention_ms
@@ -46,7 +46,7 @@ class ShardTestCase(SynchronousTestCase):
 
     def setUp(self) -> None:
         self.disk = SimulatedDisk()
-        self.node = HostInHand(self.disk)
+        self.node = ManualHost(self.disk)
         self.time = 0.0
         self.wall = 7
         self.turns: list[Callable[[], object]] = []
@@ -99,8 +99,8 @@ class ShardTestCase(SynchronousTestCase):
             for name, group in shard.groups.items()
         }
 
-    def join(self, shard: GroupShard, name: str, host: str = "/h", size: int = 1) -> list[JoinAnswer]:
-        answers: list[JoinAnswer] = []
+    def join(self, shard: GroupShard, name: str, host: str = "/h", size: int = 1) -> list[JoinResult]:
+        answers: list[JoinResult] = []
         ask = JoinRequest("", None, "c", host, 10_000, 60_000, "consumer", (("range", b"m" * size),), False)
         asked(shard.group(name).join, ask, self.time, answers.append)
         self.node.run()
@@ -129,7 +129,7 @@ class LoadingTests(ShardTestCase):
     def test_a_name_as_long_as_can_be(self) -> None:
         """If this failed, a client with such a name would make groups that cannot be stored, and errors in the node's log."""
         shard = self.loaded()
-        answers: list[JoinAnswer] = []
+        answers: list[JoinResult] = []
         ask = JoinRequest(
             "", "i" * 32_767, "c" * 32_767, "/h", 10_000, 60_000, "t" * 32_767, (("p" * 32_767, b""),), False
         )
@@ -520,11 +520,11 @@ class MemoryTests(ShardTestCase):
         """If this failed, strangers could fill a node with groups until it ends, or end the commits of those that were there."""
         shard = self.loaded()
         self.commit(shard, "g", 1)
-        self.patch(consumer_groups, "NEW_MOST", shard.nbytes - 1)
+        self.patch(consumer_groups, "MAX_BYTES_FOR_NEW_GROUPS", shard.nbytes - 1)
         refused = self.assertRaises(GroupError, shard.group, "new")
         self.assertEqual(refused.kafka_code, errors.GROUP_MAX_SIZE_REACHED)
         self.assertEqual(self.commit(shard, "g", 1, partition=1), [0])
-        self.patch(consumer_groups, "MOST", shard.nbytes)
+        self.patch(consumer_groups, "MAX_GROUPS_BYTES", shard.nbytes)
         self.assertEqual(self.commit(shard, "g", 1, partition=2), [errors.INVALID_COMMIT_OFFSET_SIZE])
         self.assertEqual(self.commit(shard, "g", 2, partition=1), [0])
         self.assertEqual(code(self.join(shard, "g")[0]), errors.GROUP_MAX_SIZE_REACHED)

@@ -12,7 +12,7 @@ from typing import cast
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.disk.commit import LATEST, LONG_S, MOST_INLINE, QUICK_S, WARY_S, GroupCommit
+from nebula.broker.disk.commit import LATEST, LONG_S, MAX_INLINE_FILES, QUICK_S, WARY_S, GroupCommit
 from nebula.broker.disk.system import SYSTEM, System
 from nebula.broker.process.jobs import Worker
 from nebula.model import DiskFailed
@@ -148,7 +148,7 @@ class CommitTests(SynchronousTestCase):
             self.assertEqual((len(threads), threads.count(threading.current_thread().name)), (count, in_place))
             self.assertEqual(self.results.pop(), None)
         now[0] += 60
-        self.assertEqual(commit.in_place()[0], MOST_INLINE)
+        self.assertEqual(commit.in_place()[0], MAX_INLINE_FILES)
 
     def test_failure_is_final(self) -> None:
         """Broken: a second fdatasync after a failed one "succeeds", and lost bytes are acknowledged (durability rule 3)."""

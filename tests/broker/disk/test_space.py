@@ -17,13 +17,13 @@ from nebula.records.batch import read_header, stamp
 from nebula.records.entries import Run
 from nebula.records.record import build_batch
 from tests.simulator.disk import SimulatedDisk, SimulatedFile
-from tests.simulator.host import HostInHand
+from tests.simulator.host import ManualHost
 
 BALLAST, ROOM = 4096, 4096
 N2 = Voter("n2", "i")
 
 
-class World(HostInHand):
+class World(ManualHost):
     """A node whose disk fills."""
 
     disk: SimulatedDisk
@@ -73,7 +73,7 @@ class SpaceTests(SynchronousTestCase):
         self.assertEqual(self.replica.high_watermark, 1)
         self.assertEqual(len(self.replica.read(0, 1 << 20)), 1)  # reads go on
         self.world.empty()
-        self.assertTrue(self.world.space.look())
+        self.assertTrue(self.world.space.tick())
         self.replica.touch()
         self.world.run()
         self.assertEqual(self.successResultOf(late), 1)
@@ -95,7 +95,7 @@ class SpaceTests(SynchronousTestCase):
                 except DiskFull:
                     refused += 1
             self.world.empty()
-            self.world.space.look()
+            self.world.space.tick()
             self.replica.touch()
             self.world.run()
             self.assertEqual([self.successResultOf(done) for done in taken], list(range(len(taken))))
@@ -120,12 +120,12 @@ class SpaceTests(SynchronousTestCase):
             prepare(file, size)
 
         self.patch(SimulatedFile, "prepare", beyond_quota)
-        self.assertFalse(self.world.space.look())
+        self.assertFalse(self.world.space.tick())
         self.assertEqual(reserved, [BALLAST + ROOM])
         self.patch(SimulatedFile, "prepare", prepare)
         del self.disk.free
         self.world.empty()
-        self.assertTrue(self.world.space.look())
+        self.assertTrue(self.world.space.tick())
 
     def test_no_more_files(self) -> None:
         """Broken: a moment in which the process can open no more files ends the node, or loses the record that met it."""
@@ -139,9 +139,9 @@ class SpaceTests(SynchronousTestCase):
         self.assertNoResult(late)
         self.assertRaises(DiskFull, self.publish)
         self.assertEqual((self.world.failures, self.world.broken), ([], []))
-        self.assertFalse(self.world.space.look())
+        self.assertFalse(self.world.space.tick())
         self.disk.open = whole  # type: ignore[method-assign]
-        self.assertTrue(self.world.space.look())
+        self.assertTrue(self.world.space.tick())
         self.replica.touch()
         self.world.run()
         self.assertEqual([self.successResultOf(late), self.successResultOf(self.publish())], [0, 1])
@@ -176,7 +176,7 @@ class SpaceTests(SynchronousTestCase):
         self.world.run()
         self.assertEqual((self.replica.raft.tail.pending_bytes, self.replica.log.end()), (0, end))
         self.world.empty()
-        self.assertTrue(self.world.space.look())
+        self.assertTrue(self.world.space.tick())
         self.replica.step(N2, Append(term, end, run, end, 0))  # sent again
         self.world.run()
         self.assertEqual(self.replica.log.end(), run.end)
@@ -186,11 +186,11 @@ class SpaceTests(SynchronousTestCase):
         self.world.fill(left=0)
         self.publish()
         self.world.fill(left=BALLAST + ROOM - 1)
-        self.assertFalse(self.world.space.look())
+        self.assertFalse(self.world.space.tick())
         self.world.fill(left=BALLAST + ROOM)
-        self.assertTrue(self.world.space.look())
+        self.assertTrue(self.world.space.tick())
         self.assertIn("/d/ballast", self.disk._seen)
-        self.assertFalse(self.world.space.look())
+        self.assertFalse(self.world.space.tick())
 
     def test_a_start_without_room(self) -> None:
         """Broken: a node dies of its first ballot with a traceback; or is kept down though the ballast's place would do."""
@@ -232,6 +232,6 @@ class SpaceTests(SynchronousTestCase):
         self.world.run()
         self.failureResultOf(late)
         self.world.empty()
-        self.world.space.look()
+        self.world.space.tick()
         header = read_header(build_batch([(None, b"v", (), 0)], producer_id=7, producer_epoch=0, base_sequence=1))
         self.assertIsNone(self.replica.producers.state.check(header))

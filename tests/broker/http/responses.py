@@ -5,13 +5,13 @@ from __future__ import annotations
 from types import NoneType, UnionType
 from typing import Any, Literal, Union, get_args, get_origin, get_type_hints, is_typeddict
 
-from nebula.broker.http.console.responses.events import EventsAnswer
-from nebula.broker.http.console.responses.lists import AnswerMoment
+from nebula.broker.http.console.responses.events import EventsResponse
+from nebula.broker.http.console.responses.lists import ResponseTime
 from nebula.broker.http.console.responses.reference import answers
 
-TYPES = {path.removeprefix("/api/"): answer for path, answer, _takes in answers()} | {"events": EventsAnswer}
+TYPES = {path.removeprefix("/api/"): answer for path, answer, _takes in answers()} | {"events": EventsResponse}
 """The type of each answer that is read once, by its path: `topics/NAME`, say."""
-MOMENT = get_type_hints(AnswerMoment)
+MOMENT = get_type_hints(ResponseTime)
 
 
 def misfits(kind: Any, value: Any, where: str) -> list[str]:

@@ -11,7 +11,7 @@ from twisted.web.http import Request
 
 from nebula.broker.http.console.tables import BadQuestion
 from nebula.broker.http.events import MAX_STREAMS
-from nebula.broker.http.server import MOST_HEARD, MOST_SENT, HttpServer
+from nebula.broker.http.server import MAX_BODY_BYTES, MAX_DISCARDED_BYTES, HttpServer
 from tests.broker.http.test_server import SiteCase
 
 
@@ -166,16 +166,16 @@ class ApiTests(SiteCase):
         protocol, transport = self.connect()
         protocol.dataReceived(b"POST /api/actions/publish HTTP/1.1\r\nHost: x\r\nContent-Length: 999999999\r\n\r\n")
         with mock.patch.object(Request, "handleContentChunk") as kept:
-            for _ in range(MOST_HEARD >> 20):
+            for _ in range(MAX_DISCARDED_BYTES >> 20):
                 self.assertFalse(transport.aborted)
                 protocol.dataReceived(bytes(1 << 20))
             protocol.dataReceived(b"1")
-        self.assertEqual((transport.aborted, kept.call_count), (True, MOST_SENT >> 20))
+        self.assertEqual((transport.aborted, kept.call_count), (True, MAX_BODY_BYTES >> 20))
 
     def test_what_is_no_parameter(self) -> None:
         """Broken: a script that sends too much hears nothing, or what no JSON has ends in a traceback."""
         own = "Content-Type: application/json\r\nX-Nebula-Console: 1\r\n"
-        status, said = self.act(own, " " * (MOST_SENT + 1))
+        status, said = self.act(own, " " * (MAX_BODY_BYTES + 1))
         self.assertEqual((status, "4 MiB at most" in said), (413, True))
         for body in ('{"value": "\\ud800"}', '{"to": NaN}', '{"to": 1e999}', '{"\\udc00": 1}'):
             self.assertIn('"body":null', self.act(own, body)[1])

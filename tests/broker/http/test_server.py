@@ -15,7 +15,7 @@ from twisted.internet.testing import MemoryReactorClock, StringTransportWithDisc
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.http.events import KEEP_ALIVE_S, MAX_STREAMS, MAX_WAITING
-from nebula.broker.http.server import HEADER_S, MAX_CONNECTIONS, MOST_AT_ONCE, HttpServer
+from nebula.broker.http.server import HEADER_S, MAX_CONNECTIONS, MAX_PIPELINED_REQUESTS, HttpServer
 from nebula.broker.monitoring.metrics import METRICS, by_topic, exposed
 from nebula.broker.monitoring.metrics_reference import page
 from nebula.broker.monitoring.observer import EVENTS, EventLog
@@ -151,10 +151,10 @@ class PageTests(SiteCase):
         protocol, transport = self.connect()
         one = b"GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n"
         for _ in range(2):
-            protocol.dataReceived(one * MOST_AT_ONCE)
-        self.assertEqual((transport.value().count(b"200 OK"), transport.aborted), (2 * MOST_AT_ONCE, False))
+            protocol.dataReceived(one * MAX_PIPELINED_REQUESTS)
+        self.assertEqual((transport.value().count(b"200 OK"), transport.aborted), (2 * MAX_PIPELINED_REQUESTS, False))
         protocol.dataReceived(one * 1000)
-        self.assertEqual((transport.value().count(b"200 OK"), transport.aborted), (3 * MOST_AT_ONCE, True))
+        self.assertEqual((transport.value().count(b"200 OK"), transport.aborted), (3 * MAX_PIPELINED_REQUESTS, True))
 
     def test_letters_that_are_no_ascii(self) -> None:
         """If this failed, a stranger could fill the log with tracebacks."""

@@ -21,7 +21,7 @@ from nebula.broker.kafka.client_sockets import ClientSockets
 from nebula.broker.kafka.server import queued
 from nebula.broker.network.transport import GatherTransport, listen_tcp
 from nebula.broker.process.epoll import TurnReactor
-from nebula.broker.replicas.fast_path import Lanes
+from nebula.broker.replicas.fast_path import FastPath
 from nebula.broker.replicas.replicas import Replicas
 from nebula.cluster.access.quotas import PRODUCED, TIME, AlterQuotas
 from nebula.cluster.commands import SetConfigs
@@ -31,7 +31,7 @@ from nebula.records.batch import TRANSACTIONAL, read_header
 from nebula.records.record import build_batch
 from nebula.wire import errors
 from tests.broker.replicas.test_hotpath import TOPIC, VOTERS, Leader, batch
-from tests.native.test_functions import kernel_in_c
+from tests.native.test_functions import compiled_extension
 
 VERSIONS = b"\0\0\0\x0a\0\x12\0\x63\0\0\0\1\xff\xff"
 """A request that is answered at once, with its length."""
@@ -94,15 +94,18 @@ class ClientSocketsTests(SynchronousTestCase):
         self.leader.server.connections.most_each = 1000
         self.reactor = TurnReactor()
         self.addCleanup(self.close)
-        self.patch(native, "IN_C", kernel_in_c())
+        self.patch(native, "IN_C", compiled_extension())
         self.patch(Replicas, "paused_after", 1e12)  # the node's clock is the test's, and the kernel's is the machine's
         vars(self.leader)["outlet"] = lambda _to, _bulk: None  # Python feeds the followers
         syncs, server, links = GroupCommit(self.reactor), self.leader.server, cast(Any, self.leader)
         self.addCleanup(syncs.stop)
-        self.lanes = self.reactor.lanes = Lanes(
+        self.lanes = self.reactor.lanes = FastPath(
             self.leader.replicas, self.leader.drain, links, syncs, self.leader.wall_ms
         )
-        self.lanes.timings, self.lanes.is_guarded = server.timings[0], self.leader.broker.everyday.is_guarded
+        self.lanes.timings, self.lanes.is_auth_required = (
+            server.timings[0],
+            self.leader.broker.everyday.is_auth_required,
+        )
         server.sockets = ClientSockets(self.leader.clock, server.everyday, self.lanes)
         self.port = listen_tcp(self.reactor, "127.0.0.1", 0, self.leader.server)
         self.clients: list[Client] = []
@@ -349,7 +352,7 @@ class ClientSocketsTests(SynchronousTestCase):
         (connection,) = self.leader.server.connections
         self.leader.create("other")
         self.leader.submit(AlterQuotas((("client-id", "not c"),), ((PRODUCED, 1.0),)))
-        self.leader.broker.quotas.look()
+        self.leader.broker.quotas.tick()
         self.assertEqual([self.publish(client) for _ in range(5)][-1], (0, True), "the quota is another client's")
         self.leader.submit(AlterQuotas((("client-id", "c"),), ((TIME, 1e9),)))
         (other,) = self.lanes.clients
@@ -362,13 +365,13 @@ class ClientSocketsTests(SynchronousTestCase):
         self.turn()
         self.assertFalse(self.lanes.clients)
         connection.gate = None
-        self.patch(type(self.leader.broker.rights), "guarded", True)
+        self.patch(type(self.leader.broker.authorizer), "enabled", True)
         self.assertEqual({self.publish(client) for _ in range(5)}, {(errors.TOPIC_AUTHORIZATION_FAILED, False)})
 
     def test_bytes_count_for_a_quota(self) -> None:
         """If this failed, lanes would let a client publish more than its quota, or hold one up that stays below it."""
         self.leader.submit(AlterQuotas((("client-id", "c"),), ((PRODUCED, 1000.0),)))
-        self.leader.broker.quotas.look()
+        self.leader.broker.quotas.tick()
         (client,) = self.connect(1)
         (connection,) = self.leader.server.connections
         published = 2
@@ -420,7 +423,7 @@ class ClientSocketsTests(SynchronousTestCase):
         stuck.socket.send(stuck.request()[:-1])
         self.assertEqual(self.publish(busy), (0, True))
         self.patch(client_sockets, "SILENT_S", 0.0)
-        self.leader.server.sockets.look()
+        self.leader.server.sockets.tick()
         self.assertEqual(
             [(each.take_back is None, each.task() is not None) for each in self.leader.server.connections],
             [(False, False), (True, True)],

@@ -151,5 +151,5 @@ class DynamicTests(SynchronousTestCase):
             looks.clear()
             for _ in range(30):
                 clock.advance(1)
-                rounds.look()
+                rounds.tick()
             self.assertEqual(len(looks), expected)

@@ -13,7 +13,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.kafka.apis import fetch
 from nebula.broker.kafka.apis.produce import _refuse, _row
-from nebula.broker.kafka.long_poll import MOST_WAIT_MS
+from nebula.broker.kafka.long_poll import MAX_WAIT_MS
 from nebula.broker.kafka.refusals import CallRefused
 from nebula.model import DiskFull, NotLeading, Position, TopicPartition
 from nebula.storage import DamagedLog
@@ -227,7 +227,7 @@ class PollTests(FetchTestCase):
     def test_no_answer_waits_for_ever(self) -> None:
         """Broken: a user who was removed gets records of days later, by requests that were left waiting."""
         waiting = self.ask({0: 0}, max_wait_ms=2**31 - 1)
-        self.clock.advance(MOST_WAIT_MS / 1000)
+        self.clock.advance(MAX_WAIT_MS / 1000)
         self.assertEqual(self.rows(waiting)[0]["records"], b"")
 
     def test_damage_stays_with_its_partition(self) -> None:

@@ -99,7 +99,7 @@ class LeaderTests(SynchronousTestCase):
         self.successResultOf(self.node.peer_calls.answer("read_from", [self.node.replica.group]))
         self.assertEqual(heartbeats(), 2)
         self.node.clock.advance(LASTS_S)
-        self.node.broker.follower_reads.look()
+        self.node.broker.follower_reads.tick()
         self.assertEqual(heartbeats(), 0)
 
 

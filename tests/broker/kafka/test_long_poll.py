@@ -9,7 +9,7 @@ from typing import Any
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.kafka.long_poll import MOST_WAIT_MS, LongPoll
+from nebula.broker.kafka.long_poll import MAX_WAIT_MS, LongPoll
 from nebula.broker.process.turns import AT_ONCE, Turns
 from tests.simulator.broker import TurnClock
 
@@ -101,7 +101,7 @@ class LongPollTests(SynchronousTestCase):
         """If this failed, an answer that has to be confirmed first would be given before that."""
         confirmed: Deferred[int] = Deferred()
         self.finish = lambda _answer: confirmed
-        self.clock.advance(MOST_WAIT_MS / 1000)
+        self.clock.advance(MAX_WAIT_MS / 1000)
         self.assertNoResult(self.outcome)
         confirmed.callback(7)
         self.assertEqual(self.successResultOf(self.outcome), 7)

@@ -184,7 +184,7 @@ class InStepTests(SynchronousTestCase):
         def told() -> list[int]:
             cache.fresh()
             topic = node.cluster.state.topics.topics["t"]
-            cache.look(topic)
+            cache.cached(topic)
             return TopicRows(node.cluster, node.replicas).partition(topic, 0)["isr_nodes"]
 
         self.assertEqual(told(), [1, 2, 3])

@@ -13,7 +13,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import wire
 from nebula.broker.kafka.api_table import CALLS
-from nebula.broker.kafka.reference import rights_page
+from nebula.broker.kafka.reference import acls_page
 from nebula.broker.kafka.refusals import CloseConnection
 from nebula.cluster.access.acls import AddRules, Filter, Operation, Pattern, RemoveRules, Resource, Rule
 from nebula.model import TopicPartition
@@ -265,7 +265,7 @@ class PageTests(SynchronousTestCase):
 
     def test_page_is_the_code_s(self) -> None:
         """Broken: the manual tells other rights than the code asks for: generate the page again."""
-        self.assertEqual(PAGE.read_text(), rights_page())
+        self.assertEqual(PAGE.read_text(), acls_page())
 
 
 class PublishTests(SynchronousTestCase):
@@ -290,7 +290,7 @@ class PublishTests(SynchronousTestCase):
         self.node.submit(allow(WRITE))
         self.assertEqual(self.publish(), {0})
         asked = []
-        self.patch(self.node.broker.rights, "may", lambda *args: asked.append(args))
+        self.patch(self.node.broker.authorizer, "may", lambda *args: asked.append(args))
         self.assertEqual((self.publish(), asked), ({0}, []))
         self.node.submit(RemoveRules((Filter(),)))
         self.assertEqual(self.publish(), {errors.TOPIC_AUTHORIZATION_FAILED})

@@ -126,7 +126,7 @@ class IdleTests(SynchronousTestCase):
         late = self.connect(VERSIONS)
         self.clock.advance(0)
         for self.now in (598.0, 599.0, 631.0, 632.0):
-            self.rounds.look()
+            self.rounds.tick()
             self.assertEqual(silent.disconnecting, self.now > 631)
         self.assertEqual([each.disconnecting for each in (waiting, late)], [False] * 2)
 
@@ -136,16 +136,16 @@ class IdleTests(SynchronousTestCase):
         self.now = 1.0
         silent, sending, asking = self.connect(), self.connect(frame[:9]), self.connect(frame)
         for self.now in (10.0, 11.0):
-            self.rounds.look()
+            self.rounds.tick()
             over = self.now > 10
             self.assertEqual([each.disconnected for each in (silent, sending, asking)], [over, over, False])
 
     def test_a_node_that_did_not_run(self) -> None:
         """If this failed, a node that hung for ten seconds would close connections whose requests it has not read yet."""
-        self.rounds.look()
+        self.rounds.tick()
         transport = self.connect()
         for self.now, closed in ((60.0, False), (61.0, True)):
-            self.rounds.look()
+            self.rounds.tick()
             self.assertEqual(transport.disconnected, closed)
 
     def test_half_a_request(self) -> None:
@@ -155,7 +155,7 @@ class IdleTests(SynchronousTestCase):
         for second in range(1, 45):
             self.now = float(second)
             self.clock.advance(0)
-            self.rounds.look()
+            self.rounds.tick()
             if not trickling.disconnected:
                 trickling.protocol.dataReceived(b"x")
             sending.protocol.dataReceived(bytes(1000))

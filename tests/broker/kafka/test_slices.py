@@ -11,7 +11,7 @@ from nebula import wire
 from nebula.broker.kafka import rows as slices
 from nebula.broker.kafka.api_table import CALLS
 from nebula.broker.kafka.refusals import CloseConnection
-from nebula.broker.kafka.rows import RowsAnswer
+from nebula.broker.kafka.rows import RowsResponse
 from nebula.broker.process.turns import Pace, Turns
 from tests.simulator.broker import BrokerInHand, TurnClock
 from tests.work import lines_run
@@ -31,7 +31,7 @@ class SliceTests(SynchronousTestCase):
     def ask(self, number: int) -> Any:
         return self.sliced([str(n) for n in range(number)], self.describe)
 
-    def sliced(self, groups: list[str], call: RowsAnswer) -> Any:
+    def sliced(self, groups: list[str], call: RowsResponse) -> Any:
         request = wire.Request(15, 0, 1, None, {"groups": groups})
         return CALLS[15].rows.in_slices(Turns(self.clock), request, call)
 

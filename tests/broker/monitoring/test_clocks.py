@@ -27,14 +27,14 @@ class ClockTests(SynchronousTestCase):
         self.others = {name.replace("_", "."): wrong for name, wrong in others.items()}
         self.away: set[str] = set()
         self.clock = ClusterClock("n1", self.reactor, self.reactor.seconds, lambda: self.now() + self.own)
-        self.look()
+        self.tick()
 
     def now(self) -> float:
         return EPOCH_S + self.reactor.seconds()
 
-    def look(self, seconds: float = EVERY_S) -> None:
+    def tick(self, seconds: float = EVERY_S) -> None:
         self.reactor.advance(seconds)
-        self.clock.look(self, ["n1", *self.others])
+        self.clock.tick(self, ["n1", *self.others])
 
     def up(self, name: str) -> bool:
         return name not in self.away
@@ -75,16 +75,16 @@ class ClockTests(SynchronousTestCase):
         self.begin(0, n2=0, n3=0)
         self.own, self.away = 10 * DAY, {"n2", "n3"}
         self.assertEqual(self.found(), (0, 0))
-        self.look(DAY)
+        self.tick(DAY)
         self.assertEqual(self.found(), (0, 0))
 
     def test_all_are_set(self) -> None:
         """If this failed, nodes whose clocks were all corrected would go on by the wrong time for long."""
         self.begin(DAY, n2=DAY, n3=DAY)
         self.own = 0
-        self.look(1)
+        self.tick(1)
         self.others = {"n2": 0, "n3": 0}
-        self.look(1)
+        self.tick(1)
         self.assertEqual(self.found(), (0, 0))
 
     def test_before_anybody_is_heard(self) -> None:

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.coordinators.lag import PartitionLag
-from nebula.broker.monitoring.health_checks import HANGS_S, LOOK_S, Troubles, unread
+from nebula.broker.monitoring.health_checks import HANGS_S, LOOK_S, HealthChecks, unread
 from nebula.cluster.producers import PartitionTransactions
 from nebula.model import TopicPartition
 
@@ -18,7 +18,7 @@ class TroubleTests(SynchronousTestCase):
     def setUp(self) -> None:
         self.now, self.free, self.open = 0.0, 800.0, PartitionTransactions()
         clock = SimpleNamespace(
-            seconds=lambda: self.now, wall_ms=lambda: int(self.now * 1000), look=lambda *_: None, ahead_s=lambda: {"n1": 0}, doubt_ms=int
+            seconds=lambda: self.now, wall_ms=lambda: int(self.now * 1000), tick=lambda *_: None, ahead_s=lambda: {"n1": 0}, doubt_ms=int
         )  # fmt: skip
         cluster = SimpleNamespace(
             me=SimpleNamespace(node="n1"), state=SimpleNamespace(nodes={}, topics=SimpleNamespace(topics={}))
@@ -28,13 +28,13 @@ class TroubleTests(SynchronousTestCase):
         )
         replicas = SimpleNamespace(by_name={TopicPartition("bills", 0): self.replica})
         nothing = SimpleNamespace(rows=list, shards=list, lately=list)
-        self.troubles = Troubles(
+        self.troubles = HealthChecks(
             clock, cluster, replicas, None, nothing, nothing, nothing, list, lambda: (self.free, 1000)
         )
 
     def after(self, seconds: float, taken_each_hour: float = 0) -> list[str]:
         for _ in range(int(seconds / LOOK_S)):
-            self.troubles.look()
+            self.troubles.tick()
             self.now += LOOK_S
             self.free -= taken_each_hour * LOOK_S / HOUR
         return [each["text"] for each in self.troubles.all()]

@@ -11,7 +11,7 @@ from nebula.cluster.groups import Cause, Rebalance
 from nebula.model import TopicPartition, Voter
 from nebula.records.batch import read_header
 from nebula.records.record import build_batch
-from tests.simulator.host import HostInHand
+from tests.simulator.host import ManualHost
 
 
 class ObserverTests(SynchronousTestCase):
@@ -30,7 +30,7 @@ class ObserverTests(SynchronousTestCase):
 
     def test_a_record_in_the_turn_of_the_election(self) -> None:
         """Broken: where a publish waits for the new leader, nobody is told that the change of leaders is over."""
-        node, observer = HostInHand(), Observer("n1", lambda _name: None, Mock(), tuple)
+        node, observer = ManualHost(), Observer("n1", lambda _name: None, Mock(), tuple)
         replica = node.open(1, place=TopicPartition("t", 0))
         node.run()
         node.replicas.listen(observer)

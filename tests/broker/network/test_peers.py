@@ -14,7 +14,7 @@ from twisted.internet.testing import MemoryReactorClock, StringTransport
 from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.network.foreign_peers import START_S, TOLD_MOST, ForeignPeers
+from nebula.broker.network.foreign_peers import MAX_REPORTED_PEERS, START_S, ForeignPeers
 from nebula.broker.network.peers import (
     CALL_BYTES,
     CALL_S,
@@ -318,6 +318,6 @@ class StrangersTests(SynchronousTestCase):
         for _ in range(100):
             self.meet("n9", None)
         self.assertEqual([line["node"] for line in self.lines], ["n9"])
-        for number in range(2 * TOLD_MOST):
+        for number in range(2 * MAX_REPORTED_PEERS):
             self.meet(f"x{number}", None)
-        self.assertEqual(len(self.lines), TOLD_MOST)
+        self.assertEqual(len(self.lines), MAX_REPORTED_PEERS)

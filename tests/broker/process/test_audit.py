@@ -65,7 +65,7 @@ class AuditTests(SynchronousTestCase):
         self.audit.changed(Somebody(), "CreateTopics", ["orders"])
         self.assertEqual(self.lines()[-1]["event"], "changed")
         self.now += PERIOD_S
-        self.audit.look()
+        self.audit.tick()
         self.assertEqual(self.lines()[-1], {"node": "n1", "event": "left out", "what": "login", "count": 5})
         self.assertEqual(len(self.lines()), LINES + 2)
         self.assertLess(self.path.stat().st_size, LINES * 1000)

@@ -9,7 +9,7 @@ from types import SimpleNamespace
 from twisted.logger import capturedLogs, formatEvent
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.process.stalls import LATELY_S, LongTurns, doing
+from nebula.broker.process.stalls import LATELY_S, StallProfiler, doing
 from nebula.errors.words import counted
 from nebula.testing.storm.nodes import from_logs
 from tests.simulator.cluster.scene import Scene
@@ -27,7 +27,7 @@ class LongTurnTests(SynchronousTestCase):
     def setUp(self) -> None:
         self.calls: list[Callable[[], None]] = []
         self.now = 0.0
-        self.turns = LongTurns(self.calls.append, lambda: self.now)
+        self.turns = StallProfiler(self.calls.append, lambda: self.now)
         self.turns.ready()
         self.addCleanup(self.turns.end)
 

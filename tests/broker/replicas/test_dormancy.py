@@ -19,14 +19,14 @@ from nebula.records.batch import read_header
 from nebula.records.record import build_batch
 from nebula.storage import DamagedLog
 from tests.simulator.disk import SimulatedDisk
-from tests.simulator.host import HostInHand
+from tests.simulator.host import ManualHost
 from tests.work import growth
 
 VOTERS = tuple(Voter(f"n{i}", "i") for i in (1, 2, 3))
 TICK, TIMEOUT, HEARTBEAT = 0.02, 1.0, 0.1
 
 
-class Node(HostInHand):
+class Node(ManualHost):
     """One node of a world whose links and clock are the test's."""
 
     disk: SimulatedDisk
@@ -271,7 +271,7 @@ class DormancyTests(SynchronousTestCase):
         broken = next(p for p in self.world.of(1) if not p.leads)
         node = self.world.nodes[broken.raft.me.node]
         node.disk.durable_files("/d/partitions/00000001-t-1/", ".log")[0].flip(70, 0)
-        damage = self.assertRaises(DamagedLog, broken.log.report_damage, "by this test")
+        damage = self.assertRaises(DamagedLog, broken.log.report_corruption, "by this test")
         node.replicas.give_up(broken, damage)
         node.dormancy.gave_up(broken)
         self.world.run(6)

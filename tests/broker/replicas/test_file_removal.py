@@ -14,7 +14,7 @@ from nebula.model import TopicPartition
 from nebula.records.batch import read_header
 from nebula.records.record import build_batch
 from tests.simulator.disk import SimulatedDisk
-from tests.simulator.host import HostInHand
+from tests.simulator.host import ManualHost
 
 MANY = 2 * AT_ONCE + 10
 
@@ -24,7 +24,7 @@ class FileRemovalTests(SynchronousTestCase):
 
     def setUp(self) -> None:
         self.disk = SimulatedDisk()
-        self.node = HostInHand(self.disk)
+        self.node = ManualHost(self.disk)
         for index in range(MANY):
             replica = self.node.open(index + 1, place=TopicPartition("t", index))
             batch = build_batch([(None, b"v", (), 0)])
@@ -105,7 +105,7 @@ class FileRemovalTests(SynchronousTestCase):
     def test_a_start_in_between(self) -> None:
         """Broken: what a process has not removed before its end stays for ever, or is made again as an empty first voter."""
         self.node.replicas.delete(*self.groups)
-        node = HostInHand(self.disk)
+        node = ManualHost(self.disk)
         files = node.replicas.reopen()
         next(files)
         node.replicas.sweep(set(), MANY + 1)

@@ -12,13 +12,13 @@ from nebula.model import NotLeading, Position, Voter
 from nebula.raft import messages as m
 from nebula.records.batch import read_header
 from nebula.records.record import build_batch
-from tests.simulator.host import HostInHand
+from tests.simulator.host import ManualHost
 from tests.simulator.threads import SyncsWhenTold
 
 N1, N2, N3 = (Voter(name, "i") for name in ("n1", "n2", "n3"))
 
 
-class Three(HostInHand):
+class Three(ManualHost):
     """Node n1 of three, over one disk; what it says is kept, and the others' answers are made by the tests."""
 
     def __init__(self) -> None:

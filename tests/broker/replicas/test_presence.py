@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.simulator.host import HostInHand
+from tests.simulator.host import ManualHost
 
 HEARTBEAT = 0.1
 
@@ -13,7 +13,7 @@ class PresenceTests(SynchronousTestCase):
     """A node that hears n2 and n3 at each heartbeat, as long as they say something."""
 
     def setUp(self) -> None:
-        self.host = HostInHand()
+        self.host = ManualHost()
         self.presence = self.host.presence
         self.talking = {"n2", "n3"}
         self.changes: list[tuple[set[str], set[str]]] = []
@@ -24,7 +24,7 @@ class PresenceTests(SynchronousTestCase):
         for _ in range(round(seconds / HEARTBEAT)):
             self.host.now += HEARTBEAT
             self.host.heard.update(dict.fromkeys(self.talking, self.host.now))
-            self.presence.look()
+            self.presence.tick()
 
     def test_silence(self) -> None:
         """Broken: a node that hangs keeps what it leads, for its connections are still there."""
@@ -55,7 +55,7 @@ class PresenceTests(SynchronousTestCase):
     def test_this_node_was_away(self) -> None:
         """Broken: a process that slept takes all others for dead when it wakes, and stands in every group."""
         self.host.now += 5
-        self.presence.look()
+        self.presence.tick()
         self.assertEqual(self.changes, [])
 
     def test_a_stranger(self) -> None:

@@ -16,7 +16,7 @@ from nebula.storage import DamagedLog
 from tests.broker.replicas.test_replica import batch
 from tests.broker.upkeep.test_cleaner import Steps
 from tests.simulator.disk import SimulatedDisk
-from tests.simulator.host import ME, HostInHand
+from tests.simulator.host import ME, ManualHost
 
 LEADER, OTHER = Voter("n2", "i"), Voter("n3", "i")
 PATH = "/d/partitions/00000001-t-0"
@@ -28,7 +28,7 @@ class RepairsTests(SynchronousTestCase):
     def setUp(self) -> None:
         self.disk, self.clock, self.steps = SimulatedDisk(), Clock(), Steps()
         self.repairs = Repairs(self.steps, self.disk, self.clock.callLater, self.open)
-        self.node = HostInHand(self.disk, ME, repairs=self.repairs)
+        self.node = ManualHost(self.disk, ME, repairs=self.repairs)
         self.replicas = self.node.replicas
         self.open(1)
         self.feed()
@@ -55,7 +55,7 @@ class RepairsTests(SynchronousTestCase):
         replica = self.replica
         self.disk.durable_files(PATH + "/", ".log")[1].flip(90, 0)
         with self.assertRaises(DamagedLog) as damage:
-            replica.log.report_damage("by this test")
+            replica.log.report_corruption("by this test")
         self.replicas.give_up(replica, damage.exception)
 
     def grants(self, last: Position) -> bool:

@@ -13,7 +13,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.broker.replicas import replicas as of_node
 from nebula.broker.replicas.drain import Drain
 from nebula.broker.replicas.replica import Replica, ReplicaListener
-from nebula.broker.replicas.replicas import CHECKPOINT_BYTES, CHECKPOINTS_A_LOOK, GROUPS, SAVED_FROM_BYTES
+from nebula.broker.replicas.replicas import CHECKPOINT_BYTES, CHECKPOINTS_PER_TICK, GROUPS, SAVED_FROM_BYTES
 from nebula.model import START, InvariantBroken, NotLeading, Position, Voter
 from nebula.raft.messages import Append, AppendReply, Heartbeat, TimeoutNow, Vote
 from nebula.records import control
@@ -23,7 +23,7 @@ from nebula.records.record import build_batch
 from nebula.storage import DamagedLog, NebulaLog, SyncMarks
 from nebula.storage.segment import walk
 from tests.simulator.disk import SimulatedDisk
-from tests.simulator.host import ME, HostInHand
+from tests.simulator.host import ME, ManualHost
 from tests.simulator.threads import SyncsAtOnce, SyncsWhenTold
 from tests.storage.world import PowerCut, StoppableDisk
 
@@ -51,7 +51,7 @@ class ReplicasTests(SynchronousTestCase):
     def test_a_checkpoint_off_the_hot_path_that_fails(self) -> None:
         """Broken: as in the hot path; and a stop that meets a dead disk leaves the other logs open."""
         disk = SimulatedDisk()
-        node = HostInHand(disk)
+        node = ManualHost(disk)
         replicas = node.replicas
         closed: list[NebulaLog] = []
         self.patch(NebulaLog, "close", lambda log, _save: closed.append(log))
@@ -68,9 +68,9 @@ class ReplicasTests(SynchronousTestCase):
         replicas.close()
         self.assertEqual(len(closed), 2)
 
-    def begin(self, disk: SimulatedDisk, sizes: Sequence[int]) -> HostInHand:
+    def begin(self, disk: SimulatedDisk, sizes: Sequence[int]) -> ManualHost:
         """A node with a replica for each of `sizes`, to which a record of so many bytes was published; none for 0."""
-        node = HostInHand(disk)
+        node = ManualHost(disk)
         for group, size in enumerate(sizes, 1):
             replica = node.open(group)
             if size:
@@ -134,7 +134,7 @@ class ReplicasTests(SynchronousTestCase):
                 return self.assertGreater(stop, 8, "it has done nothing")
             disk.stop_at = -1
             disk.crash(random.Random(stop))
-            again = HostInHand(disk)
+            again = ManualHost(disk)
             found = [
                 again.replicas.open(group, f"t-{group}", (ME,), None, 1 << 20) for group in range(1, len(sizes) + 1)
             ]
@@ -145,9 +145,11 @@ class ReplicasTests(SynchronousTestCase):
     def test_everybody_gets_a_checkpoint(self) -> None:
         """Broken: a start reads all that a log behind eight busy ones ever took in."""
         disk = SimulatedDisk()
-        node = HostInHand(disk)
+        node = ManualHost(disk)
         replicas = node.replicas
-        busy = [replicas.open(group, f"t-{group}", (ME,), None, 1 << 22) for group in range(1, CHECKPOINTS_A_LOOK + 3)]
+        busy = [
+            replicas.open(group, f"t-{group}", (ME,), None, 1 << 22) for group in range(1, CHECKPOINTS_PER_TICK + 3)
+        ]
         for replica in busy:
             replica.tick(100.0)
         for _ in range(2):
@@ -164,7 +166,7 @@ class ReplicasTests(SynchronousTestCase):
         """Broken: one damaged log keeps the whole node from starting, or its files stay when its topic is deleted."""
         disk = SimulatedDisk()
         for start in range(2):
-            node = HostInHand(disk)
+            node = ManualHost(disk)
             replicas = node.replicas
             opened = [replicas.open_or_tell(group, f"t-{group}", (ME,), None, 1 << 20) for group in (1, 2)]
             if not start:
@@ -182,7 +184,7 @@ class ReplicasTests(SynchronousTestCase):
     def test_who_comes_back_has_forgotten(self) -> None:
         """Broken: a replica that was moved away and back helps one that missed both to lead, with its old log and members."""
         disk = SimulatedDisk()
-        node = HostInHand(disk)
+        node = ManualHost(disk)
 
         replicas, replica = node.replicas, node.open(1)
         self.successResultOf(self.committed(node, replica, batch(0)))
@@ -194,7 +196,7 @@ class ReplicasTests(SynchronousTestCase):
             node.run()
             self.assertEqual((node.said.pop()[2].granted, replicas.damaged()), (False, 0))
             replicas.close()
-            node = HostInHand(disk)
+            node = ManualHost(disk)
             replicas = node.replicas
         again = replicas.open(1, "t-1", (), None, 1 << 20)
         chunks = control.marker(1, 0, 0), batch(0), control.marker(3, 1, 0)
@@ -212,7 +214,7 @@ class ReplicasTests(SynchronousTestCase):
         the drain write to closed files, and that looks like a dead disk."""
         self.patch(NebulaLog, "is_alone", False)
         rounds = SyncsWhenTold()
-        node = HostInHand(syncs=rounds)
+        node = ManualHost(syncs=rounds)
         replica = node.open(1)
         rounds.end()
         node.run()
@@ -232,7 +234,7 @@ class ReplicasTests(SynchronousTestCase):
         """If this failed, one consumer that asks for a damaged batch would take the whole partition away, for good: its records that are
         whole, and the publishes to come."""
         disk = SimulatedDisk()
-        node = HostInHand(disk)
+        node = ManualHost(disk)
         replica = node.open(1)
         for sequence in range(3):
             self.successResultOf(self.committed(node, replica, batch(sequence)))
@@ -252,7 +254,7 @@ class ReplicasTests(SynchronousTestCase):
 
     def test_a_damaged_leader_has_another_one_stand(self) -> None:
         """If this failed, a partition whose leader met bit rot would have none for an election timeout."""
-        node = HostInHand()
+        node = ManualHost()
         replica = node.open(1)
         heir = Voter("n2", "i")
         self.patch(NebulaLog, "is_alone", False)
@@ -260,7 +262,7 @@ class ReplicasTests(SynchronousTestCase):
         replica.damaged(DamagedLog("a reader met rot"))
         self.assertEqual(node.said, [(heir, 1, TimeoutNow(replica.raft.term))])
 
-    def committed(self, node: HostInHand, replica: Replica, data: bytearray) -> Any:
+    def committed(self, node: ManualHost, replica: Replica, data: bytearray) -> Any:
         done = replica.append(memoryview(data), read_header(data))
         node.run()
         return done
@@ -268,7 +270,7 @@ class ReplicasTests(SynchronousTestCase):
     def test_messages_that_come_before_the_group(self) -> None:
         """Broken: a new topic has no leader for a second, for a vote came before its creation was applied here."""
         disk = SimulatedDisk()
-        node = HostInHand(disk)
+        node = ManualHost(disk)
         other = Voter("n2", "i")
         replicas = node.replicas
         for group in range(1, GROUPS + 3):
@@ -285,7 +287,7 @@ class PartitionTests(SynchronousTestCase):
 
     def setUp(self) -> None:
         self.disk = SimulatedDisk()
-        self.node = HostInHand(self.disk)
+        self.node = ManualHost(self.disk)
 
     def publish(self, replica: Replica, sequence: int) -> int:
         data = batch(sequence)
@@ -307,7 +309,7 @@ class PartitionTests(SynchronousTestCase):
 
     def test_new_members_are_told(self) -> None:
         """Broken: clients go on being told of the voters that a partition had (Metadata's rows are kept as bytes)."""
-        node = HostInHand()
+        node = ManualHost()
         replica = node.open(1)
         told: list[tuple[Voter, ...]] = []
 
@@ -330,7 +332,7 @@ class PartitionTests(SynchronousTestCase):
 
     def test_members_that_change_behind_the_last_record(self) -> None:
         """If this failed, a group that has read everything would seem to fall behind when its partition moves."""
-        node = HostInHand()
+        node = ManualHost()
         replica, seen = node.open(1), []
         for sequence in range(2):
             replica.append(batch(sequence), read_header(batch(sequence)))
@@ -344,7 +346,7 @@ class PartitionTests(SynchronousTestCase):
 
     def test_a_disk_that_fails_after_a_sync_round_ends_the_node(self) -> None:
         """Broken: a failed fsync is only logged, and the node goes on acknowledging (durability rule 3)."""
-        self.node = HostInHand(self.disk, syncs=Logging())
+        self.node = ManualHost(self.disk, syncs=Logging())
         replica = self.node.open(1, segment_bytes=200)
         self.patch(NebulaLog, "synced", failing)
         data = batch(0)
@@ -368,7 +370,7 @@ class PartitionTests(SynchronousTestCase):
                 yield header, ended
 
         self.patch(NebulaLog, "producers_from", counted)
-        self.node = HostInHand(self.disk)
+        self.node = ManualHost(self.disk)
         again = self.node.open(1)
         self.assertEqual([offset for offset in seen if offset < 50], [])
         self.assertEqual(self.publish(again, 50), 50)
@@ -385,7 +387,7 @@ class PartitionTests(SynchronousTestCase):
         self.node.run()
         replica.save()
         self.disk.crash(random.Random(3))
-        self.node = HostInHand(self.disk)
+        self.node = ManualHost(self.disk)
         again = self.node.open(1)
         following = again.log.end().offset
         self.assertEqual(self.publish(again, following), following)

@@ -17,12 +17,12 @@ from nebula.wire import errors
 from tests.broker.upkeep.test_cleaner import Setting
 from tests.simulator.broker import BrokerInHand
 from tests.simulator.disk import SimulatedDisk
-from tests.simulator.host import HostInHand
+from tests.simulator.host import ManualHost
 
 DAY = 86_400.0
 
 
-def publish(node: HostInHand, replica: Replica, producer: int, sequence: int = 0, size: int = 1) -> None:
+def publish(node: ManualHost, replica: Replica, producer: int, sequence: int = 0, size: int = 1) -> None:
     """One record, whose timestamp is of 1970: it says nothing of when the producer sent it."""
     data = build_batch([(None, b"v" * size, (), 0)], producer_id=producer, producer_epoch=0, base_sequence=sequence)
     replica.append(memoryview(data), read_header(data))
@@ -34,7 +34,7 @@ class ExpiryTests(SynchronousTestCase):
 
     def setUp(self) -> None:
         self.disk = SimulatedDisk()
-        self.node = HostInHand(self.disk)
+        self.node = ManualHost(self.disk)
         self.partitions = [self.node.open(1)]
         self.expiry = ProducerExpiry()
         self.now = 1000.0
@@ -48,7 +48,7 @@ class ExpiryTests(SynchronousTestCase):
         until = self.now + seconds
         while self.now < until:
             self.now = min(until, self.now + max(EVERY_S, seconds / 100))
-            self.expiry.look(self.partitions, self.now, self.configs)
+            self.expiry.tick(self.partitions, self.now, self.configs)
 
     def test_a_silent_producer_is_forgotten(self) -> None:
         """If this failed, producers that come and go would fill the memory of every node, for ever."""

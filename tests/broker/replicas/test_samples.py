@@ -7,7 +7,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.broker.replicas.members import Members
 from nebula.broker.replicas.samples import ReplicaSamples
 from nebula.model import Voter
-from tests.simulator.host import HostInHand
+from tests.simulator.host import ManualHost
 
 
 class ReplicaSamplesTests(SynchronousTestCase):
@@ -15,7 +15,7 @@ class ReplicaSamplesTests(SynchronousTestCase):
 
     def test_a_node_with_a_new_disk(self) -> None:
         """If this failed, a node that is being filled would be there twice: Prometheus drops one of two equal samples, any of them."""
-        host = HostInHand()
+        host = ManualHost()
         samples = ReplicaSamples(host.replicas)
         host.open(1)
         behind = {Voter("n2", "old"): 97, Voter("n2", "new"): 30, Voter("n3", "i"): 0}
@@ -25,7 +25,7 @@ class ReplicaSamplesTests(SynchronousTestCase):
 
     def test_elections(self) -> None:
         """If this failed, a graph of elections would stay at zero through a night of them."""
-        host = HostInHand()
+        host = ManualHost()
         samples = ReplicaSamples(host.replicas)
         host.open(1)
         rows = {name: value for name, _labels, value in samples.samples()}

@@ -19,7 +19,7 @@ from nebula.records.record import build_batch, read_records
 from tests.broker.replicas.test_pauses import N2, Three
 from tests.broker.upkeep.test_cleaner import Setting
 from tests.simulator.broker import BrokerInHand
-from tests.simulator.host import HostInHand
+from tests.simulator.host import ManualHost
 
 READ_COMMITTED = 1
 
@@ -174,7 +174,7 @@ class LifeTests(SynchronousTestCase):
 
     def test_restarts(self) -> None:
         """If this failed, a node that starts would show aborted records, or hold back committed ones for ever."""
-        node = HostInHand()
+        node = ManualHost()
         for saved in (False, True):
             replica = node.replicas.groups.get(1) or node.open(1, segment_bytes=700)
             for sequence in range(6 * saved, 6 + 6 * saved):
@@ -186,7 +186,7 @@ class LifeTests(SynchronousTestCase):
             node.run()
             before = stable(replica), aborted(replica), replica.producers.state.transactions.last_ends
             self.assertEqual((before[0], len(before[1])), (1, 3 + 3 * saved))
-            node = HostInHand(node.disk)
+            node = ManualHost(node.disk)
             again = node.open(1, segment_bytes=700)
             self.assertEqual((stable(again), aborted(again), again.producers.state.transactions.last_ends), before)
         finish(again, 8)

@@ -14,7 +14,7 @@ from nebula.cluster.topics import Topic
 from nebula.records.batch import read_header
 from nebula.records.record import build_batch
 from tests.simulator.disk import SimulatedDisk
-from tests.simulator.host import HostInHand
+from tests.simulator.host import ManualHost
 
 
 class WriteCachingTests(SynchronousTestCase):
@@ -22,7 +22,7 @@ class WriteCachingTests(SynchronousTestCase):
 
     def setUp(self) -> None:
         self.disk = SimulatedDisk()
-        self.node = HostInHand(self.disk)
+        self.node = ManualHost(self.disk)
         self.replica = self.node.open(1, 1000)
         self.replica.configure(segment_bytes=1000, min_durable=1, caching=True)
 
@@ -54,7 +54,7 @@ class WriteCachingTests(SynchronousTestCase):
         self.publish()
         for seed in range(5):
             self.disk.crash(random.Random(seed))
-            self.assertGreaterEqual(HostInHand(self.disk).open(1, 1000).log.end().offset, end.offset)
+            self.assertGreaterEqual(ManualHost(self.disk).open(1, 1000).log.end().offset, end.offset)
 
     def test_much_is_not_left_for_later(self) -> None:
         """Broken: at 100 MB/s a second's worth is synced at once, and everybody's acknowledgement waits behind it."""

@@ -108,6 +108,6 @@ class ClientTrustTests(SynchronousTestCase):
         answers = [fail(NebulaError("the link broke")), maybeDeferred(known["former"])]
         late = PreviousCertificate(self.trust, lambda: ["n1"], lambda _node, _call, _what: answers.pop(0))
         for _ in range(3):
-            late.look()
+            late.tick()
         self.assertEqual(self.connect("localhost"), "")
         self.assertEqual(answers, [])

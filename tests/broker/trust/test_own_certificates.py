@@ -98,7 +98,7 @@ class OwnCertificateTests(SynchronousTestCase):
         self.assertEqual(self.seen(own), NODE.certificate.serial_number)  # the key is still that of before
         with capturedLogs() as told:
             self.now += 1
-            own.look()
+            own.tick()
         self.assertIn("belongs to none of the certificates", told[0]["error"])
         self.write(key_pem=new.key_as())
         self.now += 1

@@ -21,7 +21,7 @@ from nebula.storage import NebulaLog
 from nebula.storage.log import SLICE_SEGMENTS
 from tests.broker.replicas.test_replica import batch
 from tests.simulator.disk import SimulatedDisk
-from tests.simulator.host import HostInHand
+from tests.simulator.host import ManualHost
 from tests.simulator.threads import JobsAtOnce
 
 
@@ -46,7 +46,7 @@ class Setting:
 
     def __init__(self, count: int = 40) -> None:
         self.disk = SimulatedDisk()
-        self.node = HostInHand(self.disk)
+        self.node = ManualHost(self.disk)
         self.steps = Steps()
         self.start(count)
 
@@ -79,7 +79,7 @@ class Setting:
 
     def restart(self) -> None:
         self.replica.close()
-        self.node = HostInHand(self.disk)
+        self.node = ManualHost(self.disk)
         self.start()
 
 

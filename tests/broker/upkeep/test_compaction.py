@@ -46,5 +46,5 @@ class RoundsTests(SynchronousTestCase):
         clock: Any = SimpleNamespace(seconds=lambda: now[0], wall_ms=lambda: 0, doubt_ms=lambda: 0)
         rounds = CompactionRounds(1.0, lambda: state, "n1", replicas, cleaner, clock)
         now[0] = 100.0
-        rounds.look()
+        rounds.tick()
         self.assertEqual(looked, ["t-0", "t-1"])

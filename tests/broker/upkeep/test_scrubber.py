@@ -5,14 +5,14 @@ from __future__ import annotations
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.upkeep import upkeep
-from nebula.broker.upkeep.upkeep import BYTES_PER_LOOK, SAVED_LOOKS, Scrubber
+from nebula.broker.upkeep.upkeep import BYTES_PER_TICK, SAVED_TICKS, Scrubber
 from nebula.records.batch import read_header
 from nebula.storage import NebulaLog
 from nebula.storage.scrub import STEP_BYTES, scrub
 from tests.broker.replicas.test_replica import batch
 from tests.broker.upkeep.test_cleaner import Steps
 from tests.simulator.disk import SimulatedDisk
-from tests.simulator.host import HostInHand
+from tests.simulator.host import ManualHost
 from tests.storage.world import PATH, StoppableDisk, create, data, mark, settle
 
 
@@ -21,7 +21,7 @@ class ScrubberTests(SynchronousTestCase):
 
     def setUp(self) -> None:
         self.disk = SimulatedDisk()
-        self.node = HostInHand(self.disk)
+        self.node = ManualHost(self.disk)
         self.steps = Steps()
         self.partitions = [self.node.open(group, segment_bytes=300) for group in (1, 2)]
         for replica in self.partitions:
@@ -36,14 +36,14 @@ class ScrubberTests(SynchronousTestCase):
 
     def rounds(self, looks: int = 40) -> None:
         for _ in range(looks):
-            self.scrubber.look()
+            self.scrubber.tick()
             self.steps.finish()
 
     def whole_round(self) -> None:
         """Until there is nothing left to read."""
-        self.scrubber.look()
+        self.scrubber.tick()
         while not self.steps.jobs:
-            self.scrubber.look()
+            self.scrubber.tick()
         while self.steps.jobs:
             self.steps.finish()
 
@@ -83,8 +83,8 @@ class ScrubberTests(SynchronousTestCase):
         """If this failed, a log that is cut and written again while it is read would look like rot."""
         replica = self.partitions[0]
         self.patch(NebulaLog, "is_alone", False)
-        self.scrubber.look()
-        self.scrubber.look()
+        self.scrubber.tick()
+        self.scrubber.tick()
         for _ in replica.log.rows()[:-1]:
             self.steps.finish()
         self.flip(1, -1)
@@ -102,8 +102,8 @@ class ScrubberTests(SynchronousTestCase):
         """Broken: a file that is deleted, and used again, while it is read looks like rot."""
         replica = self.partitions[0]
         self.patch(NebulaLog, "is_alone", False)
-        self.scrubber.look()
-        self.scrubber.look()
+        self.scrubber.tick()
+        self.scrubber.tick()
         self.assertEqual(len(self.steps.jobs), 1)
         self.flip(1, 0)
         log = replica.log
@@ -114,29 +114,29 @@ class ScrubberTests(SynchronousTestCase):
 
     def test_pace(self) -> None:
         """Broken: the disk is busy with old bytes when new ones want it; or a large segment is never read."""
-        self.scrubber.look()  # takes stock
+        self.scrubber.tick()  # takes stock
         for _ in range(10):
             self.steps.finish()
-            self.scrubber._budget -= BYTES_PER_LOOK * 3  # as after a large segment
-            self.scrubber.look()
+            self.scrubber._budget -= BYTES_PER_TICK * 3  # as after a large segment
+            self.scrubber.tick()
         self.assertEqual(self.steps.jobs, [])
         for _ in range(50):
-            self.scrubber.look()
+            self.scrubber.tick()
         self.assertEqual(len(self.steps.jobs), 1)  # one at a time
-        self.assertLessEqual(self.scrubber._budget, BYTES_PER_LOOK * SAVED_LOOKS)
+        self.assertLessEqual(self.scrubber._budget, BYTES_PER_TICK * SAVED_TICKS)
 
     def test_rounds_wait(self) -> None:
         """If this failed, an idle node would read its few records every second, or one that starts would wait before it reads them."""
         self.scrubber = Scrubber(self.steps, lambda: self.partitions, self.node.drain.guard, 1000)
-        self.scrubber.look(hurry=True)
+        self.scrubber.tick(hurry=True)
         self.rounds(200)
         self.assertEqual(self.scrubber.checked_bytes, 2 * self.stored())
 
     def test_small_batches(self) -> None:
         """Broken: a node whose producers send single records reads them again and again, with a third of a core."""
-        self.patch(upkeep, "BATCH_BYTES", BYTES_PER_LOOK)
-        self.scrubber.look()
-        self.scrubber.look()
+        self.patch(upkeep, "BATCH_BYTES", BYTES_PER_TICK)
+        self.scrubber.tick()
+        self.scrubber.tick()
         self.steps.finish()
         self.assertEqual(self.steps.jobs, [])
         self.assertLess(self.scrubber._budget, 0)

@@ -13,7 +13,7 @@ from nebula.records.record import build_batch
 from nebula.storage.log import SLICE_SEGMENTS
 from tests.broker.replicas.test_transactions import finish, record
 from tests.broker.upkeep.test_cleaner import Setting
-from tests.simulator.host import HostInHand
+from tests.simulator.host import ManualHost
 
 POLICY = CompactionConfig(True, 0.0, 0, 0)
 PLACE = TopicPartition("t", 0)
@@ -69,7 +69,7 @@ class PassTests(SynchronousTestCase):
         for _ in range(5):
             self.compact()
             self.assertEqual(committed(self.world.replica), [b"7.1"])
-            self.world.node = HostInHand(self.world.disk)  # a crash
+            self.world.node = ManualHost(self.world.disk)  # a crash
             self.world.start()
             self.assertEqual(committed(self.world.replica), [b"7.1"])
         log = self.world.replica.log

@@ -14,7 +14,7 @@ from zope.interface import directlyProvides
 
 from nebula import native
 from nebula.broker.process.epoll import MAX_PASSES
-from nebula.broker.replicas.fast_path import Lanes
+from nebula.broker.replicas.fast_path import FastPath
 from tests.simulator.clock import SimulatedTimer
 from tests.simulator.cluster.network import Connector, Datagrams, End, Listening
 
@@ -40,10 +40,10 @@ class SimulatedReactor:
         """The end of the present turn is due."""
         self.nameResolver = Resolver()
         self.sockets: dict[int, End] = {}
-        self.lanes: Lanes | None = None
+        self.lanes: FastPath | None = None
         self._readable: dict[End, None] = {}
         self._rng = random.Random(str(process.rng.getstate()[1][:4]))
-        self.takes_lanes = native.IN_C is not None and self._rng.random() < WITH_LANES
+        self.supports_fast_path = native.IN_C is not None and self._rng.random() < WITH_LANES
         self.unrest = self._rng.choice(UNREST)
 
     # ── time ────────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -85,7 +85,7 @@ class SimulatedReactor:
 
     # ── lanes: this is their wait, and their hands ──────────────────────────────────────────────────────────────────
 
-    def wait_in(self, lanes: Lanes) -> None:
+    def wait_in(self, lanes: FastPath) -> None:
         self.lanes = lanes
 
     def leaves_to_lanes(self, end: End) -> bool:
@@ -115,14 +115,14 @@ class SimulatedReactor:
         for end in readable:
             end.take([])
 
-    def _disturb(self, lanes: Lanes) -> None:
+    def _disturb(self, lanes: FastPath) -> None:
         """Python may take back whatever it likes, at any time."""
         if lanes.loans and self._rng.random() < self.unrest:
             lanes.recall(self._rng.choice(list(lanes.loans.values())).replica)
         if self.sockets and self._rng.random() < self.unrest:
             getattr(self._rng.choice(list(self.sockets.values())).protocol, "recall", lambda: None)()
 
-    def _turns(self, lanes: Lanes) -> Iterator[dict[int, bytes]]:
+    def _turns(self, lanes: FastPath) -> Iterator[dict[int, bytes]]:
         """What has arrived, cut at any byte."""
         while ready := [end for end in self._readable if end.has_bytes and lanes.reads(end.number)]:
             chosen = self._rng.sample(ready, self._rng.randint(1, len(ready)))

@@ -124,7 +124,7 @@ class SimulatedNode:
         self.world.acting = self
         if self.up and self.boot == boot and self.replica is not None:
             self.host.replicas.tick()
-            if self._space.look():
+            if self._space.tick():
                 self.host.replicas.resume()
             self.host.replicas.checkpoint(CHECKPOINT_BYTES)
             self.replica.configure(segment_bytes=self.world.segment_bytes, min_durable=1, caching=self.world.caching)

@@ -12,7 +12,7 @@ from nebula.broker.http.console.cluster_snapshot import ClusterSnapshot
 from nebula.broker.http.console.internal_calls import InternalCalls, LeaderMoving
 from nebula.broker.http.console.partition_health import partitions_in_words
 from nebula.broker.http.console.permissions import operation_of, principal_of, resource_of, words
-from nebula.broker.http.console.responses.changes import ActionAnswer, ChangedValue
+from nebula.broker.http.console.responses.changes import ActionResponse, ChangedValue
 from nebula.broker.http.console.tables import ActionBody, ActionOutcome, BadQuestion, near, text, whole
 from nebula.broker.http.console.topics import no_topic
 from nebula.broker.kafka.connection import Caller
@@ -63,7 +63,7 @@ class Actions:
             "node-remove": mover.remove, "right-add": granter.add, "right-remove": granter.remove, "chaos": self._break,
         }  # fmt: skip
 
-    async def act(self, name: str, body: ActionBody, reader: Caller) -> ActionAnswer:
+    async def act(self, name: str, body: ActionBody, reader: Caller) -> ActionResponse:
         """Do what an action says, or tell what it would do. :raises BadQuestion: it cannot be done."""
         if name not in self._all:
             raise BadQuestion(f"There is no action {name!r}.", near(name, self._all), 404)

@@ -17,13 +17,13 @@ from twisted.internet.defer import Deferred
 from twisted.internet.threads import deferToThread
 
 from nebula.broker.http.console.injected_faults import SLOW_S, InjectedFault, current, note
-from nebula.broker.http.console.responses.changes import ChaosAnswer, FaultRow
+from nebula.broker.http.console.responses.changes import ChaosResponse, FaultRow
 from nebula.broker.http.console.tables import ActionBody, ActionOutcome, BadQuestion, near, text, whole
 from nebula.model import NodeName
 from nebula.ports import short_path
 
 PATIENCE_S = 10.0
-LASTS_S, MOST_S = 60, 3600
+LASTS_S, MAX_FAULT_S = 60, 3600
 """Seconds after which a fault ends by itself."""
 PROCESS = ("kill", "freeze", "thaw", "start")
 FAULTS = {
@@ -49,7 +49,7 @@ class Chaos:
         path = self._path()
         return [*(PROCESS if path and os.path.exists(path) else ()), *(FAULTS if path else ()), "heal"]
 
-    def told(self) -> ChaosAnswer:
+    def told(self) -> ChaosResponse:
         """What can be done, and what is wrong because of it."""
         rows: list[FaultRow] = [
             {"do": each.do, "node": each.node, "other": each.other, "until": each.until, "text": _said(each)}
@@ -76,8 +76,8 @@ class Chaos:
 
     def _lasts(self, body: ActionBody) -> int:
         seconds = whole(body, "seconds", LASTS_S)
-        if not 0 < seconds <= MOST_S:
-            raise BadQuestion(f"seconds is {seconds}.", f"It is from 1 to {MOST_S}.")
+        if not 0 < seconds <= MAX_FAULT_S:
+            raise BadQuestion(f"seconds is {seconds}.", f"It is from 1 to {MAX_FAULT_S}.")
         return seconds
 
     def _inject(self, fault: InjectedFault, doing: bool) -> ActionOutcome:

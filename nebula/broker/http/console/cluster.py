@@ -19,21 +19,21 @@ from nebula.broker.http.console.responses.cluster import (
     NodeDetails,
     NodeNumbers,
     NodeRow,
-    NodesAnswer,
+    NodesResponse,
     NodeState,
-    StopAnswer,
+    StopResponse,
     Verdict,
 )
 from nebula.broker.http.console.traffic_history import percentile_ms
 from nebula.broker.monitoring.health_checks import filling
-from nebula.broker.monitoring.types import Trouble, VerdictStatus
+from nebula.broker.monitoring.types import HealthProblem, VerdictStatus
 from nebula.cluster.topics import INTERNAL
 from nebula.errors.words import counted
 from nebula.levels import FIRST, level_of
 from nebula.model import NodeName
 
 
-class ClusterAnswers:
+class ClusterHandlers:
     """Answers about the cluster and its nodes, from the snapshot of now."""
 
     def __init__(self, snapshot: ClusterSnapshot, links: Links, since: Callable[[NodeName], float | None]) -> None:
@@ -93,7 +93,7 @@ class ClusterAnswers:
             "published_per_s": per_s(rate, 0), "read_per_s": per_s(rate, 2), "may_stop": not snapshot.totals.needed[name],
         }  # fmt: skip
 
-    def nodes(self) -> NodesAnswer:
+    def nodes(self) -> NodesResponse:
         rows = []
         partitions = [info for topic in self._snapshot.state.topics.topics.values() for info in topic.partitions]
         here = Counter(chain.from_iterable(info.goal for info in partitions))
@@ -119,13 +119,13 @@ class ClusterAnswers:
 
     # ── the whole ───────────────────────────────────────────────────────────────────────────────────────────────────
 
-    def stop(self, names: list[NodeName]) -> StopAnswer:
+    def stop(self, names: list[NodeName]) -> StopResponse:
         """May these nodes be stopped?"""
         return may_stop(names, self.seen(), self._snapshot.health.values())
 
-    def _troubles(self) -> list[Trouble]:
+    def _troubles(self) -> list[HealthProblem]:
         """What the nodes have judged, each once, the most urgent first. Those of earlier releases only tell how full their disks are."""
-        found: dict[tuple[str, str, str], Trouble] = {}
+        found: dict[tuple[str, str, str], HealthProblem] = {}
         for name in sorted(self._snapshot.heard):
             now = self._snapshot.news[name].now
             for each in now["troubles"] if "troubles" in now else filling(name, now["disk_free"], now["disk_size"]):
@@ -193,7 +193,7 @@ def verdict(
     dead: Sequence[PartitionHealth],
     tight: Sequence[PartitionHealth],
     few: Sequence[PartitionHealth] = (),
-    troubles: Sequence[Trouble] = (),
+    troubles: Sequence[HealthProblem] = (),
 ) -> Verdict:
     """The most urgent cause.
 
@@ -292,7 +292,7 @@ def some(health: Sequence[PartitionHealth]) -> str:
     return ", ".join(names) + (f" and {more:,} more" if more > 0 else "")
 
 
-def may_stop(names: Collection[NodeName], nodes: Sequence[NodeSeen], health: Iterable[PartitionHealth]) -> StopAnswer:
+def may_stop(names: Collection[NodeName], nodes: Sequence[NodeSeen], health: Iterable[PartitionHealth]) -> StopResponse:
     """May these nodes be stopped now, all together?"""
     stopped = []
     for each in health:

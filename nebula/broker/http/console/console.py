@@ -24,32 +24,37 @@ from nebula.broker.control.links import Links
 from nebula.broker.control.view import ClusterView
 from nebula.broker.http.console.actions import Actions, Granter, NodeRemoval
 from nebula.broker.http.console.chaos import Chaos
-from nebula.broker.http.console.cluster import ClusterAnswers
+from nebula.broker.http.console.cluster import ClusterHandlers
 from nebula.broker.http.console.cluster_snapshot import ClusterSnapshot
 from nebula.broker.http.console.console_users import ConsoleUsers
 from nebula.broker.http.console.event_archive import ArchivedPeriod
 from nebula.broker.http.console.group_reports import GroupReports
-from nebula.broker.http.console.groups import GroupAnswers, transactions
+from nebula.broker.http.console.groups import GroupHandlers, transactions
 from nebula.broker.http.console.internal_calls import FORM as ERRAND
 from nebula.broker.http.console.internal_calls import InternalCalls, patiently
 from nebula.broker.http.console.merged_events import Bundle, MergedEvents, bundled, lately
 from nebula.broker.http.console.node_report import FORM, NodeReporter
 from nebula.broker.http.console.partition_health import DIGITS, LETTERS, NOBODY, SEVERAL, UNHEARD, partitions_in_words
 from nebula.broker.http.console.partition_search import LOOK, SPAN, PartitionSearcher
-from nebula.broker.http.console.permissions import PermissionAnswers, needed
-from nebula.broker.http.console.raft import RaftAnswers
+from nebula.broker.http.console.permissions import AclHandlers, needed
+from nebula.broker.http.console.raft import RaftHandlers
 from nebula.broker.http.console.report_rounds import ReportRounds
-from nebula.broker.http.console.responses.changes import ActionAnswer
-from nebula.broker.http.console.responses.cluster import ClusterAnswer, ConsoleRights, ReaderAnswer, TimelineAnswer
-from nebula.broker.http.console.responses.events import ErrorText, WatchedAnswer
-from nebula.broker.http.console.responses.lists import AnswerMoment
-from nebula.broker.http.console.responses.partitions import HistoryAnswer, MapAnswer, MemoryGap, TopicLetters
-from nebula.broker.http.console.responses.paths import AnswerPage, AnswerThing, ApiPages, ApiThings
+from nebula.broker.http.console.responses.changes import ActionResponse
+from nebula.broker.http.console.responses.cluster import (
+    ClusterResponse,
+    ConsolePermissions,
+    ReaderResponse,
+    TimelineResponse,
+)
+from nebula.broker.http.console.responses.events import ErrorText, WatchedResponse
+from nebula.broker.http.console.responses.lists import ResponseTime
+from nebula.broker.http.console.responses.partitions import HistoryResponse, MapResponse, MemoryGap, TopicLetters
+from nebula.broker.http.console.responses.paths import ApiPages, ApiThings, ItemResponse, PageResponse
 from nebula.broker.http.console.responses.records import SearchLine
-from nebula.broker.http.console.responses.topics import TopicAnswer
+from nebula.broker.http.console.responses.topics import TopicResponse
 from nebula.broker.http.console.search import Search, asked
 from nebula.broker.http.console.tables import BadQuestion, moment, near, number, one, patch
-from nebula.broker.http.console.topics import TopicAnswers, no_topic
+from nebula.broker.http.console.topics import TopicHandlers, no_topic
 from nebula.broker.http.console.traffic_history import joined
 from nebula.broker.http.source import Query, Tell
 from nebula.broker.kafka.api_table import Calls
@@ -70,7 +75,7 @@ PATIENCE_S = 2.0
 """Seconds that one question to another node may take."""
 LONG_S = 5.0
 """Seconds that a question about the past may take: a node reads its files for it."""
-MOST_SEARCHES = 4
+MAX_SEARCHES = 4
 AskNode = Callable[[NodeName, str, object], Awaitable[Any]]
 """Makes a call to a node, which may be this one."""
 
@@ -92,7 +97,7 @@ class Console:
         cluster: ClusterView,
         identity: Identity,
         settings: NodeSettings,
-        rights: Authorizer,
+        authorizer: Authorizer,
         turns: Turns,
         wall_ms: Callable[[], int],
         hand_over: Callable[[], object],
@@ -102,7 +107,7 @@ class Console:
     ) -> None:
         """:param links: those to the other nodes. :param hand_over: gives this node's leaderships away.
         :param tell: notes an event: its type, and what was done by whom. :param past: what this node remembers of a time."""
-        self._cluster, self._identity, self._settings, self._authorizer = cluster, identity, settings, rights
+        self._cluster, self._identity, self._settings, self._authorizer = cluster, identity, settings, authorizer
         self._links, self._turns, self._clock, self._wall_ms = links, turns, turns.clock, wall_ms
         self._tell = tell
         self._chaos = chaos
@@ -114,14 +119,14 @@ class Console:
         calls.serve("group", group_reports.one, str)
         calls.serve("past", past, (int, int))
         calls.serve("span", searcher.span, SPAN)
-        calls.serve("look", searcher.look, LOOK)
-        calls.serve("needed", lambda: needed(rights), None)
+        calls.serve("look", searcher.scan, LOOK)
+        calls.serve("needed", lambda: needed(authorizer), None)
         events = MergedEvents()
         self._snapshot = ClusterSnapshot(cluster.me.node, lambda: cluster.state, self._clock.seconds, cluster.is_there)
-        permissions = PermissionAnswers(
-            self._snapshot, rights, self._clock, lambda node: self._ask_briefly(node, "needed", None)
+        permissions = AclHandlers(
+            self._snapshot, authorizer, self._clock, lambda node: self._ask_briefly(node, "needed", None)
         )
-        self._answers = AnswersByPath(
+        self._answers = PathHandlers(
             self._snapshot, events, links, self._ask_briefly, self._rights, self._me, readers,
             lambda node, since, until: within(self._clock, LONG_S, self._ask(node, "past", [int(since * 1000), int(until * 1000)])),
             identity, turns, wall_ms, permissions, chaos,
@@ -170,22 +175,22 @@ class Console:
     def _ask_briefly(self, name: NodeName, call: str, params: object) -> Deferred[Any]:
         return within(self._clock, PATIENCE_S, self._ask(name, call, params))
 
-    def _rights(self, reader: Caller) -> ConsoleRights:
+    def _rights(self, reader: Caller) -> ConsolePermissions:
         """What the reader may do here."""
         settings, user = self._settings, reader.principal.removeprefix("User:")
         return {
             "writes": settings.console == "write", "values": settings.console_values, "chaos": self._chaos.there,
-            "user": None if reader.principal == ANONYMOUS else user, "open": not self._authorizer.guarded,
+            "user": None if reader.principal == ANONYMOUS else user, "open": not self._authorizer.enabled,
         }  # fmt: skip
 
-    def _me(self, reader: Caller) -> ReaderAnswer:
+    def _me(self, reader: Caller) -> ReaderResponse:
         """The same, and how the reader's programs connect."""
         settings, nodes = self._settings, self._snapshot.news.values()
         own = settings.listen_clients[0].startswith(("ssl:", "tls:")) if settings.listen_clients else False
         topics, groups = (self._readers.sees_any(reader, kind) for kind in (Resource.TOPIC, Resource.GROUP))
         return {
             **self._rights(reader), "sees_topics": topics, "sees_groups": groups,
-            "tls": own or (self._identity.guarded and settings.client_tls == "auto"),
+            "tls": own or (self._identity.auth_required and settings.client_tls == "auto"),
             "addresses": [address for node in nodes if node.about for address in node.about["client_addresses"][:1]],
         }  # fmt: skip
 
@@ -198,7 +203,7 @@ class Console:
         if whole:
             self._readers.check(reader, Operation.DESCRIBE, Resource.CLUSTER, CLUSTER_NAME)
 
-    async def answer(self, path: list[str], query: Query, reader: Caller) -> AnswerBody:
+    async def answer(self, path: list[str], query: Query, reader: Caller) -> ResponseBody:
         """What a path below /api says.
 
         :raises BadQuestion: there is no such path or thing, a parameter is not valid, or the reader lacks a right.
@@ -206,7 +211,7 @@ class Console:
         await self._rounds.fresh()
         return await self._answer(path, query, reader)
 
-    async def report(self, path: str, reader: Caller) -> AnswerBody:
+    async def report(self, path: str, reader: Caller) -> ResponseBody:
         """The same for a path as it stands in a URL, behind /api/.
 
         :raises BadQuestion: there is no such path or thing, a parameter is not valid, or the reader lacks a right.
@@ -214,7 +219,7 @@ class Console:
         place, _, query = path.partition("?")
         return await self.answer([unquote(part) for part in place.split("/")], parse_qs(query), reader)
 
-    async def _answer(self, path: list[str], query: Query, reader: Caller) -> AnswerBody:
+    async def _answer(self, path: list[str], query: Query, reader: Caller) -> ResponseBody:
         self._readers.check_path(reader, path)
         with self._readers.without_suggestions(reader):
             return await self._answers.answer(path, query, reader)
@@ -249,7 +254,7 @@ class Console:
             with self._readers.without_suggestions(reader):
                 raise no_topic(name, self._snapshot)
         wish = asked(query, len(topic.partitions), self._wall_ms())
-        if self._searches >= MOST_SEARCHES:
+        if self._searches >= MAX_SEARCHES:
             raise BadQuestion(f"{self._searches} searches go on already.", "Wait for one to end, or stop one.", 503)
 
         def ask(index: int, call: str, params: list[object]) -> Deferred[Any]:
@@ -268,7 +273,7 @@ class Console:
         finally:
             self._searches -= 1
 
-    async def act(self, name: str, body: object, reader: Caller) -> ActionAnswer:
+    async def act(self, name: str, body: object, reader: Caller) -> ActionResponse:
         """Change something, or tell what would change.
 
         :raises BadQuestion: this node's console changes nothing, the reader may not do that, or it cannot be done.
@@ -296,11 +301,11 @@ class Console:
         self._rounds.stop()
 
 
-AnswerBody = dict[str, Any]
+ResponseBody = dict[str, Any]
 """An answer of one of the types in `console.responses`, with what all have. It becomes JSON."""
 
 
-class AnswersByPath:
+class PathHandlers:
     """Which path of the console's API is answered by what, of those that are read once. `console.responses` has their types."""
 
     def __init__(
@@ -309,14 +314,14 @@ class AnswersByPath:
         events: MergedEvents,
         links: Links,
         ask: AskNode,
-        rights: Callable[[Caller], ConsoleRights],
-        me: Callable[[Caller], ReaderAnswer],
+        rights: Callable[[Caller], ConsolePermissions],
+        me: Callable[[Caller], ReaderResponse],
         readers: ConsoleUsers,
         past: ReadArchive,
         identity: Identity,
         turns: Turns,
         wall_ms: Callable[[], int],
-        permissions: PermissionAnswers,
+        permissions: AclHandlers,
         chaos: Chaos,
     ) -> None:
         """:param rights: what a reader may do. :param me: the same, and how to connect.
@@ -326,11 +331,11 @@ class AnswersByPath:
         self._rights = rights
         self._readers = readers
         self._identity, self._wall_ms = identity, wall_ms
-        self._groups = GroupAnswers(snapshot, lambda node, group: ask(node, "group", group))
-        self._cluster = ClusterAnswers(snapshot, links, events.gone)
+        self._groups = GroupHandlers(snapshot, lambda node, group: ask(node, "group", group))
+        self._cluster = ClusterHandlers(snapshot, links, events.gone)
         pace = partial(Pace, turns)
-        self._topics = TopicAnswers(snapshot, lambda: self._groups.readers(pace()))
-        history, raft = HistoryAnswers(snapshot, past, time.time), RaftAnswers(snapshot)
+        self._topics = TopicHandlers(snapshot, lambda: self._groups.readers(pace()))
+        history, raft = HistoryHandlers(snapshot, past, time.time), RaftHandlers(snapshot)
         self._pages: ApiPages = {
             "cluster": lambda _query, reader: self._overview(reader),
             "me": lambda _query, reader: me(reader),
@@ -358,14 +363,14 @@ class AnswersByPath:
         }  # fmt: skip
         self._things: ApiThings = {"topics": self._topic, "groups": lambda name, _reader: self._groups.one(name)}
 
-    async def answer(self, path: list[str], query: Query, reader: Caller) -> AnswerBody:
+    async def answer(self, path: list[str], query: Query, reader: Caller) -> ResponseBody:
         """What a path below /api says of the snapshot as it is.
 
         :raises BadQuestion: there is no such path or thing, or a parameter is not valid.
         """
         self._events.settle()
-        page = cast(AnswerPage[AnswerBody] | None, self._pages.get(path[0]))
-        thing = cast(AnswerThing[AnswerBody] | None, self._things.get(path[0]))
+        page = cast(PageResponse[ResponseBody] | None, self._pages.get(path[0]))
+        thing = cast(ItemResponse[ResponseBody] | None, self._things.get(path[0]))
         if len(path) == 1 and page is not None:
             outcome = page(query, reader)
             answer = await outcome if isawaitable(outcome) else outcome
@@ -374,17 +379,17 @@ class AnswersByPath:
         else:
             hint = near(path[0], self._pages) or "The manual lists the paths of the console's API."
             raise BadQuestion(f"There is no /api/{'/'.join(path)}.", hint, 404)
-        now: AnswerMoment = {"at": self._wall_ms() / 1000, "last_event": self._events.place}
+        now: ResponseTime = {"at": self._wall_ms() / 1000, "last_event": self._events.place}
         return {**now, **answer}
 
-    async def _topic(self, name: str, reader: Caller) -> TopicAnswer:
+    async def _topic(self, name: str, reader: Caller) -> TopicResponse:
         """A topic, with those of its groups that the reader may know of."""
         answer = await self._topics.one(name)
         answer["groups"] = [row for row in answer["groups"] if self._readers.sees(reader, Resource.GROUP, row["group"])]
         answer["may_publish"] = self._rights(reader)["writes"] and self._readers.writes(reader, name)
         return answer
 
-    def _overview(self, reader: Caller) -> ClusterAnswer:
+    def _overview(self, reader: Caller) -> ClusterResponse:
         snapshot = self._snapshot
         return {
             "cluster": self._identity.cluster, "seen_from": snapshot.me, "version": __version__, **self._cluster.cluster(),
@@ -402,12 +407,12 @@ class AnswersByPath:
         return names
 
 
-LONGEST_S = 600
+MAX_PERIOD_S = 600
 ReadArchive = Callable[[NodeName, float, float], Awaitable[ArchivedPeriod]]
 """Asks a node what it remembers of a time."""
 
 
-class HistoryAnswers:
+class HistoryHandlers:
     """What /api/history answers: the cluster at a moment of the past, and what happened from there on, from the memories of all nodes."""
 
     def __init__(self, snapshot: ClusterSnapshot, ask: ReadArchive, wall_s: Callable[[], float]) -> None:
@@ -415,12 +420,12 @@ class HistoryAnswers:
         self._ask = ask
         self._wall_s = wall_s
 
-    async def history(self, query: Query, pace: Pace) -> HistoryAnswer:
+    async def history(self, query: Query, pace: Pace) -> HistoryResponse:
         """The cluster at `at`, and the events of the seconds after it."""
         now = self._wall_s()
         at = moment(query, "at", now)
         at = round(now - 60 if at is None else at, 3)
-        until = round(min(now, at + number(query, "seconds", 60, 1, LONGEST_S)), 3)
+        until = round(min(now, at + number(query, "seconds", 60, 1, MAX_PERIOD_S)), 3)
         names = list(self._snapshot.news)
         pasts = dict(zip(names, await gatherResults([self._one(name, at, until) for name in names]), strict=True))
         kept = [past.kept_from for past in pasts.values() if past.kept_from is not None]
@@ -444,7 +449,7 @@ class HistoryAnswers:
 
         return Deferred.fromCoroutine(ask())
 
-    async def _map(self, pasts: dict[NodeName, ArchivedPeriod], pace: Pace) -> MapAnswer:
+    async def _map(self, pasts: dict[NodeName, ArchivedPeriod], pace: Pace) -> MapResponse:
         """Two letters for each partition that there is now, as in /api/map."""
         whole = all(past.led is not None for past in pasts.values())
         leaders: dict[tuple[str, int], str] = {}
@@ -465,8 +470,8 @@ class HistoryAnswers:
         return {"nodes": list(pasts), "topics": topics}
 
 
-MOST_WATCHED = 8
-AnswerFunction = Callable[[list[str], Query, Caller], Awaitable[AnswerBody]]
+MAX_WATCHED_PATHS = 8
+PathHandler = Callable[[list[str], Query, Caller], Awaitable[ResponseBody]]
 
 
 def split(path: str) -> tuple[list[str], Query]:
@@ -482,17 +487,17 @@ class LiveStream:
     def __init__(self, reader: Caller, place: str, kinds: list[str], watched: list[str]) -> None:
         """:param reader: who follows, and has no more rights here than anywhere.
         :param place: where in the events to begin. :param kinds: of events; all if there are none."""
-        if len(watched) > MOST_WATCHED:
-            raise BadQuestion(f"{len(watched)} paths are too many for one stream.", f"Watch up to {MOST_WATCHED}.")
+        if len(watched) > MAX_WATCHED_PATHS:
+            raise BadQuestion(f"{len(watched)} paths are too many for one stream.", f"Watch up to {MAX_WATCHED_PATHS}.")
         self.watched = {path: split(path) for path in watched}
         self.reader = reader
         self._place = place
         self._kinds = frozenset(kinds)
         self.tell: Tell = lambda _name, _place, _data: None
         self.ended = False
-        self._known: dict[str, AnswerBody] = {}
+        self._known: dict[str, ResponseBody] = {}
 
-    def news(self, events: MergedEvents, answers: dict[tuple[str, str], AnswerBody]) -> None:
+    def news(self, events: MergedEvents, answers: dict[tuple[str, str], ResponseBody]) -> None:
         """Tell what is new. Each answer is told of every time, if only to say at which moment it was still right."""
         for entry in events.after(self._place):
             if entry.event is None or not self._kinds or entry.event["kind"] in self._kinds:
@@ -509,7 +514,7 @@ class LiveStream:
             self._known[path] = answer
             self._answered({"path": path, "patch": changes})
 
-    def _answered(self, answer: WatchedAnswer) -> None:
+    def _answered(self, answer: WatchedResponse) -> None:
         self.tell("answer", "", answer)
 
 
@@ -521,7 +526,7 @@ class LiveStreams:
 
     log = Logger()
 
-    def __init__(self, events: MergedEvents, answer: AnswerFunction) -> None:
+    def __init__(self, events: MergedEvents, answer: PathHandler) -> None:
         self._events = events
         self._answer = answer
         self._all: list[LiveStream] = []
@@ -555,7 +560,7 @@ class LiveStreams:
         for follower in followers:
             follower.news(self._events, answers)
 
-    async def _one(self, path: list[str], query: Query, reader: Caller) -> AnswerBody:
+    async def _one(self, path: list[str], query: Query, reader: Caller) -> ResponseBody:
         try:
             return await self._answer(path, query, reader)
         except NebulaError as wrong:  # the topic was deleted, or its node is gone: the stream goes on
@@ -579,7 +584,7 @@ class TimelineStep(NamedTuple):
     text: str
 
 
-def timeline(events: Iterable[Event], query: Query) -> TimelineAnswer:
+def timeline(events: Iterable[Event], query: Query) -> TimelineResponse:
     """What led to a row of "lately", and what came of it.
 
     :raises BadQuestion: no such row is remembered.

@@ -13,9 +13,9 @@ from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.python.failure import Failure
 
 from nebula.broker.http.console.tables import BadQuestion
-from nebula.broker.kafka.auth.authentication import Logins
+from nebula.broker.kafka.auth.authentication import Authenticator
 from nebula.broker.kafka.auth.authorizer import Authorizer
-from nebula.broker.kafka.auth.exchange import LoginFailed, Proved, Reply
+from nebula.broker.kafka.auth.exchange import CredentialsRejected, Proved, Reply
 from nebula.broker.kafka.connection import ANONYMOUS, Caller, KafkaConnection, RefusedBatches
 from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
 
@@ -23,7 +23,7 @@ PLAIN = "PLAIN"
 """The mechanism that does the same: the client sends its password."""
 HTTP = "HTTP"
 """How people log in here, for the audit log."""
-MOST_KNOWN = 1000
+MAX_CACHED_CREDENTIALS = 1000
 """Logins that are remembered, so that a password is not computed for every page."""
 
 
@@ -62,16 +62,16 @@ def _digest(authorization: str) -> bytes:
     return sha256(authorization.encode()).digest()
 
 
-class LoginNeeded(BadQuestion):
+class CredentialsRequired(BadQuestion):
     """Nobody has logged in, or with a wrong password."""
 
     code = "NEB-2404"
 
 
 class ConsoleUsers:
-    def __init__(self, rights: Authorizer, logins: Logins) -> None:
-        self._rights = rights
-        self._logins = logins
+    def __init__(self, authorizer: Authorizer, authenticator: Authenticator) -> None:
+        self._authorizer = authorizer
+        self._authenticator = authenticator
         self._known: dict[bytes, tuple[Proved, str]] = {}
         """Digests of what was said, with who that is, and what the password was checked with."""
 
@@ -80,48 +80,48 @@ class ConsoleUsers:
 
         Failures count like those of clients.
         """
-        if not authorization or not self._rights.guarded or self._who(authorization) is not None:
+        if not authorization or not self._authorizer.enabled or self._who(authorization) is not None:
             return None
 
         def proved(reply: Reply) -> None:
             if reply.proved is not None:
-                if len(self._known) >= MOST_KNOWN:
+                if len(self._known) >= MAX_CACHED_CREDENTIALS:
                     self._known.clear()
-                self._known[_digest(authorization)] = reply.proved, self._logins.key_of(reply.proved, PLAIN)
-                self._logins.succeeded(host, HTTP, reply.proved.user)
+                self._known[_digest(authorization)] = reply.proved, self._authenticator.key_of(reply.proved, PLAIN)
+                self._authenticator.succeeded(host, HTTP, reply.proved.user)
 
         def failed(failure: Failure) -> None:
-            failure.trap(LoginFailed)
-            self._logins.failed(host, HTTP, cast(LoginFailed, failure.value))
+            failure.trap(CredentialsRejected)
+            self._authenticator.failed(host, HTTP, cast(CredentialsRejected, failure.value))
 
         kind, _, said = authorization.partition(" ")
         if kind.lower() == "bearer":
-            return maybeDeferred(self._logins.by_bearer, said.strip()).addCallbacks(proved, failed)
+            return maybeDeferred(self._authenticator.by_bearer, said.strip()).addCallbacks(proved, failed)
         try:
             user, _, password = base64.b64decode(said, validate=True).decode().partition(":")
         except ValueError:
             user = password = ""
         if kind.lower() != "basic" or not user:
             return None
-        return maybeDeferred(self._logins.by_password, host, user, password).addCallbacks(proved, failed)
+        return maybeDeferred(self._authenticator.by_password, host, user, password).addCallbacks(proved, failed)
 
     def _who(self, authorization: str) -> Proved | None:
         """The user who sends this header, if the password was checked and is still the user's, or the token has not ended."""
         proved, key = self._known.get(_digest(authorization), (None, ""))
-        if proved is None or (proved.until_ms is not None and proved.until_ms <= self._logins.wall_ms()):
+        if proved is None or (proved.until_ms is not None and proved.until_ms <= self._authenticator.wall_ms()):
             return None
-        return proved if self._logins.key_of(proved, PLAIN) == key else None
+        return proved if self._authenticator.key_of(proved, PLAIN) == key else None
 
     def reader(self, authorization: str, host: str) -> Caller:
         """The user whose name and password are in an HTTP request's `Authorization` header; in an open cluster the anonymous one.
 
-        :raises LoginNeeded: this cluster's clients log in, and it is no user with the right password, or `prove` was not asked.
+        :raises CredentialsRequired: this cluster's clients log in, and it is no user with the right password, or `prove` was not asked.
         """
-        if not self._rights.guarded:
+        if not self._authorizer.enabled:
             return caller(ANONYMOUS, host)
         proved = self._who(authorization)
         if proved is None:
-            raise LoginNeeded(
+            raise CredentialsRequired(
                 "Log in with a user of this cluster.", "`nebula user` makes users and sets passwords.", 401
             )
         return caller(f"User:{proved.user}", host)
@@ -130,20 +130,20 @@ class ConsoleUsers:
 
     def sees(self, reader: Caller, resource: Resource, name: str) -> bool:
         """May the reader know that this is there?"""
-        return self._rights.may(reader, Operation.DESCRIBE, resource, name)
+        return self._authorizer.may(reader, Operation.DESCRIBE, resource, name)
 
     def sees_any(self, reader: Caller, resource: Resource) -> bool:
         """May the reader know of anything of this kind, whether it exists or not?"""
-        return self._rights.somewhere(reader, Operation.DESCRIBE, resource)
+        return self._authorizer.somewhere(reader, Operation.DESCRIBE, resource)
 
     def writes(self, reader: Caller, topic: str) -> bool:
         """May the reader publish to this topic?"""
-        return self._rights.may(reader, Operation.WRITE, Resource.TOPIC, topic)
+        return self._authorizer.may(reader, Operation.WRITE, Resource.TOPIC, topic)
 
     def check(self, reader: Caller, operation: Operation, resource: Resource, name: str) -> None:
         """:raises BadQuestion: the reader has not that right."""
-        if not self._rights.may(reader, operation, resource, name):
-            raise BadQuestion(self._rights.denied(reader, operation, resource, name), "", 403)
+        if not self._authorizer.may(reader, operation, resource, name):
+            raise BadQuestion(self._authorizer.denied(reader, operation, resource, name), "", 403)
 
     @contextmanager
     def without_suggestions(self, reader: Caller) -> Iterator[None]:

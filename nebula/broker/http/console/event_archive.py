@@ -27,7 +27,7 @@ HALF = 4 << 20
 RESTORED = 256 << 10
 """Bytes that are read at a start: more than the events take that are kept in memory."""
 SNAPSHOT_S = 60.0
-MOST_EVENTS = 5_000
+MAX_EVENTS = 5_000
 """Events in one answer about the past."""
 SLICE = 500
 """Lines that are read before the reactor has its turn."""
@@ -176,7 +176,7 @@ def past(lines: list[str], since: float, until: float) -> Generator[None, None, 
         before = at
         if at > until or number < known:
             continue
-        if at > since and kind == "e" and len(events) < MOST_EVENTS:
+        if at > since and kind == "e" and len(events) < MAX_EVENTS:
             events.append(json.loads(text))
         elif at <= since and kind == "s":
             led = {(topic, index): None for topic, indices in json.loads(text).items() for index in indices}

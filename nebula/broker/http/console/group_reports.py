@@ -54,7 +54,7 @@ class GroupReports:
 
     async def rows(self, pace: Pace) -> dict[str, GroupReport]:
         await self._lag.settled(PATIENCE_S)
-        self.look()
+        self.tick()
         found: dict[str, GroupReport] = {}
         idle: dict[str, tuple[object, GroupReport]] = {}
         measured = self._rows
@@ -74,7 +74,7 @@ class GroupReports:
         self._idle = idle if measured is self._rows else {}
         return found
 
-    def look(self) -> None:
+    def tick(self) -> None:
         """Remember the lag of now, if it was measured since the last call."""
         if self._coordinators.now() - self._lag.measured_at >= OLD_S:
             self._by_group = {}
@@ -144,7 +144,7 @@ class GroupReports:
         group = next((shard.groups[name] for shard in self._coordinators.shards() if name in shard.groups), None)
         if group is None:
             return None
-        self.look()
+        self.tick()
         reads = _reads(group)
         readers = {(topic, index): who for who, places in reads.items() for topic in places for index in places[topic]}
         parts = self._parts(group)

@@ -16,15 +16,15 @@ from nebula.broker.http.console.node_report import GroupPortrait, GroupReport
 from nebula.broker.http.console.responses.cluster import WorstLag
 from nebula.broker.http.console.responses.groups import (
     ConsumerGroupRow,
-    GroupAnswer,
-    GroupsAnswer,
+    GroupResponse,
+    GroupsResponse,
     TransactionRow,
-    TransactionsAnswer,
+    TransactionsResponse,
 )
 from nebula.broker.http.console.responses.topics import TopicReader
 from nebula.broker.http.console.tables import BadQuestion, near, table
 from nebula.broker.http.source import Query
-from nebula.broker.monitoring.health_checks import HANGS_S, Troubles
+from nebula.broker.monitoring.health_checks import HANGS_S, HealthChecks
 from nebula.broker.process.turns import Pace
 from nebula.cluster.groups.records import TOPIC
 from nebula.cluster.topics import INTERNAL
@@ -34,7 +34,7 @@ DescribeGroup = Callable[[NodeName, str], Awaitable[GroupPortrait | None]]
 """Asks a coordinator for all about a group."""
 
 
-class GroupAnswers:
+class GroupHandlers:
     """Answers about consumer groups, from the snapshot of now."""
 
     def __init__(self, snapshot: ClusterSnapshot, ask: DescribeGroup) -> None:
@@ -47,7 +47,7 @@ class GroupAnswers:
             for row in self._snapshot.news[name].groups.values():
                 yield name, row
 
-    async def rows(self, query: Query, seen: Callable[[str], bool], pace: Pace) -> GroupsAnswer:
+    async def rows(self, query: Query, seen: Callable[[str], bool], pace: Pace) -> GroupsResponse:
         """The list. `seen`: may the reader know of this group?"""
         mine = [_row(name, report) async for name, report in pace.through(self._all(), 4) if seen(report["group"])]
         numbers, rows = table(mine, "group", query)
@@ -95,7 +95,7 @@ class GroupAnswers:
         more = f" and {len(names) - 1:,} more" if len(names) > 1 else ""
         return f"The lag of {min(names)}{more} is not measured yet." if names else None
 
-    async def one(self, name: str) -> GroupAnswer:
+    async def one(self, name: str) -> GroupResponse:
         """All about a group. :raises BadQuestion: there is none of this name."""
         coordinator = next((node for node, row in self._all() if row["group"] == name), None)
         found = await self._ask(coordinator, name) if coordinator is not None else None
@@ -121,7 +121,7 @@ def _row(coordinator: NodeName, report: GroupReport) -> ConsumerGroupRow:
 
 # Coordinators tell of the transactions that are open, and leaders of where readers wait for them.
 
-MOST = 2000
+MAX_REPORTED_ROWS = 2000
 """Rows of each kind that a node tells: the oldest."""
 NAMED = 20
 
@@ -135,7 +135,7 @@ class OpenHere(TypedDict):
     """The producer's number, a topic and a partition."""
 
 
-async def open_here(coordinators: TransactionCoordinators, troubles: Troubles) -> OpenHere:
+async def open_here(coordinators: TransactionCoordinators, troubles: HealthChecks) -> OpenHere:
     """The answer to the peers' call "transactions"."""
     await troubles.note_open()
     coordinated = (
@@ -146,7 +146,7 @@ async def open_here(coordinators: TransactionCoordinators, troubles: Troubles) -
         for row in [shard.rows[name]]
     )
     held = ((seconds, each.producer_id, *each.place) for each, seconds in troubles.held())
-    return {"coordinated": nlargest(MOST, coordinated), "held": nlargest(MOST, held)}
+    return {"coordinated": nlargest(MAX_REPORTED_ROWS, coordinated), "held": nlargest(MAX_REPORTED_ROWS, held)}
 
 
 async def transactions(
@@ -155,7 +155,7 @@ async def transactions(
     all_readers: Awaitable[Mapping[str, list[TopicReader]]],
     seen: Callable[[str], bool],
     query: Query,
-) -> TransactionsAnswer:
+) -> TransactionsResponse:
     """The list. `all_readers`: the groups of each topic. `seen`: may whoever asks know of this transactional id?"""
 
     async def one(name: NodeName) -> OpenHere | None:
@@ -183,8 +183,8 @@ async def transactions(
     numbers, page = table((row for row in rows.values() if seen(row["transaction"])), "transaction", query, "-open_s")
     silent = [name for name in snapshot.news if name not in told]
     incomplete = f"{' and '.join(silent)} did not tell of transactions." if silent else None
-    if any(MOST in (len(each["coordinated"]), len(each["held"])) for each in told.values()):
-        incomplete = f"Each node tells of its oldest {MOST:,}."
+    if any(MAX_REPORTED_ROWS in (len(each["coordinated"]), len(each["held"])) for each in told.values()):
+        incomplete = f"Each node tells of its oldest {MAX_REPORTED_ROWS:,}."
     return {**numbers, "rows": page, "incomplete": incomplete}
 
 

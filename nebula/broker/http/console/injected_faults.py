@@ -84,7 +84,7 @@ class InjectedFaults:
 
     def __init__(self, node: FaultyNode) -> None:
         self._node = node
-        self._looks = Repeated(node.clock, self.look, lambda: LOOK_S)
+        self._looks = Repeated(node.clock, self.tick, lambda: LOOK_S)
 
     def begin(self) -> None:
         """The parts that are to suffer are there."""
@@ -100,7 +100,7 @@ class InjectedFaults:
     def end(self) -> None:
         """Nothing is held."""
 
-    def look(self, _late: float = 0.0) -> None:
+    def tick(self, _late: float = 0.0) -> None:
         """Do as the file says."""
         node, faults = self._node, current(self._node.breaker)
         me, peers = node.identity.node, node.peers

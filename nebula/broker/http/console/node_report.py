@@ -21,9 +21,9 @@ from nebula.broker.disk.data_directory import DataDirectory
 from nebula.broker.http.console.responses.groups import GroupPartition, LagForecast, LagSeries, MemberRow, RebalanceRow
 from nebula.broker.http.console.traffic_history import TrafficHistory
 from nebula.broker.kafka.server import NodeServer
-from nebula.broker.monitoring.health_checks import Troubles
+from nebula.broker.monitoring.health_checks import HealthChecks
 from nebula.broker.monitoring.observer import EventLog
-from nebula.broker.monitoring.types import Event, Trouble
+from nebula.broker.monitoring.types import Event, HealthProblem
 from nebula.broker.network.gossip import GossipProtocol
 from nebula.broker.network.peers import Peers
 from nebula.broker.process.clock import Clock
@@ -262,7 +262,7 @@ class NodeGauges(TypedDict):
     """How many durations there were in each bucket, since the process began."""
     links: dict[NodeName, tuple[bool, str]]
     """For each other node: is there a connection for Raft, and what does gossip believe of it?"""
-    troubles: NotRequired[list[Trouble]]
+    troubles: NotRequired[list[HealthProblem]]
     long_turns: NotRequired[tuple[int, str | None]]
     """How many there were lately, and the longest in words. Nodes of earlier releases tell neither these nor their troubles."""
 
@@ -370,7 +370,7 @@ class Gauges:
         stalls: Stalls,
         peers: Peers,
         gossip: GossipProtocol,
-        troubles: Troubles,
+        troubles: HealthChecks,
     ) -> None:
         self._cluster = cluster
         self._data = data

@@ -27,7 +27,7 @@ PART_BYTES = 512 << 10
 """Bytes of a log that are looked through in one piece."""
 STEP_S = 0.002
 """Seconds after which the thread lets the reactor have its turn."""
-MOST_FOUND = 1000
+MAX_MATCHES = 1000
 """Records that one piece gives. It ends where more would follow."""
 SPAN, LOOK = (str, int, int, int), (str, int, int, int, dict, bool)
 """What peers send with the calls "span" and "look"."""
@@ -108,7 +108,7 @@ class PartitionSearcher:
         each = log.size_bytes // max(1, replica.high_watermark - log.log_start)
         return start, max(start, end), each
 
-    def look(
+    def scan(
         self, topic: str, partition: int, low: Offset, high: Offset, wanted: Mapping[str, Any], whole: bool
     ) -> Deferred[SearchedPiece]:
         """Look through a partition from `low` on, up to `high` if a piece is as long. `whole`: cut nothing.
@@ -164,7 +164,7 @@ class PartitionSearcher:
                 state = uncommitted.state(header)
                 for record in self._wanted(place.topic, chunk, at, header, wanted) if marked or state is None else ():
                     if span[0] <= record.offset < span[1]:
-                        if len(found) == MOST_FOUND:
+                        if len(found) == MAX_MATCHES:
                             count += record.offset - max(span[0], header.base_offset)
                             return SearchedPiece(
                                 found, record.offset, count, nbytes, min(oldest, header.base_timestamp)

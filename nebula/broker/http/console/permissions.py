@@ -9,13 +9,13 @@ from twisted.internet.defer import Deferred, gatherResults
 
 from nebula.broker.http.console.cluster_snapshot import ClusterSnapshot
 from nebula.broker.http.console.responses.access import (
-    MayAnswer,
+    AccessCheckResponse,
+    AclsResponse,
     OtherQuotaRow,
-    RightsAnswer,
     RuleRow,
     UsedRuleRow,
     UserRow,
-    UsersAnswer,
+    UsersResponse,
 )
 from nebula.broker.http.console.tables import BadQuestion, near, one, table
 from nebula.broker.http.source import Query
@@ -40,9 +40,9 @@ from nebula.model import NebulaError, NodeName
 
 FRESH_S = 5.0
 """Seconds for which it is believed which rules were needed."""
-MOST_TOLD = 5_000
+MAX_REPORTED_RULES = 5_000
 """Rules that a node names as needed. With more, it is not known which were not."""
-MOST_QUOTAS = 100
+MAX_LISTED_QUOTAS = 100
 AskUsedRules = Callable[[NodeName], Awaitable[list[Rule] | None]]
 """Asks a node which rules decided something there since it started; None if they are too many."""
 
@@ -92,10 +92,10 @@ def row_of(rule: Rule) -> RuleRow:
 
 def needed(authorizer: Authorizer) -> list[Rule] | None:
     """The rules that this node needed for a decision since it started. Peers ask for it by the call "needed"."""
-    return list(authorizer.needed) if len(authorizer.needed) <= MOST_TOLD else None
+    return list(authorizer.needed) if len(authorizer.needed) <= MAX_REPORTED_RULES else None
 
 
-class PermissionAnswers:
+class AclHandlers:
     """Answers about who may do what, from this node's copy of the rules."""
 
     def __init__(self, snapshot: ClusterSnapshot, rights: Authorizer, reactor: Clock, used: AskUsedRules) -> None:
@@ -105,9 +105,9 @@ class PermissionAnswers:
         self._known: tuple[set[Rule], float | None] = set(), None
         self._asked_at = float("-inf")
 
-    async def rights(self, query: Query, pace: Pace) -> RightsAnswer:
+    async def rights(self, query: Query, pace: Pace) -> AclsResponse:
         """The rules. With `unused` those that nobody needed."""
-        rules = self._snapshot.state.access.acls.rules if self._authorizer.guarded else set()
+        rules = self._snapshot.state.access.acls.rules if self._authorizer.enabled else set()
         used, since = await self._needed() if rules else (set(), None)
         rows: list[UsedRuleRow] = [
             {**row_of(rule), "used": True if rule in used else None if since is None else False}
@@ -116,7 +116,7 @@ class PermissionAnswers:
         if one(query, "unused"):
             rows = [row for row in rows if row["used"] is False]
         numbers, rows = table(rows, "right", query)
-        return {**numbers, "open": not self._authorizer.guarded, "used_since": since, "rows": rows}
+        return {**numbers, "open": not self._authorizer.enabled, "used_since": since, "rows": rows}
 
     async def _needed(self) -> tuple[set[Rule], float | None]:
         """The rules that decided something, and from when on no other rule did: all nodes remember that time."""
@@ -142,7 +142,7 @@ class PermissionAnswers:
 
         return Deferred.fromCoroutine(ask())
 
-    async def users(self, query: Query, reader: Caller, pace: Pace) -> UsersAnswer:
+    async def users(self, query: Query, reader: Caller, pace: Pace) -> UsersResponse:
         """Everybody who has a password, a right of their own, or every right."""
         access = self._snapshot.state.access
         quotas = self._authorizer.may(reader, Operation.DESCRIBE_CONFIGS, Resource.CLUSTER, CLUSTER_NAME)
@@ -165,14 +165,19 @@ class PermissionAnswers:
             {"for": _entity(each), "quotas": values} for each, values in limits.items() if each not in named
         ]
         numbers, rows = table(rows, "user", query)
-        return {**numbers, "open": not self._authorizer.guarded, "rows": rows, "other_quotas": others[:MOST_QUOTAS]}
+        return {
+            **numbers,
+            "open": not self._authorizer.enabled,
+            "rows": rows,
+            "other_quotas": others[:MAX_LISTED_QUOTAS],
+        }
 
-    def may(self, query: Query) -> MayAnswer:
+    def may(self, query: Query) -> AccessCheckResponse:
         """May somebody do something, and which rule says so?"""
         name, host = one(query, "user"), one(query, "host")
         principal, operation = principal_of(name), operation_of(one(query, "do", "read"))
         resource, about = resource_of(one(query, "kind", "topic"), one(query, "name"))
-        if not self._authorizer.guarded:
+        if not self._authorizer.enabled:
             return {"allowed": True, "text": "Everybody may do everything.", "why": OPEN, "rule": None, "command": None}
         verdict = self._authorizer.verdict(Requester(principal, host), operation, resource, about)
         if verdict.rule is not None:

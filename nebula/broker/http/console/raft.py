@@ -9,11 +9,11 @@ from nebula.broker.http.console.node_report import ReplicaRow
 from nebula.broker.http.console.partition_health import PartitionHealth, letters
 from nebula.broker.http.console.responses.partitions import (
     LeaderClaim,
-    MapAnswer,
+    MapResponse,
     NodeLink,
     PartitionDetails,
     PartitionRow,
-    RaftAnswer,
+    RaftResponse,
     ReplicaReport,
     ReplicaSeen,
     TopicLetters,
@@ -28,13 +28,13 @@ UNKNOWN = cast(ReplicaReport, dict.fromkeys(ReplicaReport.__annotations__))
 """What a replica tells whose node is not heard."""
 
 
-class RaftAnswers:
+class RaftHandlers:
     """Answers about the Raft groups, from the snapshot of now."""
 
     def __init__(self, snapshot: ClusterSnapshot) -> None:
         self._snapshot = snapshot
 
-    async def map(self, query: Query, pace: Pace) -> MapAnswer:
+    async def map(self, query: Query, pace: Pace) -> MapResponse:
         """Two letters for each partition."""
         snapshot = self._snapshot
         places = {name: place for place, name in enumerate(snapshot.news)}
@@ -62,7 +62,7 @@ class RaftAnswers:
             if (not topic or health.place.topic == topic) and (internal or health.place.topic not in INTERNAL)
         ]
 
-    def rows(self, query: Query) -> RaftAnswer:
+    def rows(self, query: Query) -> RaftResponse:
         """The partitions that are asked for, with their replicas, and the links between the nodes."""
         chosen, part = self._chosen(query), one(query, "q").lower()
         found = [health for health in chosen if part in health.place.name.lower()]

@@ -31,7 +31,7 @@ PIECE_BYTES = PART_BYTES // 2
 """A piece should be read at once, and sizes vary."""
 AT_ONCE = 100
 """Partitions that are asked for their ends in one turn."""
-MOST_SAVED = 1_000_000
+MAX_DOWNLOAD_RECORDS = 1_000_000
 """Records in one download."""
 AskPartition = Callable[[int, str, list[object]], Awaitable[Any]]
 """Asks a node that has the partition: its number, the call, and what follows the topic and the number in its parameters."""
@@ -112,7 +112,7 @@ def asked(query: Query, partitions: int, now_ms: int) -> SearchRequest:
     )
     return SearchRequest(
         wanted, sorted({*chosen}) or list(range(partitions)), order == "newest" and offset is None and not download,
-        number(query, "limit", MOST_SAVED if download else 100, 1, MOST_SAVED if download else 10_000),
+        number(query, "limit", MAX_DOWNLOAD_RECORDS if download else 100, 1, MAX_DOWNLOAD_RECORDS if download else 10_000),
         one(query, "live") not in ("", "0") and not download, download, offset,
         one(query, "uncommitted") not in ("", "0") and not download,
     )  # fmt: skip

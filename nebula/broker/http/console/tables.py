@@ -13,8 +13,8 @@ from nebula.broker.http.console.responses.lists import PageNumbers
 from nebula.broker.http.source import Query
 from nebula.model import NebulaError
 
-ROWS, MOST_ROWS = 30, 500
-LONGEST = 100
+ROWS, MAX_PAGE_ROWS = 30, 500
+MAX_DIGITS = 100
 """Digits of a number. Python refuses to read one of thousands."""
 COMPARED = 40
 """Names on either side that are compared with a misspelt one. Each takes up to a tenth of a millisecond."""
@@ -36,7 +36,7 @@ class BadQuestion(NebulaError):
 
 def near(name: str, known: Iterable[str]) -> str:
     """A hint for somebody who misspelt a name; empty if nothing is like it."""
-    names, name = list(known), name[:LONGEST]
+    names, name = list(known), name[:MAX_DIGITS]
     if len(names) > 2 * COMPARED:  # a slip leaves the beginning or the end as it is
         forwards, backwards = sorted(names), sorted(each[::-1] for each in names)
         names = [*_around(forwards, name), *(each[::-1] for each in _around(backwards, name[::-1]))]
@@ -60,8 +60,8 @@ def number(query: Query, name: str, default: int, low: int, high: int) -> int:
     :raises BadQuestion: it is none, or out of its bounds.
     """
     text = one(query, name, str(default))
-    if not text.isdecimal() or len(text) > LONGEST or not low <= int(text) <= high:
-        raise BadQuestion(f"{name} is {text[:LONGEST]!r}", f"It is a whole number from {low} to {high:,}.")
+    if not text.isdecimal() or len(text) > MAX_DIGITS or not low <= int(text) <= high:
+        raise BadQuestion(f"{name} is {text[:MAX_DIGITS]!r}", f"It is a whole number from {low} to {high:,}.")
     return int(text)
 
 
@@ -98,7 +98,7 @@ def table(
 
 def page_of(found: Sequence[AnyRow], total: int, query: Query) -> tuple[PageNumbers, list[AnyRow]]:
     """The page that is asked for. `total`: all rows, also those that were not asked for."""
-    size = number(query, "rows", ROWS, 1, MOST_ROWS)
+    size = number(query, "rows", ROWS, 1, MAX_PAGE_ROWS)
     page = number(query, "page", 1, 1, 1_000_000)
     return {"total": total, "found": len(found), "page": page}, list(found[(page - 1) * size : page * size])
 

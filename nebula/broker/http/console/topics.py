@@ -9,11 +9,11 @@ from nebula.broker.http.console.partition_health import LETTERS, PartitionHealth
 from nebula.broker.http.console.responses.partitions import PartitionState
 from nebula.broker.http.console.responses.topics import (
     ConfigRow,
-    TopicAnswer,
     TopicPartitionRow,
     TopicReader,
+    TopicResponse,
     TopicRow,
-    TopicsAnswer,
+    TopicsResponse,
 )
 from nebula.broker.http.console.tables import BadQuestion, near, one, page_of, table
 from nebula.broker.http.source import Query
@@ -35,7 +35,7 @@ def _records(health: list[PartitionHealth]) -> int | None:
     return sum(known) if len(known) == len(health) else None
 
 
-class TopicAnswers:
+class TopicHandlers:
     """Answers about topics, from the snapshot of now."""
 
     def __init__(
@@ -45,7 +45,7 @@ class TopicAnswers:
         self._snapshot = snapshot
         self._readers = readers
 
-    async def rows(self, query: Query, seen: Callable[[str], bool], pace: Pace) -> TopicsAnswer:
+    async def rows(self, query: Query, seen: Callable[[str], bool], pace: Pace) -> TopicsResponse:
         """The list. `seen`: may the reader know of this topic?"""
         internal, part, readers = one(query, "internal"), one(query, "q").lower(), await self._readers()
         everything = pace.through(self._snapshot.state.topics.topics.items(), 3)
@@ -73,7 +73,7 @@ class TopicAnswers:
             "groups": len(readers), "lag": max((row["lag"] for row in readers if row["lag"] is not None), default=None),
         }  # fmt: skip
 
-    async def one(self, name: str) -> TopicAnswer:
+    async def one(self, name: str) -> TopicResponse:
         """A topic with its partitions, groups and configs, for nobody in particular. :raises BadQuestion: there is none of this name."""
         snapshot, readers = self._snapshot, await self._readers()
         topic = snapshot.state.topics.topics.get(name)

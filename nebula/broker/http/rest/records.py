@@ -50,9 +50,9 @@ WAIT_MS, QUIET_S = 2000, 10.0
 """How long a stream's fetch waits for records, and after how many quiet seconds a comment tells proxies that it lives."""
 PIECE = 256 << 10
 """Bytes that are fetched from a leader at once, and that are written out at once."""
-MOST_RECORDS, MOST_READERS, MOST_FOLLOWED = 50_000, 64, 500
+MAX_RECORDS, MAX_READERS, MAX_STREAM_PARTITIONS = 50_000, 64, 500
 """Records in one publish; answers that are being sent; and partitions of a stream, whose place must fit into a request's header."""
-MOST_TABLES = 4
+MAX_TABLE_RESPONSES = 4
 """Answers at a time that are tables. Each has a process."""
 EXACT = 32
 """Partitions up to which each event of a stream has its place. With more only the last of a piece has: it is long."""
@@ -95,7 +95,7 @@ class PostedRecord(NamedTuple):
 
 
 @dataclass
-class LentProducer:
+class PooledProducer:
     """An idempotent producer, which serves one request at a time."""
 
     id: int
@@ -170,7 +170,7 @@ class HttpRecords:
     def __init__(
         self,
         cluster: ClusterView,
-        rights: Authorizer,
+        authorizer: Authorizer,
         dispatch: Callable[[wire.Request, Caller], Any],
         peers: Links,
         clock: DatedClock,
@@ -184,9 +184,9 @@ class HttpRecords:
         """:param aside: computes on another thread. :param waiting: waits there for another process."""
         self._waiting, self._topics = waiting, topics
         self.tables: set[TaskProcess] = set()
-        self._cluster, self._rights, self._dispatch, self._peers = cluster, rights, dispatch, peers
+        self._cluster, self._authorizer, self._dispatch, self._peers = cluster, authorizer, dispatch, peers
         self._clock, self._caller, self._aside, self._schemas = clock, caller, aside, schemas
-        self._producers: list[LentProducer] = []
+        self._producers: list[PooledProducer] = []
         self._throttled: dict[tuple[str, str], float] = {}
         """Until when a principal has had enough of a call, by its quota."""
         self._readers = self._turn = 0
@@ -203,8 +203,8 @@ class HttpRecords:
         for strange in call.query.keys() - known:
             raise RecordRequestRefused(400, f"There is no parameter {strange[:50]!r}. There are: {', '.join(known)}.")
         operation = Operation.WRITE if posts else Operation.READ
-        if not self._rights.may(caller, operation, Resource.TOPIC, name):
-            raise RecordRequestRefused(403, self._rights.denied(caller, operation, Resource.TOPIC, name))
+        if not self._authorizer.may(caller, operation, Resource.TOPIC, name):
+            raise RecordRequestRefused(403, self._authorizer.denied(caller, operation, Resource.TOPIC, name))
         seconds = self._held(caller, "Produce" if posts else "Fetch")
         if seconds:
             raise RecordRequestRefused(429, f"The quota is used up for {seconds:.1f} s.", seconds)
@@ -290,7 +290,9 @@ class HttpRecords:
     def _may_create(self, name: str, caller: Caller) -> bool:
         """Does publishing create the topic, as it would for another client?"""
         places = (Resource.CLUSTER, CLUSTER_NAME), (Resource.TOPIC, name)
-        return self._rights.auto_create and any(self._rights.may(caller, Operation.CREATE, *each) for each in places)
+        return self._authorizer.auto_create and any(
+            self._authorizer.may(caller, Operation.CREATE, *each) for each in places
+        )
 
     # ── publishing ──────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -305,7 +307,7 @@ class HttpRecords:
             producer = self._producers.pop()
         else:
             body = {"transactional_id": None, "transaction_timeout_ms": 0}
-            producer = LentProducer(
+            producer = PooledProducer(
                 (await self._insist(lambda: self._cluster.me.node, "InitProducerId", body, caller))["producer_id"]
             )
         self._turn += 1
@@ -385,8 +387,10 @@ class HttpRecords:
         topic = await self._topic(name, False)
         chosen = sorted({_partition(_whole("partition", each), topic) for each in call.query.get("partition", ())})
         indexes = chosen or range(len(topic.partitions))
-        if follows and ("until" in asked or len(indexes) > MOST_FOLLOWED):
-            raise RecordRequestRefused(400, f"A stream has no `until`, and follows at most {MOST_FOLLOWED} partitions.")
+        if follows and ("until" in asked or len(indexes) > MAX_STREAM_PARTITIONS):
+            raise RecordRequestRefused(
+                400, f"A stream has no `until`, and follows at most {MAX_STREAM_PARTITIONS} partitions."
+            )
         first, last = [await self._offsets(topic, indexes, time, caller) for time in (EARLIEST, LATEST)]
         start = (follows and call.headers.get("last-event-id")) or asked.get(
             "from", "latest" if follows else "earliest"
@@ -396,8 +400,8 @@ class HttpRecords:
             None if follows else await self._places("until", asked.get("until", "latest"), topic, caller, first, last)
         )
         schemas = self._schemas if asked.get("decode", "false").lower() not in ("false", "0") else None
-        if self._readers >= MOST_READERS:
-            raise RecordRequestRefused(503, f"{MOST_READERS} read at this node already.")
+        if self._readers >= MAX_READERS:
+            raise RecordRequestRefused(503, f"{MAX_READERS} read at this node already.")
         reading = HttpReading(topic, caller, places, ends, limit, not chosen, schemas)
         if schemas is not None or form in FORMATS:
             await self._schemas.catch_up()
@@ -413,8 +417,8 @@ class HttpRecords:
         self, reading: HttpReading, form: str, shape: dict[str, Any], still: Callable[[], object]
     ) -> AsyncGenerator[bytes, None]:
         """The answer as `table_process` makes it, behind an empty piece that comes once the types are known."""
-        if len(self.tables) >= MOST_TABLES:
-            raise RecordRequestRefused(503, f"{MOST_TABLES} tables are being made at this node already.")
+        if len(self.tables) >= MAX_TABLE_RESPONSES:
+            raise RecordRequestRefused(503, f"{MAX_TABLE_RESPONSES} tables are being made at this node already.")
         process, name = TaskProcess("nebula.broker.http.rest.table_process"), reading.topic.name
         self.tables.add(process)
 
@@ -483,7 +487,7 @@ class HttpRecords:
         while reading.left:
             now = self._cluster.topic(topic.name)
             for index in (
-                range(len(places), min(len(now.partitions), MOST_FOLLOWED))
+                range(len(places), min(len(now.partitions), MAX_STREAM_PARTITIONS))
                 if now and ends is None and reading.whole
                 else ()
             ):
@@ -607,11 +611,11 @@ def posted_records(call: HttpCall, many: bool, now_ms: int) -> list[PostedRecord
     """
     given: dict[str, Any] = {name: values[-1] for name, values in call.query.items() if name != "header"}
     given["headers"] = [each.partition("=")[::2] for each in call.query.get("header", ())]
-    lines = call.body.removeprefix(b"\xef\xbb\xbf").split(b"\n", 2 * MOST_RECORDS) if many else [b'{"value": null}']
+    lines = call.body.removeprefix(b"\xef\xbb\xbf").split(b"\n", 2 * MAX_RECORDS) if many else [b'{"value": null}']
     records: list[PostedRecord] = []
     for number, line in enumerate(lines, 1):
-        if len(records) > MOST_RECORDS or number > 2 * MOST_RECORDS:
-            raise RecordRequestRefused(413, f"One request has at most {MOST_RECORDS:,} records.")
+        if len(records) > MAX_RECORDS or number > 2 * MAX_RECORDS:
+            raise RecordRequestRefused(413, f"One request has at most {MAX_RECORDS:,} records.")
         if not line.strip():
             continue
         try:
@@ -636,7 +640,7 @@ def posted_records(call: HttpCall, many: bool, now_ms: int) -> list[PostedRecord
 
 
 def _batches(
-    records: list[PostedRecord], topic: Topic, turn: int, producer: LentProducer
+    records: list[PostedRecord], topic: Topic, turn: int, producer: PooledProducer
 ) -> dict[int, list[tuple[list[int], bytearray]]]:
     """For each partition its batches, with the numbers of their records. Those without a key stay together, and so in order."""
     most, count = int(effective(topic.configs, "max.message.bytes")) - HEADER_SIZE, len(topic.partitions)

@@ -43,9 +43,9 @@ from nebula.schemas.values import framing
 
 CHANGE_S, LOOK_S = 8.0, 0.2
 """Seconds for which a change looks for a leader, and between two looks at whether the one that was asked still leads."""
-MOST_WAITING = 200
+MAX_PENDING_REQUESTS = 200
 """Requests at a time. Clients that are told 503 try again."""
-MOST_REMEMBERED = 16 << 20
+MAX_CACHE_BYTES = 16 << 20
 """Bytes of the worker's answers that are kept: each producer that starts sends its schemas again."""
 SHUNNED_S = 60.0
 NO_LEADER = f"The topic {SCHEMAS_TOPIC} has no leader right now, or it cannot take a change"
@@ -78,7 +78,7 @@ class TaskProcess:
             if "result" not in answer:
                 raise RegistryRefusal(answer["number"], answer["text"])
             if self._remembers and key not in self._answers:
-                if self._size > MOST_REMEMBERED:
+                if self._size > MAX_CACHE_BYTES:
                     self._answers, self._size = {}, 0
                 self._answers[key], self._size = said, self._size + len(said) + 200
         return answer["result"]
@@ -123,7 +123,7 @@ class TaskProcess:
             self._folder.cleanup()
         return process.wait() if process is not None else 0
 
-    def look(self) -> None:
+    def tick(self) -> None:
         """Tidy up if it has ended by itself."""
         if self._process is not None and self._lock.acquire(blocking=False):
             if self._process is not None and self._process.poll() is not None:
@@ -138,17 +138,17 @@ class TaskProcess:
             self._end()
 
 
-class CallerRights(NamedTuple):
-    """`TopicRights` of one caller."""
+class CallerPermissions(NamedTuple):
+    """`TopicPermissions` of one caller."""
 
-    rights: Authorizer
+    authorizer: Authorizer
     caller: Caller
 
     def may(self, operation: str, topic: str | None) -> bool:
-        return self.rights.may(self.caller, Operation[operation], *_resource(topic))
+        return self.authorizer.may(self.caller, Operation[operation], *_resource(topic))
 
     def denied(self, operation: str, topic: str | None) -> str:
-        return self.rights.denied(self.caller, Operation[operation], *_resource(topic))
+        return self.authorizer.denied(self.caller, Operation[operation], *_resource(topic))
 
 
 def _belongs(subject: str, topic: str) -> bool:
@@ -165,14 +165,14 @@ class SchemaRegistry:
         schemas: SchemaTopic,
         cluster: ClusterView,
         topics: TopicCreation,
-        rights: Authorizer,
+        authorizer: Authorizer,
         peers: Links,
         clock: DatedClock,
         serve: ServeCall,
         caller: Callable[[str, str], Caller],
         aside: Aside,
     ) -> None:
-        self._schemas, self._cluster, self._topics, self._rights = schemas, cluster, topics, rights
+        self._schemas, self._cluster, self._topics, self._authorizer = schemas, cluster, topics, authorizer
         self._peers, self._clock, self._caller, self._aside = peers, clock, caller, aside
         self.workers = self._parser, self._decoder = TaskProcess(remembers=True), TaskProcess()
         """Two, so that no search through odd records keeps a producer from starting."""
@@ -185,7 +185,7 @@ class SchemaRegistry:
 
     async def answer(self, request: RegistryRequest, caller: Caller) -> Any:
         """:raises RegistryRefusal: with Confluent's code."""
-        if self._waiting >= MOST_WAITING:
+        if self._waiting >= MAX_PENDING_REQUESTS:
             raise RegistryRefusal(50301, "Too many requests wait already")
         self._waiting += 1
         try:
@@ -198,7 +198,7 @@ class SchemaRegistry:
         if topic is not None and len(topic.partitions) > 1:
             text = f"The topic {SCHEMAS_TOPIC} has {len(topic.partitions)} partitions, and a registry needs it with one"
             raise RegistryRefusal(50001, text)
-        return RegistryCall(self._schemas.store, self._parse, CallerRights(self._rights, caller), request)
+        return RegistryCall(self._schemas.store, self._parse, CallerPermissions(self._authorizer, caller), request)
 
     def _parse(self, *task: Any) -> Awaitable[Any]:
         return self._aside(partial(self._parser.do, *task))
@@ -311,7 +311,7 @@ class SchemaRegistry:
                 raise NotLeading(f"the change may be stored later, {NOT_ON_DISK}") from None
         finally:
             self._deciding.release()
-        self._rights.audit.changed(caller, f"{method} in the schema registry", ["/".join(path)])
+        self._authorizer.audit.changed(caller, f"{method} in the schema registry", ["/".join(path)])
         await schemas.tell_all()
         return {"answer": answer}
 
@@ -340,7 +340,7 @@ class SchemaRegistry:
         store, found, size = self._schemas.store, dict[str, SchemaText](), 0
         for subject in sorted(store.subjects.copy(), key=lambda each: (not _belongs(each, topic), context_of(each)[0])):
             for each in store.versions(subject, deleted=True):
-                if size < MOST_REMEMBERED and (not self._rights.guarded or _belongs(subject, topic)):
+                if size < MAX_CACHE_BYTES and (not self._authorizer.enabled or _belongs(subject, topic)):
                     with suppress(RegistryRefusal):
                         text = found[each.guid] = store.text(subject, each.content)
                         found.setdefault(str(each.id), text)
@@ -360,7 +360,7 @@ class SchemaRegistry:
         if framed is None or self._shunned.get(topic, 0) > self._clock.seconds():
             return None
         found = store.named(framed[0], f"{topic}-{part}")
-        found = [each for each in found if not self._rights.guarded or _belongs(each.subject, topic)]
+        found = [each for each in found if not self._authorizer.enabled or _belongs(each.subject, topic)]
         if not found:
             return None
         try:

@@ -26,7 +26,7 @@ from nebula.broker.settings import NodeSettings
 from nebula.levels import FOURTH
 from nebula.model import NebulaError
 from nebula.schemas import RegistryRefusal
-from nebula.schemas.api import LONGEST_BODY, RegistryRequest
+from nebula.schemas.api import MAX_REQUEST_BYTES, RegistryRequest
 
 REGISTRY_JSON = "application/vnd.schemaregistry.v1+json"
 
@@ -35,7 +35,7 @@ class RestService:
     def __init__(
         self,
         cluster: ClusterView,
-        rights: Authorizer,
+        authorizer: Authorizer,
         settings: NodeSettings,
         schemas: SchemaTopic,
         topics: TopicCreation,
@@ -48,12 +48,12 @@ class RestService:
         caller: Callable[[str, str], Caller],
     ) -> None:
         """:param reader: who sends a header `Authorization` from an address. :param caller: makes one of a principal and an address."""
-        self._cluster, self._rights, self._settings, self._reader = cluster, rights, settings, reader
+        self._cluster, self._authorizer, self._settings, self._reader = cluster, authorizer, settings, reader
         self.registry = SchemaRegistry(
-            schemas, cluster, topics, rights, peers, clock, serve, caller, partial(_aside, jobs(), False)
+            schemas, cluster, topics, authorizer, peers, clock, serve, caller, partial(_aside, jobs(), False)
         )  # fmt: skip
         self._records = HttpRecords(
-            cluster, rights, calls.dispatch, peers, clock, serve, caller, partial(_aside, jobs(), True),
+            cluster, authorizer, calls.dispatch, peers, clock, serve, caller, partial(_aside, jobs(), True),
             partial(_aside, jobs(), False), self.registry, topics,
         )  # fmt: skip
 
@@ -63,8 +63,8 @@ class RestService:
             caller = self._admitted(call)
             if records:
                 return await self._records.answer(call, caller, lambda: self._reader(*call.who))
-            if len(call.body) > LONGEST_BODY:
-                raise RegistryRefusal(42209, f"The request is too large: it may have {LONGEST_BODY >> 20} MiB")
+            if len(call.body) > MAX_REQUEST_BYTES:
+                raise RegistryRefusal(42209, f"The request is too large: it may have {MAX_REQUEST_BYTES >> 20} MiB")
             try:
                 request = RegistryRequest(call.method, call.path, call.query, call.body.decode("utf-8-sig"))
             except UnicodeDecodeError:
@@ -90,7 +90,7 @@ class RestService:
         caller = self._reader(*call.who)
         # An open node may have shown its HTTP port to more people than its clients' port, for metrics or a console that only reads.
         as_clients = (
-            self._rights.guarded or s.insecure or (not s.listen_http and s.console != "off" and s.console_values)
+            self._authorizer.enabled or s.insecure or (not s.listen_http and s.console != "off" and s.console_values)
         )
         if s.http_data == "off" or (s.http_data == "auto" and not as_clients):
             raise RecordRequestRefused(
@@ -104,10 +104,10 @@ class RestService:
             )
         return caller
 
-    def look(self) -> None:
+    def tick(self) -> None:
         """Called about once a second."""
         for worker in self.registry.workers:
-            worker.look()
+            worker.tick()
 
     def stop(self) -> None:
         """End the processes that the node's threads may wait for."""

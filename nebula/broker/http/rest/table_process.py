@@ -22,7 +22,7 @@ KEPT, SAMPLED = 16 << 20, 200
 STATUS: dict[type, int] = {InvalidArgument: 400, OddRecord: 422, TablesMissing: 501}
 
 
-class TableAnswer:
+class TableResponse:
     """Its public methods are the tasks."""
 
     def __init__(self) -> None:
@@ -110,4 +110,4 @@ if __name__ == "__main__":
         "ARROW_DEFAULT_MEMORY_POOL": "system",
         "OPENBLAS_NUM_THREADS": "1",
     }  # others reserve more than the limit
-    serve(TableAnswer().do, memory=2 << 30, task_s=60.0, idle_s=None)
+    serve(TableResponse().do, memory=2 << 30, task_s=60.0, idle_s=None)

@@ -38,9 +38,9 @@ PERMISSIONS = {1: None, DENY: False, ALLOW: True}
 """What a filter's number says about `Rule.allow`."""
 USERS_SINCE = 3
 """First version whose clients know resources of the kind USER."""
-MOST = 1000
+MAX_ACLS_PER_REQUEST = 1000
 """Rules, or filters, of one request: they are one command."""
-LONGEST = 500
+MAX_NAME_LENGTH = 500
 """Letters of a principal or a name."""
 Word = TypeVar("Word", bound=IntEnum)
 EXACT, DEFAULT, ANY = 0, 1, 2
@@ -52,7 +52,7 @@ class AclApi:
     """The rules that say who may do what."""
 
     cluster: ClusterView
-    rights: Authorizer
+    authorizer: Authorizer
 
     CREATED = Rows("creations", "results")
     DELETED = Rows("filters", "filter_results", refuse=same(matching_acls=[]))
@@ -62,7 +62,7 @@ class AclApi:
     ) -> bodies.DescribeAclsAnswer:
         """DescribeAcls: the rules that a filter fits, by what they are about."""
         try:
-            if not self.rights.guarded:
+            if not self.authorizer.enabled:
                 raise CallRefused(*NO_AUTHORIZER)
             wanted = _filter(body)
         except CallRefused as wrong:
@@ -80,13 +80,15 @@ class AclApi:
 
     async def create_acls(self, body: bodies.CreateAclsRequest, version: int, caller: Caller) -> Any:
         """Rules that cannot be are refused by themselves, the others are added together."""
-        if not self.rights.guarded:
+        if not self.authorizer.enabled:
             return self.CREATED.refuse_all(body, *NO_AUTHORIZER)
         rules: list[Rule] = []
 
         async def take(asked: bodies.CreateAclsRequestCreations) -> None:
-            if len(rules) >= MOST:
-                raise CallRefused(errors.POLICY_VIOLATION, f"At most {MOST} ACLs are created by one request.")
+            if len(rules) >= MAX_ACLS_PER_REQUEST:
+                raise CallRefused(
+                    errors.POLICY_VIOLATION, f"At most {MAX_ACLS_PER_REQUEST} ACLs are created by one request."
+                )
             rules.append(_rule(asked))
 
         answer = await self.CREATED.each(body, take)
@@ -100,10 +102,12 @@ class AclApi:
     async def delete_acls(self, body: bodies.DeleteAclsRequest, version: int, caller: Caller) -> Any:
         """DeleteAcls: each filter is answered with the rules that it removed."""
         try:
-            if not self.rights.guarded:
+            if not self.authorizer.enabled:
                 raise CallRefused(*NO_AUTHORIZER)
-            if len(body["filters"]) > MOST:
-                raise CallRefused(errors.POLICY_VIOLATION, f"At most {MOST} filters are taken by one request.")
+            if len(body["filters"]) > MAX_ACLS_PER_REQUEST:
+                raise CallRefused(
+                    errors.POLICY_VIOLATION, f"At most {MAX_ACLS_PER_REQUEST} filters are taken by one request."
+                )
             outcome = judged(await self.cluster.submit(RemoveRules(tuple(map(_filter, body["filters"])))))
         except NebulaError as refused:
             return self.DELETED.refuse_all(body, code_of(refused), str(refused))
@@ -162,10 +166,10 @@ def _rule(row: Any) -> Rule:
     wrong = ""
     if resource is Resource.CLUSTER and name != CLUSTER_NAME:
         wrong = f"The only valid name for the CLUSTER resource is {CLUSTER_NAME}."
-    elif not 1 <= len(name) <= LONGEST:
-        wrong = f"A resource's name has 1 to {LONGEST} letters."
-    elif not all(principal.partition(":")) or len(principal) > LONGEST:
-        wrong = f"A principal has a kind and a name, and up to {LONGEST} letters: User:alice."
+    elif not 1 <= len(name) <= MAX_NAME_LENGTH:
+        wrong = f"A resource's name has 1 to {MAX_NAME_LENGTH} letters."
+    elif not all(principal.partition(":")) or len(principal) > MAX_NAME_LENGTH:
+        wrong = f"A principal has a kind and a name, and up to {MAX_NAME_LENGTH} letters: User:alice."
     elif row["permission_type"] not in (DENY, ALLOW):
         wrong = "An ACL allows or denies."
     if wrong:
@@ -243,7 +247,7 @@ class QuotaApi:
                 raise ClusterChangeRefused(problem)
             if not body["validate_only"]:
                 judged(await self.cluster.submit(command))
-                self.quotas.look()
+                self.quotas.tick()
 
         return await self.ALTERED.each(body, alter)
 

@@ -24,7 +24,7 @@ from nebula.broker.kafka.refusals import CallRefused, code_of
 from nebula.broker.process.clock import Clock
 from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
 from nebula.cluster.groups import GroupError
-from nebula.cluster.groups.assigned import AssignedGroup, MembershipAnswer
+from nebula.cluster.groups.assigned import AssignedGroup, MembershipResult
 from nebula.cluster.groups.assigned.member import JOINS
 from nebula.cluster.groups.consumer import (
     ConsumerGroup,
@@ -66,7 +66,7 @@ class AssignedGroupApi:
     """A heartbeat is answered when what it tells the member is committed."""
 
     cluster: ClusterView
-    rights: Authorizer
+    authorizer: Authorizer
     topics: TopicCreation
     groups: Coordinators
     shares: LedSharePartitions
@@ -89,7 +89,7 @@ class AssignedGroupApi:
             done = shard.heartbeat(group, ask)
             member = group.members.get(ask.member_id)
             if member is not None and member.pattern:
-                self.patterns.look(group, member.pattern, caller)
+                self.patterns.refresh(group, member.pattern, caller)
             answer: bodies.ConsumerGroupHeartbeatAnswer = heartbeat_answer(await done, group)
         except (GroupError, CallRefused) as refused:
             return {"error_code": code_of(refused), "error_message": str(refused), "member_id": body["member_id"]}
@@ -102,7 +102,7 @@ class AssignedGroupApi:
         if not self.cluster.finalized(CONSUMER_PROTOCOL):
             raise GroupError(errors.UNSUPPORTED_VERSION, NOT_YET.format("consumer"))
         names, owned = body["subscribed_topic_names"], body["topic_partitions"]
-        self.rights.require(caller, Operation.DESCRIBE, Resource.TOPIC, *names or ())
+        self.authorizer.require(caller, Operation.DESCRIBE, Resource.TOPIC, *names or ())
         member_id = body["member_id"]
         if not member_id and version == 0 and body["member_epoch"] == JOINS:
             member_id = self.groups.new_id()
@@ -173,7 +173,7 @@ class AssignedGroupApi:
             text = "Some node of this cluster does not know share groups yet. Finish the upgrade first."
             raise GroupError(errors.UNSUPPORTED_VERSION, text)
         names = body["subscribed_topic_names"]
-        self.rights.require(caller, Operation.DESCRIBE, Resource.TOPIC, *names or ())
+        self.authorizer.require(caller, Operation.DESCRIBE, Resource.TOPIC, *names or ())
         topics = frozenset(names) if names is not None else None
         return ShareHeartbeat(
             body["member_id"], body["member_epoch"], rack=body["rack_id"], topics=topics, client_id=caller.client_id or "",
@@ -251,11 +251,11 @@ class AssignedGroupApi:
                 validate_name(name)
             except BadTopicName as bad:
                 raise GroupError(errors.STREAMS_INVALID_TOPOLOGY, str(bad)) from bad
-            self.rights.require(caller, Operation.DESCRIBE, Resource.TOPIC, name)
+            self.authorizer.require(caller, Operation.DESCRIBE, Resource.TOPIC, name)
         return topology
 
     def _streams_answer(
-        self, answer: MembershipAnswer[StreamsTask], group: StreamsGroup, endpoint_epoch: int, caller: Caller
+        self, answer: MembershipResult[StreamsTask], group: StreamsGroup, endpoint_epoch: int, caller: Caller
     ) -> bodies.StreamsGroupHeartbeatAnswer:
         body: bodies.StreamsGroupHeartbeatAnswer = {
             "error_code": 0, "error_message": None, "member_id": answer.member_id,
@@ -304,7 +304,7 @@ class AssignedGroupApi:
         if group.topology is None:
             raise GroupError(errors.GROUP_ID_NOT_FOUND, f"Group {group.name} is not a streams group.")
         if not all(
-            self.rights.may(caller, Operation.DESCRIBE, Resource.TOPIC, topic) for topic in group.topology.named()
+            self.authorizer.may(caller, Operation.DESCRIBE, Resource.TOPIC, topic) for topic in group.topology.named()
         ):
             text = "The described group uses topics that the client is not authorized to describe."
             raise GroupError(errors.TOPIC_AUTHORIZATION_FAILED, text)
@@ -331,7 +331,7 @@ class AssignedGroupApi:
                 unknown = {"group_state": "", "group_epoch": 0, "assignment_epoch": 0, "members": []}
                 return {**row, **unknown, "error_code": code_of(refused), "error_message": str(refused)}
             if body["include_authorized_operations"]:
-                row["authorized_operations"] = self.rights.allowed(caller, Resource.GROUP, name)
+                row["authorized_operations"] = self.authorizer.allowed(caller, Resource.GROUP, name)
             epochs = {"group_epoch": group.epoch, "assignment_epoch": group.goal_epoch}
             return {**row, "group_state": group.state, **epochs, **found}
 
@@ -454,7 +454,7 @@ def group_of_kind(shard: GroupShard, name: str, kind: type[GroupOfKind], called:
 
 
 def heartbeat_answer(
-    answer: MembershipAnswer[TopicIdPartition], group: AssignedGroup[Any, Any, TopicIdPartition]
+    answer: MembershipResult[TopicIdPartition], group: AssignedGroup[Any, Any, TopicIdPartition]
 ) -> Any:
     """What a member hears that is assigned partitions."""
     assignment = None
@@ -471,7 +471,7 @@ def heartbeat_answer(
 
 NAMED = 3
 """Reasons that a text has at most."""
-MOST = 1_000
+MAX_CACHED_REFUSALS = 1_000
 """Topics whose refusal is remembered."""
 VERSION = 7
 """Of CreateTopics: a client of this version hears that its quota is used up."""
@@ -484,11 +484,11 @@ class InternalTopics:
     """
 
     def __init__(
-        self, cluster: ClusterView, topics: TopicCreation, rights: Authorizer, quotas: ClientQuotas, reactor: Clock
+        self, cluster: ClusterView, topics: TopicCreation, authorizer: Authorizer, quotas: ClientQuotas, reactor: Clock
     ) -> None:
         self._cluster = cluster
         self._topics = topics
-        self._rights = rights
+        self._authorizer = authorizer
         self._quotas = quotas
         self._reactor = reactor
         self._coming: set[str] = set()
@@ -503,13 +503,15 @@ class InternalTopics:
         :param partitions: how many each of them must have. :param patience_s: a refused topic is tried again after this time.
         """
         now = self._reactor.seconds()
-        if not self._rights.may(caller, Operation.CREATE, Resource.CLUSTER, CLUSTER_NAME):
+        if not self._authorizer.may(caller, Operation.CREATE, Resource.CLUSTER, CLUSTER_NAME):
             denied = [
-                row.name for row in topics if not self._rights.may(caller, Operation.CREATE, Resource.TOPIC, row.name)
+                row.name
+                for row in topics
+                if not self._authorizer.may(caller, Operation.CREATE, Resource.TOPIC, row.name)
             ]
             if denied:
                 for name in denied:
-                    self._rights.denied(caller, Operation.CREATE, Resource.TOPIC, name)
+                    self._authorizer.denied(caller, Operation.CREATE, Resource.TOPIC, name)
                 return f"; Unauthorized to CREATE on topics {', '.join(denied)}."
         self._refused = {name: row for name, row in self._refused.items() if row[0] > now}
         for topic in topics:
@@ -540,5 +542,5 @@ class InternalTopics:
                 self._refuse(name, patience_s, outcome.getErrorMessage())
 
     def _refuse(self, name: str, patience_s: float, why: str) -> None:
-        if len(self._refused) < MOST:
+        if len(self._refused) < MAX_CACHED_REFUSALS:
             self._refused[name] = self._reactor.seconds() + patience_s, why

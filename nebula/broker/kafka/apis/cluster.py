@@ -70,7 +70,7 @@ class ClusterApi:
 
     cluster: ClusterView
     partitions: PartitionServers
-    rights: Authorizer
+    authorizer: Authorizer
     identity: Identity
     level: ClusterLevel
     awaited: Callable[[], str]
@@ -121,7 +121,7 @@ class ClusterApi:
             "controller_id": self.cluster.controller_id,
             "brokers": rows,
             "cluster_authorized_operations": (
-                self.rights.allowed(caller, Resource.CLUSTER)
+                self.authorizer.allowed(caller, Resource.CLUSTER)
                 if body["include_cluster_authorized_operations"]
                 else NOT_ASKED
             ),

@@ -36,14 +36,14 @@ from nebula.cluster.groups import GroupError
 from nebula.cluster.topics import validate_name
 from nebula.model import NebulaError
 from nebula.wire import bodies, errors
-from nebula.wire.scram import HASHES, ITERATIONS, MOST_ITERATIONS
+from nebula.wire.scram import HASHES, ITERATIONS, MAX_ITERATIONS
 
 if TYPE_CHECKING:
     ConfigResource = bodies.AlterConfigsRequestResources | bodies.IncrementalAlterConfigsRequestResources
 
 TOPIC, BROKERS, BROKER_LOGGER, CLIENT_METRICS, GROUP = 2, 4, 8, 16, 32
 """Kafka's numbers of resource types."""
-AnswerReport = Callable[[str, Caller], Awaitable[Any]]
+ReportBuilder = Callable[[str, Caller], Awaitable[Any]]
 """What the console's API answers to a path."""
 CarryOutOrder = Callable[[str, str, Caller], Awaitable[None]]
 """Carries out what a person orders this node to do: its name and a value."""
@@ -63,7 +63,7 @@ NOT_BUILT = {
 """Kafka's other resource types."""
 PREFIX = "nebula.api/"
 """Then comes a path below /api, with its parameters."""
-MOST = 32_767
+MAX_STRING_BYTES = 32_767
 """Bytes of a string in Kafka's protocol. A longer report is told in parts, which are configs of the same name."""
 
 
@@ -148,11 +148,11 @@ class ConfigApi:
     """Answers the calls about configs, and carries reports and orders."""
 
     cluster: ClusterView
-    rights: Authorizer
+    authorizer: Authorizer
     groups: Coordinators
     listeners: Addresses
     settings: NodeSettings
-    report: AnswerReport
+    report: ReportBuilder
     order: CarryOutOrder
 
     DESCRIBED = Rows(
@@ -257,10 +257,10 @@ class ConfigApi:
             text = json.dumps(told)  # all of it ASCII
             rows += [
                 {
-                    "name": key, "value": text[at : at + MOST], "read_only": True, "is_sensitive": False, "is_default": False,
+                    "name": key, "value": text[at : at + MAX_STRING_BYTES], "read_only": True, "is_sensitive": False, "is_default": False,
                     "config_source": SOURCE_DEFAULT, "synonyms": [], "config_type": TYPES["string"], "documentation": None,
                 }
-                for at in range(0, len(text), MOST)
+                for at in range(0, len(text), MAX_STRING_BYTES)
             ]  # fmt: skip
         return rows
 
@@ -350,7 +350,7 @@ class ConfigApi:
             raise ConfigRefused("An order stands alone, and names the node that is asked.")
         name, value = order["name"].removeprefix(ORDER), order["value"] or ""
         try:
-            self.rights.require(caller, Operation.ALTER, Resource.CLUSTER, CLUSTER_NAME)
+            self.authorizer.require(caller, Operation.ALTER, Resource.CLUSTER, CLUSTER_NAME)
             await (self._put_back(value) if name == CREDENTIALS else self.order(name, value, caller))
         except NebulaError as error:
             raise ConfigRefused(str(error)) from error
@@ -380,8 +380,8 @@ class ConfigApi:
 
     def _credentials(self, caller: Caller) -> list[CredentialRow]:
         """All credentials. :raises ConfigRefused: the caller may not change the cluster."""
-        if not self.rights.may(caller, Operation.ALTER, Resource.CLUSTER, CLUSTER_NAME):
-            raise ConfigRefused(self.rights.denied(caller, Operation.ALTER, Resource.CLUSTER, CLUSTER_NAME))
+        if not self.authorizer.may(caller, Operation.ALTER, Resource.CLUSTER, CLUSTER_NAME):
+            raise ConfigRefused(self.authorizer.denied(caller, Operation.ALTER, Resource.CLUSTER, CLUSTER_NAME))
         return [
             (each.user, each.mechanism, each.iterations, each.salt, each.stored_key, each.server_key)
             for _user, mine in sorted(self.cluster.state.access.users.credentials.items())
@@ -399,7 +399,7 @@ class ConfigApi:
             not isinstance(user, str)
             or not user
             or mechanism not in HASHES
-            or iterations not in range(ITERATIONS, MOST_ITERATIONS + 1)
+            or iterations not in range(ITERATIONS, MAX_ITERATIONS + 1)
         ):
             raise ConfigRefused(f"the credential of {user!r} for {mechanism!r} is not valid")
         judged(await self.cluster.submit(SetCredential(user, mechanism, iterations, salt, stored, server)))

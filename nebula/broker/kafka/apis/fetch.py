@@ -26,7 +26,7 @@ from nebula.model import Buffer, Offset, Term
 from nebula.storage import DamagedLog
 from nebula.wire import bodies, errors
 
-MAX_ANSWER = 52_428_800
+MAX_RESPONSE_BYTES = 52_428_800
 """fetch.max.bytes of Kafka's own consumers: one answer never holds more than this (and one first batch)."""
 READ_COMMITTED = 1
 """The isolation level of clients that want no records of open and aborted transactions."""
@@ -84,7 +84,7 @@ class FetchAttempts:
         self._told: list[RememberedRow] = []
         self._bad_news: list[tuple[Replica, bodies.FetchAnswerPartitions]] = []
         """Rows that would make a consumer leave its place."""
-        self._most = int(min(MAX_ANSWER, api.quotas.fetch_bytes(caller)))
+        self._most = int(min(MAX_RESPONSE_BYTES, api.quotas.fetch_bytes(caller)))
 
     def start(self) -> bodies.FetchAnswer | Deferred[bodies.FetchAnswer]:
         steps, wait_ms = self._attempt(), self._body["max_wait_ms"]
@@ -162,7 +162,7 @@ class FetchAttempts:
         left, self._more = min(self._body["max_bytes"], self._most, self._caller.connection.answer_limit()), False
         total, urgent, moved, watched, work, long = 0, False, False, self._watched, 0, False
         responses: list[bodies.FetchAnswerResponses] = []
-        told, session, incremental, guarded = [], self._session, self._incremental, self._api.rights.guarded
+        told, session, incremental, guarded = [], self._session, self._incremental, self._api.authorizer.enabled
         for key, name, topic_id, parts in self._topics():
             topic = self._api.cluster.topic(name, topic_id)
             rows: list[bodies.FetchAnswerPartitions] = []
@@ -208,9 +208,9 @@ class FetchAttempts:
 
         An id that no topic has is no secret.
         """
-        if not name or self._api.rights.may(self._caller, Operation.READ, Resource.TOPIC, name):
+        if not name or self._api.authorizer.may(self._caller, Operation.READ, Resource.TOPIC, name):
             return True
-        self._api.rights.denied(self._caller, Operation.READ, Resource.TOPIC, name)
+        self._api.authorizer.denied(self._caller, Operation.READ, Resource.TOPIC, name)
         return False
 
     def _quiet(self, part: FetchedPartition) -> Replica | None:
@@ -345,7 +345,7 @@ class FetchApi:
     cluster: ClusterView
     replicas: Replicas
     partitions: PartitionServers
-    rights: Authorizer
+    authorizer: Authorizer
     quotas: ClientQuotas
     follower_reads: FollowerReads
     sessions: Sessions

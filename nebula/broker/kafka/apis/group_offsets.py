@@ -69,7 +69,7 @@ class OffsetApi:
 
     cluster: ClusterView
     partitions: PartitionServers
-    rights: Authorizer
+    authorizer: Authorizer
     groups: Coordinators
     transactions: TransactionCoordinators
     wall_ms: Callable[[], int]
@@ -226,7 +226,7 @@ class OffsetApi:
         return rows
 
     def _seen(self, caller: Caller, topic: str) -> bool:
-        return self.rights.may(caller, Operation.DESCRIBE, Resource.TOPIC, topic)
+        return self.authorizer.may(caller, Operation.DESCRIBE, Resource.TOPIC, topic)
 
     async def offset_delete(
         self, body: bodies.OffsetDeleteRequest, version: int, caller: Caller

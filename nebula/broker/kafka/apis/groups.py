@@ -14,7 +14,7 @@ from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.refusals import code_of
 from nebula.broker.kafka.rows import Rows
 from nebula.cluster.access.acls import Resource
-from nebula.cluster.groups import Group, GroupError, JoinAnswer, JoinRequest
+from nebula.cluster.groups import Group, GroupError, JoinRequest, JoinResult
 from nebula.cluster.groups.consumer import ConsumerGroup
 from nebula.cluster.groups.migration import beat_classic, join_classic, leave_classic, sync_classic
 from nebula.wire import bodies, errors
@@ -24,7 +24,7 @@ from nebula.wire import bodies, errors
 class GroupApi:
     """Members of the classic protocol, and what is the same for all kinds of groups."""
 
-    rights: Authorizer
+    authorizer: Authorizer
     groups: Coordinators
 
     DELETED = Rows("groups_names", "results", "group_id", in_slices=100)
@@ -51,7 +51,7 @@ class GroupApi:
             "members": [{"member_id": m, "group_instance_id": i, "metadata": data} for m, i, data in joined.members],
         }  # fmt: skip
 
-    def _join(self, name: str, ask: JoinRequest) -> Deferred[JoinAnswer]:
+    def _join(self, name: str, ask: JoinRequest) -> Deferred[JoinResult]:
         shard, now = self.groups.shard(name), self.groups.now()
         found = shard.groups.get(name)
         if isinstance(found, ConsumerGroup) and found.live:
@@ -143,7 +143,7 @@ class GroupApi:
         for row in rows:
             asked = body.get("include_authorized_operations") and not row["error_code"]
             row["authorized_operations"] = (
-                self.rights.allowed(caller, Resource.GROUP, row["group_id"]) if asked else NOT_ASKED
+                self.authorizer.allowed(caller, Resource.GROUP, row["group_id"]) if asked else NOT_ASKED
             )
         return {"groups": rows}
 

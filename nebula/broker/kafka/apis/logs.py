@@ -37,7 +37,7 @@ FROM_VERSION = {LATEST: 1, EARLIEST: 1, MAX_TIMESTAMP: 7, EARLIEST_LOCAL: 8, LAT
 NO_VERSION = 1 << 15
 HIGH_WATERMARK = -1
 """As an offset: all that is committed."""
-LONGEST_MS = 600_000
+MAX_TIMEOUT_MS = 600_000
 """A caller waits for no longer: its connection answers nothing else meanwhile."""
 MAX_PRODUCERS = 20_000
 """In an answer, before the last partition that is listed: some 50 ms. A partition may have 43,000, and be named many times."""
@@ -136,7 +136,7 @@ class LogApi:
 
     async def delete_records(self, body: bodies.DeleteRecordsRequest, version: int, caller: Caller) -> Any:
         """DeleteRecords (KIP-107): what lies before an offset goes. Answered when a majority's logs durably begin there."""
-        until = self.reactor.seconds() + min(body["timeout_ms"], LONGEST_MS) / 1000
+        until = self.reactor.seconds() + min(body["timeout_ms"], MAX_TIMEOUT_MS) / 1000
 
         async def delete(
             name: str, part: bodies.DeleteRecordsRequestPartitions

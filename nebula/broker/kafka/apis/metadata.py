@@ -55,7 +55,7 @@ class _Answer:
         self._pace = Pace(api.turns)
         asked = body.get("include_topic_authorized_operations"), body.get("include_cluster_authorized_operations")
         self._version, self._tell_operations = version, bool(asked[0])
-        self._cluster = api.rights.allowed(caller, Resource.CLUSTER) if asked[1] else NOT_ASKED
+        self._cluster = api.authorizer.allowed(caller, Resource.CLUSTER) if asked[1] else NOT_ASKED
         self._number = self._size = 0
         self._data: list[Buffer] = []
         self._topic_metadata.fresh()
@@ -73,7 +73,7 @@ class _Answer:
             topic = cluster.topic(name)
             if topic is not None and self._may(Operation.DESCRIBE, name):
                 await self._add(topic)
-            elif self._api.rights.guarded:
+            elif self._api.authorizer.enabled:
                 await self._spend(FOUND)
         return self._whole()
 
@@ -102,12 +102,12 @@ class _Answer:
     # ── rights ──────────────────────────────────────────────────────────────────────────────────────────────────────
 
     def _may(self, operation: Operation, name: str) -> bool:
-        return self._api.rights.may(self._caller, operation, Resource.TOPIC, name)
+        return self._api.authorizer.may(self._caller, operation, Resource.TOPIC, name)
 
     def _operations(self, name: str) -> int:
         if not self._tell_operations:
             return NOT_ASKED
-        return self._api.rights.allowed(self._caller, Resource.TOPIC, name)
+        return self._api.authorizer.allowed(self._caller, Resource.TOPIC, name)
 
     async def _refused(self, wants: list[WantedTopic]) -> set[WantedTopic]:
         """The topics that the caller may not see, and those that are not there and that it may not create.
@@ -115,9 +115,9 @@ class _Answer:
         An id that no topic has is not refused: it says nothing about any topic.
         """
         refused = set[WantedTopic]()
-        if not self._api.rights.guarded:
+        if not self._api.authorizer.enabled:
             return refused
-        creates = self._creates and not self._api.rights.may(
+        creates = self._creates and not self._api.authorizer.may(
             self._caller, Operation.CREATE, Resource.CLUSTER, CLUSTER_NAME
         )
         for want in wants:
@@ -130,7 +130,7 @@ class _Answer:
                 lacks = Operation.CREATE
             if name is not None and lacks is not None:
                 refused.add(want)
-                self._api.rights.denied(self._caller, lacks, Resource.TOPIC, name)
+                self._api.authorizer.denied(self._caller, lacks, Resource.TOPIC, name)
             await self._spend(PARTITION)
         return refused
 
@@ -194,7 +194,7 @@ class _Answer:
     @property
     def _creates(self) -> bool:
         """Are topics created that are asked for and not there?"""
-        return bool(self._body.get("allow_auto_topic_creation", True)) and self._api.rights.auto_create
+        return bool(self._body.get("allow_auto_topic_creation", True)) and self._api.authorizer.auto_create
 
     async def _create(self, wants: list[WantedTopic]) -> bool:
         """Have those created that are not there; is one being created?"""
@@ -231,7 +231,7 @@ class _Answer:
 
     async def _unled(self, topic: Topic) -> list[GroupID]:
         """The topic's partitions that have no leader, and may have one in a moment."""
-        cluster, looked, found = self._api.cluster, self._topic_metadata.look(topic), list[GroupID]()
+        cluster, looked, found = self._api.cluster, self._topic_metadata.cached(topic), list[GroupID]()
         if not looked.led:
             for info in topic.partitions:
                 if cluster.live_leader(info.group)[0] is None:
@@ -252,7 +252,7 @@ class MetadataApi:
     cluster: ClusterView
     replicas: Replicas
     partitions: PartitionServers
-    rights: Authorizer
+    authorizer: Authorizer
     topics: TopicCreation
     identity: Identity
     topic_metadata: TopicMetadataCache
@@ -320,12 +320,12 @@ class MetadataApi:
         for name in names:
             if left <= 0:
                 return {"topics": topics, "next_cursor": {"topic_name": name, "partition_index": 0}}
-            if not self.rights.may(caller, Operation.DESCRIBE, Resource.TOPIC, name):
+            if not self.authorizer.may(caller, Operation.DESCRIBE, Resource.TOPIC, name):
                 if asked:
-                    self.rights.denied(caller, Operation.DESCRIBE, Resource.TOPIC, name)
+                    self.authorizer.denied(caller, Operation.DESCRIBE, Resource.TOPIC, name)
                     topics.append(_topic(name, errors.TOPIC_AUTHORIZATION_FAILED))
                 continue
-            topic, may = self.cluster.topic(name), self.rights.allowed(caller, Resource.TOPIC, name)
+            topic, may = self.cluster.topic(name), self.authorizer.allowed(caller, Resource.TOPIC, name)
             if topic is None:
                 if asked:
                     topics.append({**_topic(name, self.partitions.no_topic(name)), "topic_authorized_operations": may})
@@ -459,7 +459,7 @@ class TopicMetadataCache(ClusterListener):
             self._rows = rows
             self.restored()
 
-    def look(self, topic: Topic) -> CachedTopic:
+    def cached(self, topic: Topic) -> CachedTopic:
         """The topic's entry in the cache; a new one if the topic has changed."""
         found = self._topics.get(topic.name)
         if found is not None and found.topic is topic:
@@ -470,7 +470,7 @@ class TopicMetadataCache(ClusterListener):
 
     def row(self, topic: Topic, form: MetadataForm) -> CachedTopicRow:
         """The topic's row, done or to be gone on with."""
-        looked = self.look(topic)
+        looked = self.cached(topic)
         row = looked.rows.get(form)
         if row is None:
             row = looked.rows[form] = CachedTopicRow()

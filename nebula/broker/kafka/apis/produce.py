@@ -127,13 +127,13 @@ class _Produce:
         return QueuedPublish(batch, header, done, refused, connection, api.reactor.seconds() + seconds)
 
 
-MOST_FILLERS = 4096
+MAX_FILLERS = 4096
 """In front of one batch. They cover four billion times a thousand offsets."""
 
 
 @dataclass(eq=False, repr=False)
 class ProduceApi:
-    """Publishes that are no everyday ones (`EverydayPublishes`)."""
+    """Publishes that are no everyday ones (`ProduceShortcut`)."""
 
     cluster: ClusterView
     replicas: Replicas
@@ -342,7 +342,7 @@ def _check_restored(header: Header, batch: memoryview, end: Offset) -> None:
         raise CallRefused(
             errors.OUT_OF_ORDER_SEQUENCE_NUMBER, f"the log ends at {end}, and the batch begins at {header.base_offset}"
         )
-    if header.base_offset - end > MOST_FILLERS * WIDEST:
+    if header.base_offset - end > MAX_FILLERS * WIDEST:
         raise RefusedBatch(
             "invalid_record", f"the batch begins at {header.base_offset}, too far behind the log's end {end}"
         )
@@ -543,7 +543,7 @@ class PublishQueue:
             self._reserve()
             self._end()
 
-    def look(self, now: float) -> None:
+    def tick(self, now: float) -> None:
         """Refuse those who have waited for too long."""
         name, still = self._replica.name, self._still()
         for held in [held for held in self._row if still or held.until <= now]:
@@ -593,4 +593,4 @@ class PublishQueues:
     def _look(self) -> None:
         self._timer = self.reactor.callLater(LOOK_S, self._look)
         for line in list(self._lines.values()):
-            line.look(self.reactor.seconds())
+            line.tick(self.reactor.seconds())

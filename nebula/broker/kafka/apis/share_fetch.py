@@ -20,7 +20,7 @@ from nebula.broker.coordinators.led_share_partitions import (
 )
 from nebula.broker.kafka.auth.authorizer import Authorizer
 from nebula.broker.kafka.connection import Caller
-from nebula.broker.kafka.long_poll import MOST_WAIT_MS, LongPoll
+from nebula.broker.kafka.long_poll import MAX_WAIT_MS, LongPoll
 from nebula.broker.kafka.partition_servers import PartitionServers
 from nebula.broker.kafka.quotas import ClientQuotas
 from nebula.broker.kafka.refusals import CallRefused, code_of
@@ -28,7 +28,7 @@ from nebula.broker.process.clock import pause
 from nebula.broker.process.turns import Turns
 from nebula.cluster.access.acls import Operation, Resource
 from nebula.cluster.shares import Answer, ShareRefused
-from nebula.cluster.shares.partition import MOST_DELAY_MS, MemberAnswers
+from nebula.cluster.shares.partition import MAX_DELAY_MS, MemberAcknowledgements
 from nebula.cluster.shares.records import ShareKey
 from nebula.levels import FOURTH, SHARE_GROUPS
 from nebula.storage import DamagedLog
@@ -159,7 +159,7 @@ class ShareSessions:
 if TYPE_CHECKING:
     ShareRows = dict[TopicIdIndex, bodies.ShareFetchAnswerPartitions]
 
-MOST_BYTES = 52_428_800
+MAX_RESPONSE_BYTES = 52_428_800
 """One answer never holds more than this, and one first batch."""
 NOTHING = Given([], [])
 STRICT = 1
@@ -176,7 +176,7 @@ class ShareFetchAttempts:
         self._caller = caller
         self._session = session
         self._wait_ms = body["max_wait_ms"]
-        nbytes = int(min(body["max_bytes"], MOST_BYTES, api.quotas.fetch_bytes(caller)))
+        nbytes = int(min(body["max_bytes"], MAX_RESPONSE_BYTES, api.quotas.fetch_bytes(caller)))
         self._wanted = Wanted(nbytes, body["max_records"], body.get("share_acquire_mode") == STRICT, body["batch_size"])
         self._alone = body.get("last_tries") != WITH_OTHERS
         self.last_try = False
@@ -239,15 +239,15 @@ class ShareFetchAttempts:
         try:
             led = self._api.led_partition(self._caller, self._session.key.group, place)
         except CallRefused as refused:
-            return self._refused(place, AnswerOutcome(code_of(refused), str(refused) or None)), NOTHING
+            return self._refused(place, AcknowledgementOutcome(code_of(refused), str(refused) or None)), NOTHING
         self._watched.append(led)
         if led.ended:
-            return self._refused(place, AnswerOutcome(led.ended)), NOTHING
+            return self._refused(place, AcknowledgementOutcome(led.ended)), NOTHING
         try:
             given = give(led, self._session.key.member, wanted, self._api.shares.now())
         except (DamagedLog, OSError) as error:
             led.replica.damaged(error)
-            return self._refused(place, AnswerOutcome(errors.KAFKA_STORAGE_ERROR)), NOTHING
+            return self._refused(place, AcknowledgementOutcome(errors.KAFKA_STORAGE_ERROR)), NOTHING
         if not given.rows:
             return None, given
         row = blank(place)
@@ -258,7 +258,7 @@ class ShareFetchAttempts:
         ]
         return row, given
 
-    def _refused(self, place: TopicIdIndex, outcome: AnswerOutcome) -> bodies.ShareFetchAnswerPartitions:
+    def _refused(self, place: TopicIdIndex, outcome: AcknowledgementOutcome) -> bodies.ShareFetchAnswerPartitions:
         row = blank(place)
         row["error_code"], row["error_message"] = outcome
         row["current_leader"] = self._api.leader_hint(place, outcome.code)
@@ -268,7 +268,7 @@ class ShareFetchAttempts:
 MOVED = frozenset((errors.NOT_LEADER_OR_FOLLOWER, errors.FENCED_LEADER_EPOCH))
 
 
-class AnswerOutcome(NamedTuple):
+class AcknowledgementOutcome(NamedTuple):
     """What came of the answers for one partition."""
 
     code: int = 0
@@ -281,7 +281,7 @@ class ShareApi:
 
     cluster: ClusterView
     partitions: PartitionServers
-    rights: Authorizer
+    authorizer: Authorizer
     quotas: ClientQuotas
     shares: LedSharePartitions
     share_sessions: ShareSessions
@@ -313,7 +313,7 @@ class ShareApi:
             session = self._session(body, member, caller)
         except CallRefused as refused:
             if refused.kafka_code == errors.SHARE_SESSION_LIMIT_REACHED:  # its client tries again at once
-                await pause(self.turns.clock, min(max(body["max_wait_ms"], 0), MOST_WAIT_MS) / 1000)
+                await pause(self.turns.clock, min(max(body["max_wait_ms"], 0), MAX_WAIT_MS) / 1000)
             return {"error_code": code_of(refused), "error_message": str(refused) or None, "responses": []}
         ends, renews = body["share_session_epoch"] == ENDS, bool(body.get("is_renew_ack"))
         answered = Deferred.fromCoroutine(self.acknowledge(caller, member, _answering(body), renews=renews))
@@ -330,11 +330,11 @@ class ShareApi:
         answer = self._answer(caller, member, rows, told)
         if body.get("last_tries"):
             answer["last_try"] = attempts.last_try
-            answer["delay_max_ms"] = MOST_DELAY_MS if self.cluster.finalized(FOURTH) else 0
+            answer["delay_max_ms"] = MAX_DELAY_MS if self.cluster.finalized(FOURTH) else 0
         return answer
 
     def _answer(
-        self, caller: Caller, member: MemberKey, rows: ShareRows, told: Mapping[TopicIdIndex, AnswerOutcome]
+        self, caller: Caller, member: MemberKey, rows: ShareRows, told: Mapping[TopicIdIndex, AcknowledgementOutcome]
     ) -> bodies.ShareFetchAnswer:
         for place, outcome in told.items():
             row = rows.setdefault(place, blank(place))
@@ -364,16 +364,16 @@ class ShareApi:
         topic = self.cluster.topic(None, place.topic_id)
         if topic is None:
             raise CallRefused(errors.UNKNOWN_TOPIC_ID)
-        self.rights.require(caller, Operation.READ, Resource.TOPIC, topic.name)
+        self.authorizer.require(caller, Operation.READ, Resource.TOPIC, topic.name)
         return self.shares.get(
             ShareKey(group, topic.topic_id, place.number), self.partitions.leader(topic, place.number)
         )
 
     async def acknowledge(
         self, caller: Caller, member: MemberKey, topics: Iterable[Any], *, renews: bool
-    ) -> dict[TopicIdIndex, AnswerOutcome]:
+    ) -> dict[TopicIdIndex, AcknowledgementOutcome]:
         """Take the answers of a request. Those of one partition count together, or not at all. `renews`: it may ask for more time."""
-        waits: dict[TopicIdIndex, Deferred[int] | AnswerOutcome] = {}
+        waits: dict[TopicIdIndex, Deferred[int] | AcknowledgementOutcome] = {}
         for topic in topics:
             for row in topic["partitions"]:
                 place = TopicIdIndex(bytes(topic["topic_id"]), row["partition_index"])
@@ -386,9 +386,9 @@ class ShareApi:
                     led = self.led_partition(caller, member.group, place)
                     waits[place] = led.answer(member.member, answers) if answers else succeed(0)
                 except (CallRefused, ShareRefused) as refused:
-                    waits[place] = AnswerOutcome(code_of(refused), str(refused) or None)
+                    waits[place] = AcknowledgementOutcome(code_of(refused), str(refused) or None)
         return {
-            place: done if isinstance(done, AnswerOutcome) else AnswerOutcome(await done)
+            place: done if isinstance(done, AcknowledgementOutcome) else AcknowledgementOutcome(await done)
             for place, done in waits.items()
         }
 
@@ -446,11 +446,11 @@ def _answering(body: bodies.ShareFetchRequest) -> list[Any]:
     return [topic for topic in topics if topic["partitions"]]
 
 
-def _answers(batches: Iterable[Any], renews: bool) -> list[MemberAnswers]:
+def _answers(batches: Iterable[Any], renews: bool) -> list[MemberAcknowledgements]:
     """:raises CallRefused: they are not in order, or ask for more time where the request has not said so."""
-    found: list[MemberAnswers] = []
+    found: list[MemberAcknowledgements] = []
     for batch in batches:
-        row = MemberAnswers(
+        row = MemberAcknowledgements(
             batch["first_offset"], batch["last_offset"], batch["acknowledge_types"], batch.get("delay_ms", 0)
         )
         if found and row.first < found[-1].last:

@@ -36,7 +36,7 @@ class ShareOffsetApi:
 
     cluster: ClusterView
     replicas: Replicas
-    rights: Authorizer
+    authorizer: Authorizer
     topics: TopicCreation
     groups: Coordinators
     shares: LedSharePartitions
@@ -64,7 +64,9 @@ class ShareOffsetApi:
                 group = shard.groups.get(name)  # as in Kafka, what is no share group has read nothing
                 begun = group.begun.values() if isinstance(group, ShareGroup) else ()
                 wanted = [(topic.name, sorted(topic.partitions)) for topic in begun]
-                wanted = [row for row in wanted if self.rights.may(caller, Operation.DESCRIBE, Resource.TOPIC, row[0])]
+                wanted = [
+                    row for row in wanted if self.authorizer.may(caller, Operation.DESCRIBE, Resource.TOPIC, row[0])
+                ]
             else:
                 wanted = [(topic["topic_name"], topic["partitions"]) for topic in topics]
         except GroupError as refused:
@@ -74,8 +76,8 @@ class ShareOffsetApi:
 
     async def _topic(self, group: str, name: str, numbers: Sequence[int], caller: Caller) -> Any:
         topic = self.cluster.topic(name)
-        if not self.rights.may(caller, Operation.DESCRIBE, Resource.TOPIC, name):
-            text = self.rights.denied(caller, Operation.DESCRIBE, Resource.TOPIC, name)
+        if not self.authorizer.may(caller, Operation.DESCRIBE, Resource.TOPIC, name):
+            text = self.authorizer.denied(caller, Operation.DESCRIBE, Resource.TOPIC, name)
             rows = [_row(number, None, UNKNOWN, errors.TOPIC_AUTHORIZATION_FAILED, text) for number in numbers]
             return {"topic_name": name, "topic_id": NO_ID, "partitions": rows}
         if topic is None:
@@ -86,7 +88,7 @@ class ShareOffsetApi:
             }
         logs = await self._logs(topic, numbers)
         keys = [ShareKey(group, topic.topic_id, number) for number in numbers]
-        states = await self.shares.states.look([(key, log.first) for key, log in zip(keys, logs, strict=True)])
+        states = await self.shares.states.describe([(key, log.first) for key, log in zip(keys, logs, strict=True)])
         rows = [_row(number, state, log.end) for number, state, log in zip(numbers, states, logs, strict=True)]
         return {"topic_name": name, "topic_id": bytes.fromhex(topic.topic_id), "partitions": rows}
 

@@ -53,7 +53,7 @@ class TopicApi:
     """Answers the calls that create, grow and delete topics."""
 
     cluster: ClusterView
-    rights: Authorizer
+    authorizer: Authorizer
     quotas: ClientQuotas
     topics: TopicCreation
     settings: NodeSettings
@@ -91,7 +91,7 @@ class TopicApi:
                 self.quotas.change(caller, "CreateTopics", version, len(command.partitions))
                 await self.topics.create(command)
                 row["topic_id"], made[name] = bytes.fromhex(command.topic_id), 1
-            if not self.rights.may(caller, Operation.DESCRIBE_CONFIGS, Resource.TOPIC, name):
+            if not self.authorizer.may(caller, Operation.DESCRIBE_CONFIGS, Resource.TOPIC, name):
                 return {**row, "topic_config_error_code": errors.TOPIC_AUTHORIZATION_FAILED}
             if count <= DESCRIBED:
                 configs = topic_configs(command.configs, state.cluster_configs) if command.configs else usual

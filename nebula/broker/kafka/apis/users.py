@@ -29,19 +29,19 @@ from nebula.cluster.access.tokens import DelegationToken, EndToken, MakeToken
 from nebula.cluster.access.users import DropCredential, SetCredential, UserCommand
 from nebula.model import Buffer, NebulaError
 from nebula.wire import bodies, errors
-from nebula.wire.scram import HASHES, ITERATIONS, MOST_ITERATIONS, NUMBERS, is_ambiguous, keys
+from nebula.wire.scram import HASHES, ITERATIONS, MAX_ITERATIONS, NUMBERS, is_ambiguous, keys
 
-LONGEST_NAME = 255
+MAX_USER_NAME_LENGTH = 255
 ENCODED = 500
 """Users that are encoded at a time."""
-NO_LOGINS = "Clients do not log in here: connect without a user name."
-MOST_MS = 7 * 86_400_000
+AUTHENTICATION_DISABLED = "Clients do not log in here: connect without a user name."
+MAX_TOKEN_LIFETIME_MS = 7 * 86_400_000
 """delegation.token.max.lifetime.ms of Kafka."""
 RENEWED_MS = 86_400_000
 """delegation.token.expiry.time.ms of Kafka: for how long a new or renewed token lasts, if nobody asks for less."""
 USER = "User"
 """The only kind of principal."""
-MOST_RENEWERS, LONGEST = 10, 260
+MAX_RENEWERS, MAX_PRINCIPAL_LENGTH = 10, 260
 """Renewers of a token, and letters of a principal. Every node has them in memory, and everybody may make tokens."""
 
 
@@ -133,7 +133,11 @@ class UserApi:
     ) -> bodies.SaslAuthenticateAnswer:
         login = caller.connection.login
         if login is None:
-            return {"error_code": errors.ILLEGAL_SASL_STATE, "error_message": NO_LOGINS, "auth_bytes": b""}
+            return {
+                "error_code": errors.ILLEGAL_SASL_STATE,
+                "error_message": AUTHENTICATION_DISABLED,
+                "auth_bytes": b"",
+            }
         return await login.authenticate(bytes(body["auth_bytes"]))
 
 
@@ -141,10 +145,10 @@ def _credential(user: str, mechanism: str, row: bodies.AlterUserScramCredentials
     """A new password. :raises CallRefused: clients could not log in with it, or it would be weak."""
     salt, iterations = bytes(row["salt"]), row["iterations"]
     wrong = ""
-    if not 1 <= len(user) <= LONGEST_NAME or not user.isprintable() or is_ambiguous(user):
-        wrong = f"A user's name has 1 to {LONGEST_NAME} printable characters, and none that clients write in different ways."
-    elif not ITERATIONS <= iterations <= MOST_ITERATIONS:
-        wrong = f"{iterations} iterations; allowed are {ITERATIONS} to {MOST_ITERATIONS}."
+    if not 1 <= len(user) <= MAX_USER_NAME_LENGTH or not user.isprintable() or is_ambiguous(user):
+        wrong = f"A user's name has 1 to {MAX_USER_NAME_LENGTH} printable characters, and none that clients write in different ways."
+    elif not ITERATIONS <= iterations <= MAX_ITERATIONS:
+        wrong = f"{iterations} iterations; allowed are {ITERATIONS} to {MAX_ITERATIONS}."
     elif not salt or not row["salted_password"]:
         wrong = "A credential needs a salt, and a password."
     if wrong:
@@ -158,7 +162,7 @@ class TokenApi:
     """Answers the calls about delegation tokens."""
 
     cluster: ClusterView
-    rights: Authorizer
+    authorizer: Authorizer
     tokens: TokenKeys
     wall_ms: Callable[[], int]
 
@@ -193,12 +197,12 @@ class TokenApi:
         if body.get("owner_principal_name"):
             owner = _principal(body.get("owner_principal_type"), body.get("owner_principal_name"))
         if owner != caller.principal:
-            self.rights.require(caller, Operation.CREATE_TOKENS, Resource.USER, owner)
+            self.authorizer.require(caller, Operation.CREATE_TOKENS, Resource.USER, owner)
         renewers = tuple(_principal(row["principal_type"], row["principal_name"]) for row in body["renewers"])
-        if len(renewers) > MOST_RENEWERS or max(map(len, (owner, caller.principal, *renewers))) > LONGEST:
+        if len(renewers) > MAX_RENEWERS or max(map(len, (owner, caller.principal, *renewers))) > MAX_PRINCIPAL_LENGTH:
             raise CallRefused(errors.INVALID_REQUEST)
         now, wanted = self.wall_ms(), body["max_lifetime_ms"]
-        most = now + (min(wanted, MOST_MS) if wanted > 0 else MOST_MS)
+        most = now + (min(wanted, MAX_TOKEN_LIFETIME_MS) if wanted > 0 else MAX_TOKEN_LIFETIME_MS)
         return DelegationToken(
             str(uuid4()), owner, caller.principal, renewers, now, most, min(most, now + RENEWED_MS), secret
         )
@@ -255,7 +259,7 @@ class TokenApi:
         wanted = None if owners is None else {f"{row['principal_type']}:{row['principal_name']}" for row in owners}
         # Most have no such right, and then nobody asks for each token.
         sees_others = any(
-            self.rights.somewhere(caller, deed, kind)
+            self.authorizer.somewhere(caller, deed, kind)
             for deed, kind in (
                 (Operation.DESCRIBE, Resource.DELEGATION_TOKEN),
                 (Operation.DESCRIBE_TOKENS, Resource.USER),
@@ -271,9 +275,9 @@ class TokenApi:
         return {"error_code": 0, "tokens": [self._row(token, token.concerns(caller.principal)) for token in found]}
 
     def _sees(self, caller: Caller, token: DelegationToken) -> bool:
-        return self.rights.may(caller, Operation.DESCRIBE, Resource.DELEGATION_TOKEN, token.id) or self.rights.may(
-            caller, Operation.DESCRIBE_TOKENS, Resource.USER, token.owner
-        )
+        return self.authorizer.may(
+            caller, Operation.DESCRIBE, Resource.DELEGATION_TOKEN, token.id
+        ) or self.authorizer.may(caller, Operation.DESCRIBE_TOKENS, Resource.USER, token.owner)
 
     def _row(self, token: DelegationToken, whole: bool) -> bodies.DescribeDelegationTokenAnswerTokens:
         told = self._told(token)

@@ -34,7 +34,7 @@ REMEMBERED = 10_000
 """Logins and refusals that are remembered for this. Beyond, all are forgotten, and told once more."""
 NAMES = 100
 """Names in one line: a request may create two thousand topics."""
-LONGEST = 256
+MAX_TEXT_LENGTH = 256
 """Characters of one text. Whoever logs in chooses the name that is written."""
 
 
@@ -79,7 +79,7 @@ class Audit:
         """
         self._tell("changed", who, what, tuple(names), refused)
 
-    def look(self) -> None:
+    def tick(self) -> None:
         """Called about once a second: tells how many lines were left out of a period that is over."""
         if self._counts and self._seconds() >= self._until:
             for event, count in self._counts.items():
@@ -97,7 +97,7 @@ class Audit:
         self._tell(event, who, what, names, refused)
 
     def _tell(self, event: str, who: Actor, what: str, names: tuple[str, ...], refused: str) -> None:
-        self.look()
+        self.tick()
         if not self._counts:
             self._until = self._seconds() + PERIOD_S
         self._counts[event] += 1
@@ -137,7 +137,7 @@ class Audit:
 
 
 def _cut(text: str) -> str:
-    return text if len(text) <= LONGEST else text[:LONGEST] + "…"
+    return text if len(text) <= MAX_TEXT_LENGTH else text[:MAX_TEXT_LENGTH] + "…"
 
 
 class _File(WatchedFileHandler):

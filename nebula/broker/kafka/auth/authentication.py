@@ -1,4 +1,4 @@
-"""Logins: what all connections of a node share when their clients log in, and the way of each to a principal (`Login`)."""
+"""Logins: what all connections of a node share when their clients log in, and the way of each to a principal (`AuthenticationSession`)."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from nebula import wire
 from nebula.broker.control.cluster_listener import ClusterListener
 from nebula.broker.control.view import ClusterView
 from nebula.broker.kafka.auth.authorizer import Authorizer
-from nebula.broker.kafka.auth.exchange import LONGEST, Exchange, LoginFailed, Proved, Reply
+from nebula.broker.kafka.auth.exchange import MAX_MESSAGE_BYTES, CredentialsRejected, Exchange, Proved, Reply
 from nebula.broker.kafka.auth.passwords import credential, fits
 from nebula.broker.kafka.auth.tokens import TokenKeys
 from nebula.broker.kafka.connection import KafkaConnection
@@ -47,14 +47,14 @@ FIRST = "admin"
 """The name of the first user."""
 
 
-class LoginClaim(NamedTuple):
+class AuthenticationClaim(NamedTuple):
     """Who logs in, or says so, and from where."""
 
     principal: str
     host: str
 
 
-class Logins(ClusterListener):
+class Authenticator(ClusterListener):
     """The mechanisms of one node, and what they are checked with."""
 
     log = Logger()
@@ -62,7 +62,7 @@ class Logins(ClusterListener):
     def __init__(
         self,
         cluster: ClusterView,
-        rights: Authorizer,
+        authorizer: Authorizer,
         settings: NodeSettings,
         tokens: TokenKeys,
         checks: Checks,
@@ -75,7 +75,7 @@ class Logins(ClusterListener):
         :param optional: may clients log in where they need not? So they can be changed one by one before they have to.
         :raises StartRefused: a setting is not valid.
         """
-        self._cluster, self._rights, self._settings, self._tokens = cluster, rights, settings, tokens
+        self._cluster, self._authorizer, self._settings, self._tokens = cluster, authorizer, settings, tokens
         self.clock = reactor
         self._failures = Failures(reactor.seconds)
         self.checks = checks
@@ -85,7 +85,7 @@ class Logins(ClusterListener):
         self._first_on_way = False
         """The first user is being made."""
         self._optional = optional
-        self.served: set[Login] = set()
+        self.served: set[AuthenticationSession] = set()
         """Those whose clients have logged in, and are connected."""
         self._cluster.listen(self)
 
@@ -123,13 +123,13 @@ class Logins(ClusterListener):
             replaced = self._cluster.submit(credential(FIRST, password, mechanism))
             replaced.addErrback(lambda failure: failure.trap(NebulaError))
 
-    def logins_changed(self) -> None:
+    def credentials_changed(self) -> None:
         """A client whose password was changed or taken away has to log in again."""
         for login in [login for login in self.served if not login.is_valid]:
             login.end()
 
     def restored(self) -> None:
-        self.logins_changed()
+        self.credentials_changed()
 
     def key_of(self, proved: Proved, mechanism: str) -> str:
         """What the password was checked with; nothing for logins without one, and for a token that ends before its login."""
@@ -141,10 +141,10 @@ class Logins(ClusterListener):
         found = mine.get(self._any_mechanism(user) if mechanism == "PLAIN" else mechanism)
         return found.stored_key if found is not None else ""
 
-    def begin(self, connection: KafkaConnection) -> Login | None:
+    def begin(self, connection: KafkaConnection) -> AuthenticationSession | None:
         """The login of a new connection; None if clients need not log in here."""
-        guarded = self._rights.guarded
-        return Login(connection, self, needed=guarded) if guarded or self._optional else None
+        guarded = self._authorizer.enabled
+        return AuthenticationSession(connection, self, needed=guarded) if guarded or self._optional else None
 
     def _bearers(self, fetches: JobRunner) -> Verifier | None:
         """Who judges tokens; None if none are taken. :raises StartRefused: a setting is missing, or the keys cannot be had."""
@@ -182,7 +182,7 @@ class Logins(ClusterListener):
         return PlainExchange(lambda user: self.credential_for(address, user, self._any_mechanism(user)), self.checks)
 
     def by_password(self, address: str, user: str, password: str) -> Reply | Deferred[Reply]:
-        """A login by HTTP, as a user or with a delegation token's id and password. :raises LoginFailed: (perhaps as failure) no."""
+        """A login by HTTP, as a user or with a delegation token's id and password. :raises CredentialsRejected: (perhaps as failure) no."""
         token = self._tokens.living(user)
         right = self._tokens.password(token) if token is not None else None
         if right is not None and hmac.compare_digest(b64encode(right), password.encode()):
@@ -190,9 +190,9 @@ class Logins(ClusterListener):
         return self.plain(address).answer(f"\0{user}\0{password}".encode())
 
     def by_bearer(self, token: str) -> Reply:
-        """A login by HTTP with a token of the identity provider. :raises LoginFailed: it is not to be trusted."""
+        """A login by HTTP with a token of the identity provider. :raises CredentialsRejected: it is not to be trusted."""
         if self._verifier is None:
-            raise LoginFailed("this node takes no bearer tokens")
+            raise CredentialsRejected("this node takes no bearer tokens")
         return Reply(b"", self._verifier.verify(token))
 
     def _bearer(self, verifier: Verifier) -> Exchange:
@@ -205,23 +205,23 @@ class Logins(ClusterListener):
         return next(iter(sorted(self._passwords(user))), next(iter(HASHES)))
 
     def by_certificate(self, connection: KafkaConnection) -> Proved | None:
-        """Who the client is by its certificate; None if it has shown none. :raises LoginFailed: the certificate names nobody."""
+        """Who the client is by its certificate; None if it has shown none. :raises CredentialsRejected: the certificate names nobody."""
         certificate = connection.certificate() if connection.certificate is not None else None
         return user_of(certificate, self._rules) if certificate is not None else None
 
-    def failed(self, address: str, mechanism: str, failure: LoginFailed) -> None:
+    def failed(self, address: str, mechanism: str, failure: CredentialsRejected) -> None:
         """Write it down, and count it."""
         self._failures.count(address, self._tried(failure.user))
-        self._rights.audit.login(LoginClaim(f"User:{failure.user}", address), mechanism, str(failure))
+        self._authorizer.audit.login(AuthenticationClaim(f"User:{failure.user}", address), mechanism, str(failure))
 
     def succeeded(self, address: str, mechanism: str, user: str) -> None:
         """Write it down."""
-        self._rights.audit.login(LoginClaim(f"User:{user}", address), mechanism)
+        self._authorizer.audit.login(AuthenticationClaim(f"User:{user}", address), mechanism)
 
     def credential_for(self, address: str, user: str, mechanism: str) -> SetCredential:
-        """The user's credential, for somebody who logs in from there. :raises LoginFailed: they failed too often."""
+        """The user's credential, for somebody who logs in from there. :raises CredentialsRejected: they failed too often."""
         if self._failures.too_many(address, self._tried(user)):
-            raise LoginFailed("it has failed too often, and has to wait", user)
+            raise CredentialsRejected("it has failed too often, and has to wait", user)
         return self.credential(user, mechanism)
 
     def _tried(self, user: str) -> tuple[str, ...]:
@@ -283,13 +283,13 @@ def _rule(text: str) -> NameRule:
 
 
 def user_of(certificate: x509.Certificate, rules: Sequence[NameRule]) -> Proved:
-    """Who a certificate belongs to. :raises LoginFailed: no rule fits."""
+    """Who a certificate belongs to. :raises CredentialsRejected: no rule fits."""
     for rule in rules:
         found = [_fit(pattern, _names(certificate, name)) for name, pattern in rule]
         if None not in found:
             (user,) = [group for groups in found if groups is not None for group in groups]
             return Proved(user, int(certificate.not_valid_after_utc.timestamp() * 1000))
-    raise LoginFailed(f"no rule fits its certificate for {certificate.subject.rfc4514_string()[:200]}")
+    raise CredentialsRejected(f"no rule fits its certificate for {certificate.subject.rfc4514_string()[:200]}")
 
 
 def _names(certificate: x509.Certificate, name: str) -> list[str]:
@@ -311,7 +311,7 @@ def _fit(pattern: re.Pattern[str], names: list[str]) -> tuple[str, ...] | None:
 EACH, ALL = 10, 100
 """Failures a minute from one address: of one user, and of all."""
 PERIOD_S = 60.0
-MOST = 50_000
+MAX_COUNTED_NAMES = 50_000
 """Names that are counted in a period: some megabytes. Beyond, only addresses that are known already are."""
 
 
@@ -335,7 +335,7 @@ class Failures:
         """A login has failed. `tried` is the user, and which password that user has now."""
         self._renew()
         for key in {(address, 0), (address, hash(tried))}:
-            if key in self._counts or len(self._counts) < MOST:
+            if key in self._counts or len(self._counts) < MAX_COUNTED_NAMES:
                 self._counts[key] += 1
 
     def too_many(self, address: str, tried: Hashable) -> bool:
@@ -349,7 +349,7 @@ class Failures:
             self._until = self._seconds() + PERIOD_S
 
 
-LOGIN_S = 30.0
+AUTHENTICATION_TIMEOUT_S = 30.0
 """From the connection to the end of the login. A client on a busy machine may need long for TLS and SCRAM, and would begin anew each time.
 Whoever says nothing at all is closed earlier (see `connection_limits.py`)."""
 FAILED_S = 0.1
@@ -360,7 +360,7 @@ SESSION_S = 3600.0
 """How long a login lasts, if its proof does not end before."""
 WRONG = "The user name or the password is wrong, or there were too many failures: then wait a minute."
 """The same for all causes: a stranger must not learn which names exist."""
-LONGEST_S = 30 * 86_400.0
+MAX_SESSION_S = 30 * 86_400.0
 """How long a client with a certificate is served on one connection, unless the certificate ends before."""
 CERTIFICATE = "certificate"
 """How such a client logs in, for the audit log."""
@@ -368,7 +368,7 @@ API_VERSIONS, HANDSHAKE, AUTHENTICATE = 18, 17, 36
 HEAD = struct.Struct(">h")
 
 
-class LoginStage(Enum):
+class AuthenticationStage(Enum):
     """Where a login is, and which calls it takes there."""
 
     NEW = frozenset({API_VERSIONS, HANDSHAKE})
@@ -380,7 +380,7 @@ class LoginStage(Enum):
     FAILED = frozenset({-1})
 
 
-class Login:
+class AuthenticationSession:
     """One connection's way from its first frame to a principal.
 
     ::
@@ -394,16 +394,18 @@ class Login:
     happened (KIP-368). What else it asks for after the end closes the connection.
     """
 
-    def __init__(self, connection: KafkaConnection, logins: Logins, needed: bool = True) -> None:
+    def __init__(self, connection: KafkaConnection, authenticator: Authenticator, needed: bool = True) -> None:
         """`needed`: is the client served only once it has logged in?"""
         self._connection = connection
-        self._logins = logins
-        self._stage = LoginStage.NEW
+        self._authenticator = authenticator
+        self._stage = AuthenticationStage.NEW
         self._exchange: Exchange | None = None
         self._mechanism = ""
         self._first: tuple[str, str] | None = None
         """User and mechanism of the first login."""
-        self._timer: Timer | None = logins.clock.callLater(LOGIN_S, self._late) if needed else None
+        self._timer: Timer | None = (
+            authenticator.clock.callLater(AUTHENTICATION_TIMEOUT_S, self._late) if needed else None
+        )
         self._proved: Proved | None = None
         """The latest proof."""
         self._key = ""
@@ -421,10 +423,10 @@ class Login:
 
     def admits(self, frame: memoryview) -> bool:
         """May this frame be carried out like any other? If not, it was dealt with here."""
-        if self._stage is LoginStage.BARE:
+        if self._stage is AuthenticationStage.BARE:
             self._answer(bytes(frame)).addCallbacks(self._say, self._say_nothing)
             return False
-        if self._stage is LoginStage.FAILED or not self._look_at_certificate():
+        if self._stage is AuthenticationStage.FAILED or not self._look_at_certificate():
             return False
         if self._connection.gate is None:
             return True
@@ -433,7 +435,9 @@ class Login:
             return True
         schema = wire.SCHEMAS.get(("request", api))
         asked = schema.name if schema is not None else f"call {api}"
-        state = "its session is over" if self._first and self._stage is LoginStage.NEW else "it has not logged in"
+        state = (
+            "its session is over" if self._first and self._stage is AuthenticationStage.NEW else "it has not logged in"
+        )
         self._refuse(f"asks for {asked}, but {state}")
         return False
 
@@ -443,32 +447,32 @@ class Login:
             return True
         self._unseen = False
         try:
-            proved = self._logins.by_certificate(self._connection)
-        except LoginFailed as nobody:
-            self._logins.failed(self._connection.address, CERTIFICATE, nobody)
+            proved = self._authenticator.by_certificate(self._connection)
+        except CredentialsRejected as nobody:
+            self._authenticator.failed(self._connection.address, CERTIFICATE, nobody)
             self._refuse(f"cannot log in: {nobody}")
             return False
         if proved is not None:
-            self._begin_session(proved, CERTIFICATE, LONGEST_S)
+            self._begin_session(proved, CERTIFICATE, MAX_SESSION_S)
         return True
 
     def _refuse(self, why: str) -> None:
-        self._stage = LoginStage.FAILED
+        self._stage = AuthenticationStage.FAILED
         self._connection.refuse(why)
 
     # ── calls ───────────────────────────────────────────────────────────────────────────────────────────────────────
 
     async def handshake(self, mechanism: str, version: int) -> bodies.SaslHandshakeAnswer:
         """SaslHandshake: the client names its mechanism. A wrong one may be followed by another."""
-        known = self._logins.mechanisms(self._connection)
+        known = self._authenticator.mechanisms(self._connection)
         names = sorted(known, reverse=True)
         if mechanism not in known:
             self._connection.complain(f"wants to log in by {mechanism[:40]!r}; here are {', '.join(names)}")
             return {"error_code": errors.UNSUPPORTED_SASL_MECHANISM, "mechanisms": names}
         self._exchange, self._mechanism = known[mechanism](), mechanism
-        self._stage = LoginStage.BARE if version == 0 else LoginStage.CHOSEN
+        self._stage = AuthenticationStage.BARE if version == 0 else AuthenticationStage.CHOSEN
         self._connection.gate = self
-        if not await self._alone(Deferred.fromCoroutine(self._logins.informed())):
+        if not await self._alone(Deferred.fromCoroutine(self._authenticator.informed())):
             self._refuse("wants to log in, but this node has just started and does not know the users yet")
         return {"error_code": 0, "mechanisms": names}
 
@@ -478,7 +482,7 @@ class Login:
             return answer(errors.ILLEGAL_SASL_STATE, "SaslHandshake comes first.")
         try:
             reply = await self._answer(token)
-        except LoginFailed:
+        except CredentialsRejected:
             return answer(errors.SASL_AUTHENTICATION_FAILED, WRONG)
         return answer(0, None, reply.token, self._lasts_ms if reply.proved is not None else 0)
 
@@ -487,7 +491,7 @@ class Login:
 
     def _say_nothing(self, failure: Failure) -> None:
         """An old client has no way to hear why: it sees the connection end."""
-        failure.trap(LoginFailed)
+        failure.trap(CredentialsRejected)
 
     # ── the outcome ─────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -517,33 +521,33 @@ class Login:
         if reply.proved is not None:
             who = reply.proved.user, self._mechanism
             if self._first is not None and self._first[1] != CERTIFICATE and who != self._first:
-                other = LoginFailed(f"the connection belongs to {' by '.join(self._first)}", reply.proved.user)
+                other = CredentialsRejected(f"the connection belongs to {' by '.join(self._first)}", reply.proved.user)
                 return self._failed(Failure(other))
             self._begin_session(reply.proved, self._mechanism, SESSION_S)
         return reply
 
     def _begin_session(self, proved: Proved, mechanism: str, longest_s: float) -> None:
         """Serve the client from now on."""
-        self._first, self._exchange, self._stage = (proved.user, mechanism), None, LoginStage.SERVED
-        left_ms = proved.until_ms - self._logins.wall_ms() if proved.until_ms is not None else math.inf
+        self._first, self._exchange, self._stage = (proved.user, mechanism), None, AuthenticationStage.SERVED
+        left_ms = proved.until_ms - self._authenticator.wall_ms() if proved.until_ms is not None else math.inf
         self._lasts_ms = int(max(0, min(longest_s * 1000, left_ms)))
         self._set_timer(self._lasts_ms / 1000, self.end)
         self._connection.principal = f"User:{proved.user}"
         self._connection.gate = None
         self._connection.limit_frames()
-        self._proved, self._key = proved, self._logins.key_of(proved, mechanism)
-        self._logins.served.add(self)
-        self._logins.succeeded(self._connection.address, mechanism, proved.user)
+        self._proved, self._key = proved, self._authenticator.key_of(proved, mechanism)
+        self._authenticator.served.add(self)
+        self._authenticator.succeeded(self._connection.address, mechanism, proved.user)
 
     def _failed(self, failure: Failure) -> Any:
         """Every cause ends alike."""
-        self._exchange, self._stage = None, LoginStage.FAILED
+        self._exchange, self._stage = None, AuthenticationStage.FAILED
         self._connection.gate = self
         self._set_timer(FAILED_S, self._connection.end)
-        failure.trap(LoginFailed)
+        failure.trap(CredentialsRejected)
         error = failure.value
-        if isinstance(error, LoginFailed):
-            self._logins.failed(self._connection.address, self._mechanism, error)
+        if isinstance(error, CredentialsRejected):
+            self._authenticator.failed(self._connection.address, self._mechanism, error)
             self._connection.complain(f"could not log in as {error.user[:80]!r}: {error}")
         return failure
 
@@ -552,16 +556,16 @@ class Login:
     def _set_timer(self, seconds: float, call: Any) -> None:
         if self._timer is not None and self._timer.active():
             self._timer.cancel()
-        self._timer = None if self._ended else self._logins.clock.callLater(seconds, call)
+        self._timer = None if self._ended else self._authenticator.clock.callLater(seconds, call)
 
     def connection_lost(self) -> None:
         """Nobody logs in any more."""
         self._ended = True
-        self._logins.served.discard(self)
+        self._authenticator.served.discard(self)
         self._set_timer(0, _nothing)
 
     def _late(self) -> None:
-        self._refuse(f"has not logged in within {LOGIN_S:g} s")
+        self._refuse(f"has not logged in within {AUTHENTICATION_TIMEOUT_S:g} s")
 
     @property
     def is_valid(self) -> bool:
@@ -569,7 +573,7 @@ class Login:
         return (
             self._first is None
             or self._proved is None
-            or self._key == self._logins.key_of(self._proved, self._first[1])
+            or self._key == self._authenticator.key_of(self._proved, self._first[1])
         )
 
     @property
@@ -579,8 +583,8 @@ class Login:
 
     def end(self) -> None:
         """The session ends. The connection does so when the client asks for anything but another login."""
-        if self._stage is LoginStage.SERVED:
-            self._stage = LoginStage.NEW
+        if self._stage is AuthenticationStage.SERVED:
+            self._stage = AuthenticationStage.NEW
             self._connection.gate = self
 
 
@@ -595,7 +599,7 @@ def _nothing() -> None:
 
 # PLAIN (RFC 4616): the client sends its password. So it is taken only over TLS, and is checked like SCRAM's on a thread of its own.
 
-MOST_WAITING = 100
+MAX_PENDING_PASSWORDS = 100
 """Passwords that wait to be checked; each takes some milliseconds. More are refused, and their clients try again."""
 T = TypeVar("T")
 
@@ -608,9 +612,9 @@ class Checks:
         self._waiting = 0
 
     def compute(self, function: Callable[[], T]) -> Deferred[T]:
-        """What `function` returns. :raises LoginFailed: (as failure) too many wait already."""
-        if self._waiting >= MOST_WAITING:
-            return fail(LoginFailed("too many passwords wait to be checked"))
+        """What `function` returns. :raises CredentialsRejected: (as failure) too many wait already."""
+        if self._waiting >= MAX_PENDING_PASSWORDS:
+            return fail(CredentialsRejected("too many passwords wait to be checked"))
         outcome: Deferred[T] = Deferred()
 
         def job() -> Job[T]:
@@ -629,7 +633,7 @@ class Checks:
         return outcome
 
     def fits(self, password: str, credential: SetCredential) -> Deferred[bool]:
-        """Is it the password? :raises LoginFailed: (as failure) too many wait already."""
+        """Is it the password? :raises CredentialsRejected: (as failure) too many wait already."""
         return self.compute(partial(fits, password, credential))
 
 
@@ -645,17 +649,17 @@ class PlainExchange:
         try:
             acts_for, user, password = token.decode().split("\0")
         except ValueError:
-            raise LoginFailed("the token is not what PLAIN sends") from None
-        if not user or not password or len(token) > LONGEST:
-            raise LoginFailed("a name or a password is missing, or too long")
+            raise CredentialsRejected("the token is not what PLAIN sends") from None
+        if not user or not password or len(token) > MAX_MESSAGE_BYTES:
+            raise CredentialsRejected("a name or a password is missing, or too long")
         if acts_for not in ("", user):
-            raise LoginFailed(f"it wants to act for {acts_for}", user)
+            raise CredentialsRejected(f"it wants to act for {acts_for}", user)
 
         known = self._credential(user)
 
         def judged(fits: bool) -> Reply:
             if not fits or self._credential(user) != known:  # it may have been changed meanwhile
-                raise LoginFailed("the password is wrong, or there is no such user", user)
+                raise CredentialsRejected("the password is wrong, or there is no such user", user)
             return Reply(b"", Proved(user))
 
         return self._checks.fits(password, known).addCallback(judged)

@@ -45,9 +45,9 @@ EXISTING = {
 }  # fmt: skip
 """The operations that exist for a kind of resource."""
 ALL = {kind: sum(1 << operation for operation in existing) for kind, existing in EXISTING.items()}
-MOST = 20_000
+MAX_CACHED_DECISIONS = 20_000
 """Answers that are remembered. When there are more, all are forgotten; each takes some microseconds to find again."""
-LONGEST = 249
+MAX_CACHED_NAME_LENGTH = 249
 """Letters of a name whose answer is remembered: no topic has more, and strangers choose the names."""
 
 
@@ -69,19 +69,19 @@ class Authorizer:
         self._known: dict[tuple[str, str, Operation, Resource, str | None], bool] = {}
 
     @property
-    def guarded(self) -> bool:
+    def enabled(self) -> bool:
         """Must clients log in, and are their rights checked?"""
-        return self._login == "on" or (self._login == "auto" and self._identity.guarded)
+        return self._login == "on" or (self._login == "auto" and self._identity.auth_required)
 
     @property
     def auto_create(self) -> bool:
         """Does using a topic create it? Not in a guarded cluster, unless a setting says so: there topics are made on purpose."""
-        return self._settings.auto_create and (not self.guarded or "auto_create" in self._settings.given)
+        return self._settings.auto_create and (not self.enabled or "auto_create" in self._settings.given)
 
     def fresh(self) -> Acls:
         """The rules of now. What was concluded from others is forgotten."""
         acls = self.cluster.state.access.acls
-        if acls.version != self._version or len(self._known) > MOST:
+        if acls.version != self._version or len(self._known) > MAX_CACHED_DECISIONS:
             self._version = acls.version
             self._known.clear()
             if len(self.needed) > MAX_RULES:
@@ -90,7 +90,7 @@ class Authorizer:
 
     def may(self, caller: Caller, operation: Operation, resource: Resource, name: str) -> bool:
         """Has the caller the right to do that? In an open cluster everybody has every right."""
-        if not self.guarded:
+        if not self.enabled:
             return True
         acls = self.fresh()
         key = caller.principal, caller.host, operation, resource, name
@@ -99,13 +99,13 @@ class Authorizer:
             known, rule = may(acls, self.super_users, requester(caller), operation, resource, name)
             if rule is not None:
                 self.needed.add(rule)
-            if len(name) <= LONGEST:
+            if len(name) <= MAX_CACHED_NAME_LENGTH:
                 self._known[key] = known
         return known
 
     def somewhere(self, caller: Caller, operation: Operation, resource: Resource) -> bool:
         """Has the caller that right for any resource of this kind, whether it exists or not?"""
-        if not self.guarded:
+        if not self.enabled:
             return True
         acls = self.fresh()
         key = caller.principal, caller.host, operation, resource, None
@@ -129,7 +129,7 @@ class Authorizer:
     def allowed(self, caller: Caller, resource: Resource, name: str = CLUSTER_NAME) -> int:
         """What the caller may do to one resource, a bit for each operation (KIP-430). In an open cluster that is everything that exists for
         it."""
-        if not self.guarded:
+        if not self.enabled:
             return ALL[resource]
         return sum(1 << each for each in EXISTING[resource] if self.may(caller, each, resource, name))
 

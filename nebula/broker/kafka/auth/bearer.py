@@ -17,7 +17,7 @@ from cryptography.hazmat.primitives.asymmetric.rsa import RSAPublicKey
 from twisted.logger import Logger
 
 from nebula import __version__
-from nebula.broker.kafka.auth.exchange import LoginFailed, Proved, Reply
+from nebula.broker.kafka.auth.exchange import CredentialsRejected, Proved, Reply
 from nebula.broker.process.jobs import Job, JobRunner
 from nebula.model import StartRefused
 from nebula.text_files import decoded
@@ -43,21 +43,21 @@ class Verifier:
         self._audience = audience
 
     def verify(self, token: str) -> Proved:
-        """The token's user, and when it ends. :raises LoginFailed: it is not to be trusted."""
+        """The token's user, and when it ends. :raises CredentialsRejected: it is not to be trusted."""
         try:
             head = jwt.get_unverified_header(token)
             key = self._keys.get(str(head.get("kid", "")))
             if key is None:
-                raise LoginFailed(f"the token names no known key: {str(head.get('kid'))[:80]!r}")
+                raise CredentialsRejected(f"the token names no known key: {str(head.get('kid'))[:80]!r}")
             claims: dict[str, Any] = jwt.decode(
                 token, key, list(ALGORITHMS), {"require": ["exp", "iss", "aud", "sub"]}, issuer=self._issuer,
                 audience=self._audience, leeway=SKEW_S,
             )  # fmt: skip
         except (jwt.PyJWTError, ValueError, TypeError) as wrong:
-            raise LoginFailed(f"the token is refused: {wrong}") from None
+            raise CredentialsRejected(f"the token is refused: {wrong}") from None
         user = claims["sub"]
         if not isinstance(user, str) or not user or not user.isprintable():
-            raise LoginFailed("the token's user has no name")
+            raise CredentialsRejected("the token's user has no name")
         return Proved(user, int(claims["exp"]) * 1000)
 
 
@@ -66,15 +66,15 @@ class BearerExchange:
 
     def __init__(self, verifier: Verifier) -> None:
         self._verifier = verifier
-        self._refused: LoginFailed | None = None
+        self._refused: CredentialsRejected | None = None
 
     def answer(self, token: bytes) -> Reply:
-        """The client's token, or its acknowledgement. :raises LoginFailed: the login is over."""
+        """The client's token, or its acknowledgement. :raises CredentialsRejected: the login is over."""
         if self._refused is not None:
             raise self._refused
         try:
             proved = self._verifier.verify(_bearer(token))
-        except LoginFailed as refused:
+        except CredentialsRejected as refused:
             self._refused = refused
             return Reply(REFUSED)
         return Reply(b"", proved)
@@ -84,13 +84,13 @@ def _bearer(message: bytes) -> str:
     """The token in ``n,[a=USER],^Aauth=Bearer TOKEN^A...^A``."""
     head, *pairs = message.split(b"\1")
     if not head.startswith(b"n,") or head != b"n,,":
-        raise LoginFailed("the client wants to act for somebody, or sends no bearer token")
+        raise CredentialsRejected("the client wants to act for somebody, or sends no bearer token")
     for pair in pairs:
         name, _, value = pair.partition(b"=")
         kind, _, token = value.partition(b" ")
         if name == b"auth" and kind.lower() == b"bearer":
             return token.decode("ascii", "replace").strip()
-    raise LoginFailed("the client sends no bearer token")
+    raise CredentialsRejected("the client sends no bearer token")
 
 
 AGAIN_S = 60.0
@@ -98,7 +98,7 @@ AGAIN_S = 60.0
 RENEWED_S = 3600.0
 LATE_S = 10.0
 """How long the provider may take."""
-LONGEST = 1 << 20
+MAX_RESPONSE_BYTES = 1 << 20
 """Bytes of its answer."""
 
 
@@ -176,9 +176,9 @@ class Provider:
     def _read(self) -> bytes:
         if not self._remote:
             with open(os.path.expanduser(self._place), "rb") as file:
-                return file.read(LONGEST)
+                return file.read(MAX_RESPONSE_BYTES)
         asked = urllib.request.Request(self._place, headers={"user-agent": NAME, "accept": "application/json"})
         with urllib.request.urlopen(asked, timeout=LATE_S) as answer:
             if not str(answer.url).startswith("https://"):
                 raise ValueError("it was redirected to an address without https")
-            return answer.read(LONGEST)
+            return answer.read(MAX_RESPONSE_BYTES)

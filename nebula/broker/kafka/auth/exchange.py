@@ -6,11 +6,11 @@ from typing import NamedTuple, Protocol
 
 from twisted.internet.defer import Deferred
 
-LONGEST = 1024
+MAX_MESSAGE_BYTES = 1024
 """Bytes of a message that has a user's name in it. Each letter takes some 8 µs to check, and anybody may send the longest frame."""
 
 
-class LoginFailed(Exception):
+class CredentialsRejected(Exception):
     """The client has not proved who it is. The text is for this node's log: the client is told the same for every cause."""
 
     def __init__(self, text: str, user: str = "") -> None:
@@ -39,4 +39,4 @@ class Reply(NamedTuple):
 
 class Exchange(Protocol):
     def answer(self, token: bytes) -> Reply | Deferred[Reply]:
-        """The reply to the client's next token. :raises LoginFailed: (perhaps as failure) that ends the login."""
+        """The reply to the client's next token. :raises CredentialsRejected: (perhaps as failure) that ends the login."""

@@ -29,7 +29,7 @@ from nebula.cluster.access.acls import (
     Resource,
 )
 
-RightTarget = tuple[Resource, str]
+AclTarget = tuple[Resource, str]
 """What is asked for."""
 IN_ROWS = None
 Finish = Callable[[Any], Any]
@@ -62,7 +62,7 @@ class CheckedRequest:
 
 
 @dataclass(frozen=True, slots=True)
-class Right:
+class RequiredAcl:
     """The right to do something to what a request is about. Subclasses find out what that is."""
 
     operation: Operation
@@ -77,7 +77,7 @@ class Right:
 
 
 @dataclass(frozen=True, slots=True)
-class CheckedByCall(Right):
+class CheckedByCall(RequiredAcl):
     """The call's own function asks, with `Authorizer.may`."""
 
     def judge(self, _asked: CheckedRequest) -> Finish | None:
@@ -85,7 +85,7 @@ class CheckedByCall(Right):
 
 
 @dataclass(frozen=True, slots=True)
-class WholeRequest(Right):
+class WholeRequest(RequiredAcl):
     """The request is about one thing: the cluster, or what a field names."""
 
     field: str = ""
@@ -101,10 +101,10 @@ class WholeRequest(Right):
 
 
 @dataclass(frozen=True, slots=True)
-class EachRow(Right):
+class EachRow(RequiredAcl):
     """Each of the call's rows is about something of its own."""
 
-    about: Callable[[CheckedRequest, Any], RightTarget] | None = None
+    about: Callable[[CheckedRequest, Any], AclTarget] | None = None
     """Says what that is, if it need not be of the right's kind."""
     or_cluster: bool = False
     """Whoever may do it to the cluster may do it to each."""
@@ -126,7 +126,7 @@ class EachRow(Right):
         asked.body = {**asked.body, field: left}
         return lambda answer: {**answer, rows.answered: [*answer[rows.answered], *refused]}
 
-    def _named(self, asked: CheckedRequest, row: Any) -> RightTarget | None:
+    def _named(self, asked: CheckedRequest, row: Any) -> AclTarget | None:
         """What a row names. None: an id that no topic has, which the call refuses."""
         if isinstance(row, str):
             return self.resource, row
@@ -138,7 +138,7 @@ class EachRow(Right):
 
 
 @dataclass(frozen=True, slots=True)
-class ShownRows(Right):
+class ShownRows(RequiredAcl):
     """A list of all that there is shows what the caller may see."""
 
     or_cluster: bool = False
@@ -157,7 +157,7 @@ class ShownRows(Right):
         return seen
 
 
-def judge(rights: tuple[Right, ...], call: Callable[[Any], Any], asked: CheckedRequest) -> Any:
+def judge(rights: tuple[RequiredAcl, ...], call: Callable[[Any], Any], asked: CheckedRequest) -> Any:
     """What `call` answers to as much of a request as its caller has the rights for, and the refusals of the rest."""
     try:
         finishes = [finish for right in rights if (finish := right.judge(asked)) is not None]
@@ -197,18 +197,18 @@ TRANSACTIONS = 1
 """The kind of key under which FindCoordinator takes transactional ids."""
 
 
-def configured(_asked: CheckedRequest, row: Any) -> RightTarget:
+def configured(_asked: CheckedRequest, row: Any) -> AclTarget:
     """What has the configs that a row is about. Those of brokers are the cluster's."""
     kind = CONFIGURED.get(row["resource_type"])
     return (kind, row["resource_name"]) if kind is not None else (CLUSTER, CLUSTER_NAME)
 
 
-def coordinated(asked: CheckedRequest, key: Any) -> RightTarget:
+def coordinated(asked: CheckedRequest, key: Any) -> AclTarget:
     """What a coordinator is looked for."""
     return (TRANSACTIONAL_ID if asked.body.get("key_type") == TRANSACTIONS else GROUP), key
 
 
-class TransactionTopics(Right):
+class TransactionTopics(RequiredAcl):
     """AddPartitionsToTxn is for producers before version 4, and for brokers since."""
 
     __slots__ = ()
@@ -252,7 +252,7 @@ class CoordinatorLookup(EachRow):
         return None
 
 
-class Idempotence(Right):
+class Idempotence(RequiredAcl):
     """An idempotent producer needs to be allowed to write some topic. A transaction needs its own right."""
 
     __slots__ = ()
@@ -289,7 +289,7 @@ def no_users(body: Any, code: int, text: str | None) -> Any:
     return {"results": [{"user": name, "error_code": code, "error_message": text} for name in users]}
 
 
-FREE: tuple[Right, ...] = ()
+FREE: tuple[RequiredAcl, ...] = ()
 """For everybody: how to talk to a broker, and who one is."""
 ADMINISTER = (WholeRequest(ALTER, CLUSTER),)
 ADMINISTER_ROWS = (WholeRequest(ALTER, CLUSTER, refuse=IN_ROWS),)

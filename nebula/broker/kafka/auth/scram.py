@@ -13,7 +13,7 @@ from typing import Protocol
 from scramp import ScramException, ScramMechanism
 from twisted.internet.defer import Deferred
 
-from nebula.broker.kafka.auth.exchange import LONGEST, LoginFailed, Proved, Reply
+from nebula.broker.kafka.auth.exchange import MAX_MESSAGE_BYTES, CredentialsRejected, Proved, Reply
 from nebula.cluster.access.users import SetCredential
 from nebula.wire.scram import USUAL_SALT, is_refused
 
@@ -27,7 +27,7 @@ class TokenCredentials(Protocol):
         """What the proof is checked with; None if there is no such token."""
 
     def proved(self, token_id: str) -> Proved:
-        """Whom a token stands for. :raises LoginFailed: it has ended."""
+        """Whom a token stands for. :raises CredentialsRejected: it has ended."""
 
 
 class ScramExchange:
@@ -57,9 +57,9 @@ class ScramExchange:
         return salt.ljust(USUAL_SALT), stored, server, found.iterations  # `_begin` tells the real salt
 
     def answer(self, token: bytes) -> Reply | Deferred[Reply]:
-        """Both messages of the client. :raises LoginFailed: (perhaps as failure) one is not valid, or the proof is wrong."""
-        if len(token) > LONGEST:
-            raise LoginFailed("its message is too long", self._user)
+        """Both messages of the client. :raises CredentialsRejected: (perhaps as failure) one is not valid, or the proof is wrong."""
+        if len(token) > MAX_MESSAGE_BYTES:
+            raise CredentialsRejected("its message is too long", self._user)
         step, self._begun = (self._finish if self._begun else self._begin), True
         with self._judging():
             message = token.decode()
@@ -72,7 +72,7 @@ class ScramExchange:
         try:
             yield
         except (ScramException, ValueError) as wrong:
-            raise LoginFailed(str(wrong), self._user) from None
+            raise CredentialsRejected(str(wrong), self._user) from None
 
     def _begin(self, message: str) -> Reply:
         header, named, rest = message.partition(",n=")
@@ -99,7 +99,7 @@ class ScramExchange:
             with self._judging():
                 reply = self._begin(message)
             if self._user != token_id:
-                raise LoginFailed("it names two tokens", token_id)
+                raise CredentialsRejected("it names two tokens", token_id)
             self._server.client_first_bare += BY_TOKEN
             return reply
 
@@ -114,7 +114,7 @@ class ScramExchange:
         if self._by_token:
             proved = self._tokens.proved(self._user)
         elif self._credential(self._user, self._mechanism) != self._known:  # a client may take its time for the proof
-            raise LoginFailed("the password was changed or taken away meanwhile", self._user)
+            raise CredentialsRejected("the password was changed or taken away meanwhile", self._user)
         else:
             proved = Proved(self._user)
         return Reply(self._server.get_server_final().encode(), proved)

@@ -14,14 +14,14 @@ from functools import partial
 from twisted.internet.defer import Deferred, succeed
 
 from nebula.broker.control.view import ClusterView
-from nebula.broker.kafka.auth.exchange import LoginFailed, Proved
+from nebula.broker.kafka.auth.exchange import CredentialsRejected, Proved
 from nebula.broker.kafka.auth.passwords import credential
 from nebula.broker.trust.secret import Secret
 from nebula.cluster.access.tokens import MAX_TOKENS, DelegationToken
 from nebula.cluster.access.users import SetCredential
 
 Compute = Callable[[Callable[[], SetCredential]], Deferred[SetCredential]]
-MOST_KNOWN = 1000
+MAX_CACHED_CREDENTIALS = 1000
 """Credentials that are remembered, since each takes some milliseconds to compute. When there are more, all are forgotten."""
 
 
@@ -90,7 +90,7 @@ class TokenKeys:
             return succeed(self._credentials[key])
 
         def made(found: SetCredential) -> SetCredential:
-            if len(self._credentials) >= MOST_KNOWN:
+            if len(self._credentials) >= MAX_CACHED_CREDENTIALS:
                 self._credentials.clear()
             self._credentials[key] = found
             return found
@@ -98,8 +98,8 @@ class TokenKeys:
         return self.compute(partial(credential, token_id, b64encode(password).decode(), mechanism)).addCallback(made)
 
     def proved(self, token_id: str) -> Proved:
-        """Who logs in with a token. :raises LoginFailed: it has ended meanwhile."""
+        """Who logs in with a token. :raises CredentialsRejected: it has ended meanwhile."""
         token = self.living(token_id)
         if token is None:
-            raise LoginFailed("the token has ended", token_id)
+            raise CredentialsRejected("the token has ended", token_id)
         return Proved(token.owner.partition(":")[2], token.ends_ms, token_id)

@@ -24,6 +24,6 @@ Rules:
 """
 
 from nebula.cluster.groups.assigned.group import AssignedGroup
-from nebula.cluster.groups.assigned.member import ConsumedTopic, MembershipAnswer
+from nebula.cluster.groups.assigned.member import ConsumedTopic, MembershipResult
 
-__all__ = ["AssignedGroup", "ConsumedTopic", "MembershipAnswer"]
+__all__ = ["AssignedGroup", "ConsumedTopic", "MembershipResult"]

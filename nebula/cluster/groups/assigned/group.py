@@ -19,7 +19,7 @@ from nebula.cluster.groups.assigned.member import (
     AssignedMember,
     AssignedRoster,
     ConsumedTopic,
-    MembershipAnswer,
+    MembershipResult,
     ReconciliationState,
     check_names,
     hash_topics,
@@ -162,7 +162,7 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyPlace]):
 
     # ── heartbeats ──────────────────────────────────────────────────────────────────────────────────────────────────
 
-    def heartbeat(self, ask: Ask, now: float, reply: GroupReply[MembershipAnswer[AnyPlace]]) -> None:
+    def heartbeat(self, ask: Ask, now: float, reply: GroupReply[MembershipResult[AnyPlace]]) -> None:
         """Handle a heartbeat. `reply` gets the answer when all that it tells is committed. :raises GroupError: it is refused."""
         if self._refusal:
             raise GroupError(self._refusal)
@@ -181,7 +181,7 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyPlace]):
         """Call `then` when all that the group did until now is committed."""
         self._journal.write(then)
 
-    def beat(self, ask: Ask, now: float) -> MembershipAnswer[AnyPlace]:
+    def beat(self, ask: Ask, now: float) -> MembershipResult[AnyPlace]:
         """Take note of a member that joins or stays, and lead it on. The answer counts `when_saved`.
 
         :raises GroupError: it is refused.
@@ -204,7 +204,7 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyPlace]):
             elif member.revoking.keys() - revoked:
                 self.expect(member, now)
         assigned = tuple(sorted(member.assigned)) if ask.full or not member.told else None
-        return MembershipAnswer(member.member_id, member.epoch, assigned)
+        return MembershipResult(member.member_id, member.epoch, assigned)
 
     def expect(self, member: AnyMember, now: float) -> None:
         """Others wait for what the member has to give up. It has its rebalance timeout for that."""
@@ -285,7 +285,7 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyPlace]):
 
     # ── leaving ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
-    def _leave(self, ask: Ask, now: float) -> MembershipAnswer[AnyPlace]:
+    def _leave(self, ask: Ask, now: float) -> MembershipResult[AnyPlace]:
         member = self._known(ask)
         if ask.epoch == PAUSES:  # its place is kept until its session ends, but nobody waits for what it had to give up
             member.epoch, member.heard_at, member.revoke_until = PAUSES, now, NEVER
@@ -295,7 +295,7 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyPlace]):
         else:
             self.remove(member)
         self._go_on(now)
-        return MembershipAnswer(ask.member_id, ask.epoch)
+        return MembershipResult(ask.member_id, ask.epoch)
 
     def remove(self, member: AnyMember) -> None:
         """Remove a member. Others get its places with the next assignment."""

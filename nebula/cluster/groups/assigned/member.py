@@ -255,7 +255,7 @@ class MemberHeartbeat(ABC, Generic[AnyMember, AnyPlace]):
 Ask = TypeVar("Ask", bound=MemberHeartbeat[Any, Any])
 
 
-class MembershipAnswer(NamedTuple, Generic[AnyPlace]):
+class MembershipResult(NamedTuple, Generic[AnyPlace]):
     member_id: str
     epoch: int
     assigned: tuple[AnyPlace, ...] | None = None

@@ -12,10 +12,10 @@ from typing import Any, Protocol
 from nebula.cluster.groups.classic.member import (
     CONSUMER,
     GroupMember,
-    JoinAnswer,
     JoinRequest,
+    JoinResult,
     Protocols,
-    SyncAnswer,
+    SyncResult,
     called,
     topics_of,
 )
@@ -111,7 +111,7 @@ class Group(OffsetsOwner):
 
     # ── JoinGroup ───────────────────────────────────────────────────────────────────────────────────────────────────
 
-    def join(self, ask: JoinRequest, now: float, reply: GroupReply[JoinAnswer]) -> None:
+    def join(self, ask: JoinRequest, now: float, reply: GroupReply[JoinResult]) -> None:
         """Handle a JoinGroup: a member wants to take part in the next generation. :raises GroupError: it may not."""
         self._check_alive()
         self._settings.check_session(ask.session_ms)
@@ -120,7 +120,7 @@ class Group(OffsetsOwner):
         else:
             self._join_new(ask, now, reply)
 
-    def _join_new(self, ask: JoinRequest, now: float, reply: GroupReply[JoinAnswer]) -> None:
+    def _join_new(self, ask: JoinRequest, now: float, reply: GroupReply[JoinResult]) -> None:
         known = self.roster.of_instance(ask.instance_id)
         self._check_ask(ask, known)
         member_id = f"{(ask.instance_id or ask.client_id)[:NAME_MAX]}-{self._host.new_id()}"
@@ -136,7 +136,7 @@ class Group(OffsetsOwner):
             raise GroupError(errors.MEMBER_ID_REQUIRED, member_id=member_id)
         self._add(member_id, ask, now, reply)
 
-    def _rejoin(self, ask: JoinRequest, now: float, reply: GroupReply[JoinAnswer]) -> None:
+    def _rejoin(self, ask: JoinRequest, now: float, reply: GroupReply[JoinResult]) -> None:
         if ask.member_id in self.roster.pending:
             self._check_ask(ask)
             del self.roster.pending[ask.member_id]
@@ -161,7 +161,7 @@ class Group(OffsetsOwner):
         leads = "leader " if member.member_id == self.leader else "member "
         return f"{leads}{called(member.member_id)} {what}{': ' + reason if reason else ''}"
 
-    def _add(self, member_id: str, ask: JoinRequest, now: float, reply: GroupReply[JoinAnswer]) -> None:
+    def _add(self, member_id: str, ask: JoinRequest, now: float, reply: GroupReply[JoinResult]) -> None:
         self.roster.add(
             GroupMember(
                 member_id, ask.instance_id, ask.client_id, ask.client_host, ask.session_ms, ask.rebalance_ms,
@@ -179,13 +179,13 @@ class Group(OffsetsOwner):
             self._initial_until = min(now + self._settings.initial_delay_s, self._deadline)
         self._complete_if_ready(now)
 
-    def _update(self, member: GroupMember, ask: JoinRequest, reply: GroupReply[JoinAnswer] | None) -> None:
+    def _update(self, member: GroupMember, ask: JoinRequest, reply: GroupReply[JoinResult] | None) -> None:
         member.answer_join(GroupError(errors.REBALANCE_IN_PROGRESS, member_id=member.member_id))  # to its older try
         self.roster.update(member, ask)
         member.on_joined = reply
 
     def _replace(
-        self, member: GroupMember, new_id: str, ask: JoinRequest, now: float, reply: GroupReply[JoinAnswer]
+        self, member: GroupMember, new_id: str, ask: JoinRequest, now: float, reply: GroupReply[JoinResult]
     ) -> None:
         """A static member came back under a new id: the old one is fenced (KIP-345)."""
         before = self.leader
@@ -311,11 +311,11 @@ class Group(OffsetsOwner):
         for member in joined:
             member.answer_join(self._joined(member))
 
-    def _joined(self, member: GroupMember) -> JoinAnswer:
+    def _joined(self, member: GroupMember) -> JoinResult:
         everybody: tuple[tuple[str, str | None, bytes], ...] = ()
         if member.member_id == self.leader:
             everybody = tuple((m.member_id, m.instance_id, m.metadata(self.protocol)) for m in self.roster)
-        return JoinAnswer(
+        return JoinResult(
             member.member_id, self.generation, self.protocol_type, self.protocol, self.leader or "", everybody
         )
 
@@ -329,7 +329,7 @@ class Group(OffsetsOwner):
         protocol: tuple[str | None, str | None],
         assignments: dict[str, bytes],
         now: float,
-        reply: GroupReply[SyncAnswer],
+        reply: GroupReply[SyncResult],
     ) -> None:
         """Handle a SyncGroup: a member asks what to read. The leader's request has the assignments of all members.
 
@@ -356,8 +356,8 @@ class Group(OffsetsOwner):
         if member_id == self.leader:
             self._assign(assignments)
 
-    def _synced(self, member: GroupMember) -> SyncAnswer:
-        return SyncAnswer(self.protocol_type, self.protocol, member.assignment)
+    def _synced(self, member: GroupMember) -> SyncResult:
+        return SyncResult(self.protocol_type, self.protocol, member.assignment)
 
     def _assign(self, assignments: dict[str, bytes]) -> None:
         generation = self.generation

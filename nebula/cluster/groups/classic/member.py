@@ -59,7 +59,7 @@ class JoinRequest(NamedTuple):
         return _size(self.instance_id, self.client_id, self.protocols)
 
 
-class JoinAnswer(NamedTuple):
+class JoinResult(NamedTuple):
     """The answer to JoinGroup. Only the leader gets the `members` (id, instance id, metadata)."""
 
     member_id: str
@@ -71,7 +71,7 @@ class JoinAnswer(NamedTuple):
     skip_assignment: bool = False
 
 
-class SyncAnswer(NamedTuple):
+class SyncResult(NamedTuple):
     protocol_type: str
     protocol: str | None
     assignment: bytes
@@ -89,9 +89,9 @@ class GroupMember:
     assignment: bytes = b""
     heard_at: float = 0.0
     """When its last request came, in seconds."""
-    on_joined: GroupReply[JoinAnswer] | None = None
+    on_joined: GroupReply[JoinResult] | None = None
     """Sends the answer to its JoinGroup; set only while it waits for that."""
-    on_synced: GroupReply[SyncAnswer] | None = None
+    on_synced: GroupReply[SyncResult] | None = None
     """Sends the answer to its SyncGroup; set only while it waits for that."""
     synced: bool = True
     """Has it asked for its assignment in this generation?"""
@@ -133,13 +133,13 @@ class GroupMember:
         """Its subscription under `protocol`."""
         return next((metadata for name, metadata in self.protocols if name == protocol), b"")
 
-    def answer_join(self, joined: JoinAnswer | GroupError) -> None:
+    def answer_join(self, joined: JoinResult | GroupError) -> None:
         """Answer its JoinGroup, if it waits for that."""
         reply, self.on_joined = self.on_joined, None
         if reply is not None:
             reply(joined)
 
-    def answer_sync(self, synced: SyncAnswer | GroupError) -> None:
+    def answer_sync(self, synced: SyncResult | GroupError) -> None:
         """Answer its SyncGroup, if it waits for that."""
         reply, self.on_synced = self.on_synced, None
         if reply is not None:

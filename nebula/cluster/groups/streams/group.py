@@ -8,7 +8,7 @@ from enum import IntEnum
 from heapq import heappop, heappush
 from typing import Any, ClassVar, NamedTuple
 
-from nebula.cluster.groups.assigned import AssignedGroup, MembershipAnswer
+from nebula.cluster.groups.assigned import AssignedGroup, MembershipResult
 from nebula.cluster.groups.assigned.group import (
     AssignedGroupHost,
     AssignedGroupSettings,
@@ -207,7 +207,7 @@ class StreamsGroup(AssignedGroup[StreamsHeartbeat, StreamsMember, StreamsTask]):
     def _check(self, ask: StreamsHeartbeat) -> None:
         check_streams_heartbeat(ask)
 
-    def beat(self, ask: StreamsHeartbeat, now: float) -> MembershipAnswer[StreamsTask]:
+    def beat(self, ask: StreamsHeartbeat, now: float) -> MembershipResult[StreamsTask]:
         """Take note of a member that joins or stays, and lead it on. The answer counts `when_saved`.
 
         :raises GroupError: it is refused.
@@ -222,7 +222,7 @@ class StreamsGroup(AssignedGroup[StreamsHeartbeat, StreamsMember, StreamsTask]):
             self.endpoint_epoch += 1
         return answer
 
-    def _leave(self, ask: StreamsHeartbeat, now: float) -> MembershipAnswer[StreamsTask]:
+    def _leave(self, ask: StreamsHeartbeat, now: float) -> MembershipResult[StreamsTask]:
         answer = super()._leave(ask, now)
         if ask.shutdown and self.live:
             self._shutdown_by = self._shutdown_by or ask.member_id

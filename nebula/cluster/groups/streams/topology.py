@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 from nebula.cluster.groups.group_error import GroupError
 from nebula.wire import errors
 
-MOST_PARTS, MOST_NAMES = 500, 10_000
+MAX_SUBTOPOLOGIES, MAX_TOPIC_NAMES = 500, 10_000
 """Subtopologies, and names of topics in them. Comparing so many with the cluster's topics takes some tens of milliseconds."""
 
 
@@ -146,8 +146,8 @@ def check_topology(topology: StreamsTopology) -> None:
     if len(set(ids)) < len(ids):
         raise _invalid("Two subtopologies have the same id.")
     names = sum(len(part.inputs) + len(part.sinks) + len(part.changelogs) for part in topology.subtopologies)
-    if len(ids) > MOST_PARTS or names > MOST_NAMES:
-        text = f"The topology has {len(ids)} subtopologies with {names} topics; it may have {MOST_PARTS} with {MOST_NAMES}."
+    if len(ids) > MAX_SUBTOPOLOGIES or names > MAX_TOPIC_NAMES:
+        text = f"The topology has {len(ids)} subtopologies with {names} topics; it may have {MAX_SUBTOPOLOGIES} with {MAX_TOPIC_NAMES}."
         raise _invalid(text)
     for part in topology.subtopologies:
         if not part.inputs:
@@ -213,7 +213,7 @@ class TopicCheck(NamedTuple):
     """Internal topics that have to be created."""
 
 
-class _Trouble(Exception):
+class _TopologyProblem(Exception):
     def __init__(self, status: StreamsStatus, text: str) -> None:
         super().__init__(text)
         self.row = StatusRow(status, text)
@@ -242,8 +242,8 @@ def check_topics(topology: StreamsTopology, count: CountPartitions) -> TopicChec
             found = count(name)
             if found not in (None, partitions[name]):
                 text = f"Existing topic {name} has different number of partitions: expected {partitions[name]}, found {found}"
-                raise _Trouble(StreamsStatus.INCORRECTLY_PARTITIONED_TOPICS, text)
-    except _Trouble as trouble:
+                raise _TopologyProblem(StreamsStatus.INCORRECTLY_PARTITIONED_TOPICS, text)
+    except _TopologyProblem as trouble:
         return TopicCheck(trouble.row)
     absent = tuple(topic for name, topic in sorted(internal.items()) if count(name) is None)
     if absent:
@@ -309,13 +309,13 @@ def _enforce_copartitioning(topology: StreamsTopology, count: CountPartitions, c
             if len(set(leading.values())) > 1:
                 told = ", ".join(f"{name}={leading[name]}" for name in sorted(leading))
                 text = f"Following topics do not have the same number of partitions: [{{{told}}}]"
-                raise _Trouble(StreamsStatus.INCORRECTLY_PARTITIONED_TOPICS, text)
+                raise _TopologyProblem(StreamsStatus.INCORRECTLY_PARTITIONED_TOPICS, text)
             number = next(iter(leading.values()), 0) or max((counts[name] for name in own), default=0)
             for name in sorted(fixed):
                 if fixed[name] != number:
                     text = f"Number of partitions [{fixed[name]}] of repartition topic [{name}] doesn't match number of partitions" \
                         f" [{number}] of the source topic."  # fmt: skip
-                    raise _Trouble(StreamsStatus.INCORRECTLY_PARTITIONED_TOPICS, text)
+                    raise _TopologyProblem(StreamsStatus.INCORRECTLY_PARTITIONED_TOPICS, text)
             counts.update(dict.fromkeys(own, number))
 
 

@@ -20,13 +20,13 @@ from nebula.broker.coordinators.lag import LagWatch
 from nebula.broker.http.console import node_report
 from nebula.broker.http.console.chaos import Chaos
 from nebula.broker.http.console.console import Console
-from nebula.broker.http.console.console_users import ConsoleUsers, LoginNeeded
+from nebula.broker.http.console.console_users import ConsoleUsers, CredentialsRequired
 from nebula.broker.http.console.event_archive import EventArchive, led_by
 from nebula.broker.http.console.group_reports import GroupReports, series, trend
-from nebula.broker.http.console.groups import GroupAnswers
+from nebula.broker.http.console.groups import GroupHandlers
 from nebula.broker.http.console.node_report import PRODUCE, NodeReporter, about
 from nebula.broker.http.console.partition_search import PartitionSearcher
-from nebula.broker.http.console.responses.changes import ACTIONS, ActionAnswer
+from nebula.broker.http.console.responses.changes import ACTIONS, ActionResponse
 from nebula.broker.http.console.responses.records import SearchLine
 from nebula.broker.http.console.tables import BadQuestion
 from nebula.broker.http.console.traffic_history import TrafficHistory, TrafficSample, joined
@@ -74,10 +74,10 @@ class ConsoleCase(SynchronousTestCase):
             self.mktemp(), self.events, ImmediateBackground(), JobsAtOnce(), partial(led_by, node.replicas), time.time
         )
         searcher = PartitionSearcher(node.replicas, JobsAtOnce(), hide=False)
-        readers = ConsoleUsers(node.broker.rights, node.broker.logins)
+        readers = ConsoleUsers(node.broker.authorizer, node.broker.authenticator)
         self.console = Console(
             reporter, group_reports, searcher, readers, node.peer_calls, node, node.calls, node.broker.publisher, cluster=node.cluster,
-            identity=node.broker.identity, settings=node.settings, rights=node.broker.rights, turns=node.broker.turns,
+            identity=node.broker.identity, settings=node.settings, authorizer=node.broker.authorizer, turns=node.broker.turns,
             wall_ms=node.broker.wall_ms, hand_over=node.replicas.hand_over, past=self.memory.past, chaos=Chaos(str),
             tell=lambda what, text: self.events.tell("console", what, cause=text),
         )  # fmt: skip
@@ -222,7 +222,7 @@ class ConsoleTests(ConsoleCase):
         self.assertEqual((answer["total"], answer["incomplete"]), (5, None))
         snapshot = self.console._snapshot
         snapshot.news["n1"].whole = False  # it still tells
-        answers = GroupAnswers(snapshot, mock.Mock())
+        answers = GroupHandlers(snapshot, mock.Mock())
         self.assertEqual(answers.incomplete(), "n1 has not told of all groups yet.")
         snapshot.heard = frozenset()
         listed = Deferred.fromCoroutine(answers.rows({}, lambda _name: True, Pace(self.node.broker.turns)))
@@ -250,7 +250,7 @@ class ConsoleTests(ConsoleCase):
                 name: {"group": name, "lag": lag, "seconds": late}
                 for name, lag, late in zip("abc", (7, 5, 9), seconds, strict=True)
             }
-            answers = GroupAnswers(mock.Mock(heard={"n1"}, news={"n1": mock.Mock(groups=rows)}), mock.Mock())
+            answers = GroupHandlers(mock.Mock(heard={"n1"}, news={"n1": mock.Mock(groups=rows)}), mock.Mock())
             self.assertEqual(answers.worst()["group"], "a")
 
     def test_what_there_is_not(self) -> None:
@@ -441,7 +441,7 @@ class ActionTests(ConsoleCase):
         for name in ACTIONS:
             self.assertNotIn("There is no action", str(self.refused(name)))
         answer = self.act("topic-configure", topic="orders", configs={"retention.ms": "3d"}, preview=True)
-        self.assertEqual(misfits(ActionAnswer, json.loads(json.dumps(answer)), "action"), [])
+        self.assertEqual(misfits(ActionResponse, json.loads(json.dumps(answer)), "action"), [])
 
     def test_refused(self) -> None:
         """Broken: a slip is a traceback, or an error without a remedy."""
@@ -510,9 +510,9 @@ class RightsTests(ConsoleCase):
     def test_logins(self) -> None:
         """Broken: whoever reaches the port reads everything, though clients have to log in."""
         for name, password in (("alice", "wrong"), ("nobody", "secret"), ("", "")):
-            self.assertRaises(LoginNeeded, self.enter, name, password)
+            self.assertRaises(CredentialsRequired, self.enter, name, password)
         for said in ("", "Basic", "Basic !", "Bearer YTpi"):
-            self.assertRaises(LoginNeeded, self.console.reader, said, "127.0.0.1")
+            self.assertRaises(CredentialsRequired, self.console.reader, said, "127.0.0.1")
         self.enter("root", "a:b")
         self.assertEqual(self.get("cluster")["console"]["user"], "root")
 
@@ -521,14 +521,14 @@ class RightsTests(ConsoleCase):
         held = list[Callable[[], object]]()
         run = JobsAtOnce.run
         with mock.patch.object(JobsAtOnce, "run", lambda jobs, *job: held.append(partial(run, jobs, *job))):
-            self.assertRaises(LoginNeeded, self.enter, "alice", "secret")
+            self.assertRaises(CredentialsRequired, self.enter, "alice", "secret")
             held.pop()()
             self.enter("alice", "secret")
             self.node.submit(credential("bob", "other"))
             self.enter("alice", "secret")
             self.assertEqual(held, [])
             self.node.submit(credential("alice", "new"))
-            self.assertRaises(LoginNeeded, self.enter, "alice", "secret")
+            self.assertRaises(CredentialsRequired, self.enter, "alice", "secret")
 
     def test_no_more_than_clients(self) -> None:
         """Broken: somebody reads in the browser what their programs may not read."""
@@ -575,8 +575,8 @@ class RightsTests(ConsoleCase):
     def test_guesses(self) -> None:
         """Broken: passwords can be tried here without an end, and nobody hears of it, though clients have to wait after ten failures."""
         for _ in range(EACH):
-            self.assertRaises(LoginNeeded, self.enter, "alice", "wrong")
-        self.assertRaises(LoginNeeded, self.enter, "alice", "secret")
+            self.assertRaises(CredentialsRequired, self.enter, "alice", "wrong")
+        self.assertRaises(CredentialsRequired, self.enter, "alice", "secret")
         self.node.step_on(PERIOD_S)
         self.enter("alice", "secret")
 

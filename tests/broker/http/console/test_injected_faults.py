@@ -24,7 +24,7 @@ class InjectedFaultTests(TestCase):
     def wrong(self, *mishaps: tuple[str, str, str]) -> None:
         note(self.path, [InjectedFault(*each, time.time() + 60) for each in mishaps])
         for each in self.attached:
-            each.look()
+            each.tick()
 
     async def until(self, what: Any) -> Any:
         while not what():

@@ -7,7 +7,7 @@ from typing import Any, cast
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.http.console.console import MOST_WATCHED, LiveStream, LiveStreams, split
+from nebula.broker.http.console.console import MAX_WATCHED_PATHS, LiveStream, LiveStreams, split
 from nebula.broker.http.console.merged_events import MergedEvents
 from nebula.broker.http.console.tables import BadQuestion
 from nebula.broker.kafka.connection import Caller, KafkaConnection
@@ -77,5 +77,5 @@ class FollowerTests(SynchronousTestCase):
 
     def test_refused(self) -> None:
         """Broken: one page has a node make answers without end."""
-        self.assertRaises(BadQuestion, LiveStream, READER, "", [], ["/api/cluster"] * (MOST_WATCHED + 1))
+        self.assertRaises(BadQuestion, LiveStream, READER, "", [], ["/api/cluster"] * (MAX_WATCHED_PATHS + 1))
         self.assertRaises(BadQuestion, LiveStream, READER, "", [], ["/metrics"])

@@ -10,7 +10,7 @@ from typing import Any, cast
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.http.console.cluster import ClusterAnswers, NodeSeen, may_stop, remedy, verdict
+from nebula.broker.http.console.cluster import ClusterHandlers, NodeSeen, may_stop, remedy, verdict
 from nebula.broker.http.console.node_report import ReplicaRow
 from nebula.broker.http.console.partition_health import (
     ExpectedPartition,
@@ -174,7 +174,7 @@ class VerdictTests(SynchronousTestCase):
             reached=lambda _name: False,
         )
         links: Any = SimpleNamespace(up=lambda _name: False, ended=lambda _name: True, silence=lambda _name: 1.0)
-        answers = ClusterAnswers(snapshot, links, lambda _name: 1766223594.0)
+        answers = ClusterHandlers(snapshot, links, lambda _name: 1766223594.0)
         _status, text, todo = self.said([*answers.seen(), *UP[1:]], controller)
         self.assertIn("One more failure stops the controller: n1 is away", text)
         self.assertIn("Or take n1 off, for it has no replicas: nebula members remove n1.", str(todo))
@@ -223,7 +223,7 @@ class VerdictTests(SynchronousTestCase):
             age=lambda _name: 9999.0,
         )
         links: Any = SimpleNamespace(up=lambda _name: False, ended=lambda _name: True, silence=lambda _name: 60.0)
-        answers = ClusterAnswers(snapshot, links, lambda _name: None)
+        answers = ClusterHandlers(snapshot, links, lambda _name: None)
         (seen,) = answers.seen()
         self.assertLess(abs(time.time() - 60 - cast(float, seen.since)), 30)
         links.silence = lambda _name: float("inf")  # its process has ended, and gossip has not said so yet
@@ -245,7 +245,7 @@ class VerdictTests(SynchronousTestCase):
             links: Any = SimpleNamespace(
                 up=lambda _name: False, ended=lambda _name, it=refuses: it, silence=lambda _name: 1.0
             )
-            (seen,) = ClusterAnswers(snapshot, links, lambda _name: 5.0).seen()
+            (seen,) = ClusterHandlers(snapshot, links, lambda _name: 5.0).seen()
             self.assertEqual(remedy([seen._replace(empty=False)]), said)
 
     def test_disks(self) -> None:

@@ -11,7 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.broker.kafka.auth import authentication
 from nebula.broker.kafka.auth.passwords import credential
 from nebula.broker.kafka.connection_limits import ConnectionLimits
-from nebula.broker.kafka.server import MAX_OWED_STRANGER
+from nebula.broker.kafka.server import MAX_PENDING_UNAUTHENTICATED
 from nebula.cluster.access.users import DropCredential
 from nebula.wire import errors
 from tests.broker.kafka.auth.client import (
@@ -166,7 +166,7 @@ class FailureTests(Base):
     def test_many_requests_at_once(self) -> None:
         """Broken: strangers send thousands of tiny requests at once, and heartbeats wait for the answers."""
         self.client.connection.dataReceived(request(VERSIONS, 0, {}) * 100)
-        self.assertEqual(len(self.client.connection.row), MAX_OWED_STRANGER)
+        self.assertEqual(len(self.client.connection.row), MAX_PENDING_UNAUTHENTICATED)
         self.assertEqual(len(self.client.send()), 100)
 
     def test_strangers_make_room(self) -> None:
@@ -184,7 +184,7 @@ class FailureTests(Base):
         friend, gone = LoginClient(self.node), LoginClient(self.node)
         friend.log_in()
         gone.connection.connectionLost()
-        self.node.step_on(authentication.LOGIN_S)
+        self.node.step_on(authentication.AUTHENTICATION_TIMEOUT_S)
         self.assertEqual((self.client.closed, friend.closed, gone.closed), (True, False, False))
 
 

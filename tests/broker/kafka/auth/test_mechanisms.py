@@ -24,7 +24,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.broker.kafka.auth import authentication
 from nebula.broker.kafka.auth.authentication import parse_rules, user_of
 from nebula.broker.kafka.auth.bearer import Provider, Verifier, parse
-from nebula.broker.kafka.auth.exchange import LoginFailed
+from nebula.broker.kafka.auth.exchange import CredentialsRejected
 from nebula.broker.kafka.auth.passwords import credential
 from nebula.cluster.access.acls import AddRules, Operation, Pattern, Resource, Rule
 from nebula.cluster.access.users import DropCredential
@@ -97,8 +97,8 @@ class PasswordTests(SynchronousTestCase):
     def test_too_many_at_once(self) -> None:
         """Broken: a flood of logins has the node compute for minutes, and nobody else can log in meanwhile."""
         checks = authentication.Checks(type("Never", (), {"run": lambda *_: None})())
-        waits = [checks.fits("x", credential("a", "b")) for _ in range(authentication.MOST_WAITING + 1)]
-        self.failureResultOf(waits[-1], LoginFailed)
+        waits = [checks.fits("x", credential("a", "b")) for _ in range(authentication.MAX_PENDING_PASSWORDS + 1)]
+        self.failureResultOf(waits[-1], CredentialsRejected)
         self.assertNoResult(waits[0])
 
     def test_long_names(self) -> None:
@@ -244,7 +244,7 @@ class CertificateTests(SynchronousTestCase):
         )
         for rule, shown, user in cases:
             if user is None:
-                self.assertRaises(LoginFailed, user_of, shown, parse_rules([rule]))
+                self.assertRaises(CredentialsRejected, user_of, shown, parse_rules([rule]))
             else:
                 self.assertEqual(user_of(shown, parse_rules([rule])).user, user)
         for bad in ("CN=alice", "CN={user},X=1", "{user}", "CN={user},OU={user}", ""):

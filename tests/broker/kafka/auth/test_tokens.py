@@ -9,7 +9,7 @@ from typing import Any
 from scramp import ScramClient
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.kafka.apis.users import MOST_MS, RENEWED_MS
+from nebula.broker.kafka.apis.users import MAX_TOKEN_LIFETIME_MS, RENEWED_MS
 from nebula.broker.kafka.auth.passwords import credential
 from nebula.broker.trust.secret import Secret
 from nebula.cluster.access.acls import AddRules, Operation, Pattern, Resource, Rule
@@ -162,7 +162,7 @@ class CallTests(Base):
     def test_renewed(self) -> None:
         """Broken: a token ends though its renewer keeps it alive, or lives for ever, or others end it."""
         token = self.make(renewers=[{"principal_type": "User", "principal_name": "bob"}])
-        self.assertEqual(token["max_timestamp_ms"] - token["issue_timestamp_ms"], MOST_MS)
+        self.assertEqual(token["max_timestamp_ms"] - token["issue_timestamp_ms"], MAX_TOKEN_LIFETIME_MS)
         self.assertEqual(token["expiry_timestamp_ms"] - token["issue_timestamp_ms"], RENEWED_MS)
         bob, eve, now = self.client("bob"), self.client("eve"), self.node.wall_ms()
         for client, api, field, period, code, lasts in (
@@ -170,7 +170,7 @@ class CallTests(Base):
             (eve, RENEW, "renew_period_ms", 5000, errors.DELEGATION_TOKEN_OWNER_MISMATCH, None),
             (eve, EXPIRE, "expiry_time_period_ms", -1, errors.DELEGATION_TOKEN_OWNER_MISMATCH, None),
             (bob, RENEW, "renew_period_ms", -1, 0, RENEWED_MS),
-            (bob, EXPIRE, "expiry_time_period_ms", 30 * MOST_MS, 0, MOST_MS),
+            (bob, EXPIRE, "expiry_time_period_ms", 30 * MAX_TOKEN_LIFETIME_MS, 0, MAX_TOKEN_LIFETIME_MS),
             (bob, EXPIRE, "expiry_time_period_ms", 9000, 0, 9000),
         ):
             answer = client.ask(api, 2, {"hmac": token["hmac"], field: period})

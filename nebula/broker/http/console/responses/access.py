@@ -26,7 +26,7 @@ class UsedRuleRow(RuleRow):
     used: Annotated[bool | None, "did a node need it for a decision since `used_since`? null while a node is not heard"]
 
 
-class RightsAnswer(PageNumbers):
+class AclsResponse(PageNumbers):
     """The rules that say who may do what."""
 
     open: Annotated[bool, "may everybody do everything?"]
@@ -51,7 +51,7 @@ OtherQuotaRow = TypedDict(
 OtherQuotaRow.__doc__ = "Limits that hold for others than one user."
 
 
-class UsersAnswer(PageNumbers):
+class UsersResponse(PageNumbers):
     """Users, and what limits them."""
 
     open: Annotated[bool, "may everybody do everything?"]
@@ -59,7 +59,7 @@ class UsersAnswer(PageNumbers):
     other_quotas: Annotated[list[OtherQuotaRow], "up to 100"]
 
 
-class MayAnswer(TypedDict):
+class AccessCheckResponse(TypedDict):
     """May somebody do something, and which rule says so?"""
 
     allowed: Annotated[bool, "the answer"]

@@ -17,7 +17,7 @@ ChangedValue = TypedDict(
 ChangedValue.__doc__ = "One thing that an action changes."
 
 
-class ActionAnswer(TypedDict):
+class ActionResponse(TypedDict):
     """What an action did, or with `preview` would do."""
 
     done: Annotated[bool, "false: it was only a preview"]
@@ -36,7 +36,7 @@ class FaultRow(TypedDict):
     text: Annotated[str, "the same as a sentence"]
 
 
-class ChaosAnswer(TypedDict):
+class ChaosResponse(TypedDict):
     """What can be broken on purpose here, and what is. Both are empty in other clusters than those of `nebula dev` and `nebula demo`."""
 
     deeds: Annotated[list[str], "what the action `chaos` takes as `do`"]

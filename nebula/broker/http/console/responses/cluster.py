@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Annotated, Literal, TypedDict
 
-from nebula.broker.monitoring.types import Trouble, VerdictStatus
+from nebula.broker.monitoring.types import HealthProblem, VerdictStatus
 from nebula.model import NodeName
 
 NodeState = Literal["up", "silent", "away"]
@@ -73,7 +73,7 @@ class DifferentSetting(TypedDict):
     values: Annotated[dict[NodeName, str | None], "its value on each node"]
 
 
-class NodesAnswer(TypedDict):
+class NodesResponse(TypedDict):
     """The nodes with their settings."""
 
     nodes: Annotated[list[NodeDetails], "by their numbers"]
@@ -126,7 +126,7 @@ class RecentChange(TypedDict):
     events: Annotated[int, "how many events it stands for"]
 
 
-class ConsoleRights(TypedDict):
+class ConsolePermissions(TypedDict):
     """What whoever asks may do here."""
 
     writes: Annotated[bool, "does this console take changes?"]
@@ -136,7 +136,7 @@ class ConsoleRights(TypedDict):
     open: Annotated[bool, "may everybody do everything, because clients do not log in?"]
 
 
-class ReaderAnswer(ConsoleRights):
+class ReaderResponse(ConsolePermissions):
     """What whoever asks may do here, and how their programs connect. Everybody who has logged in may ask."""
 
     addresses: Annotated[list[str], "where clients connect"]
@@ -149,13 +149,13 @@ class ClusterHealth(TypedDict):
     """What the nodes tell together."""
 
     verdict: Annotated[Verdict, "is it well?"]
-    troubles: Annotated[list[Trouble], "the most urgent first; the verdict may say the same as one of them"]
+    troubles: Annotated[list[HealthProblem], "the most urgent first; the verdict may say the same as one of them"]
     nodes: Annotated[list[NodeRow], "by their numbers"]
     partitions: Annotated[PartitionCounts, "how many, and how they are"]
     rates: Annotated[ClusterRates, "the traffic of now"]
 
 
-class ClusterAnswer(ClusterHealth):
+class ClusterResponse(ClusterHealth):
     """Is the cluster well, and what is to be done?"""
 
     cluster: Annotated[str, "the cluster's id"]
@@ -165,10 +165,10 @@ class ClusterAnswer(ClusterHealth):
     worst_lag: Annotated[WorstLag | None, "null: every group is up to date, as far as is known"]
     groups_incomplete: Annotated[str | None, "why not all groups, or not all their lags, are known; null: they are"]
     lately: Annotated[list[RecentChange], "the newest first"]
-    console: Annotated[ConsoleRights, "what you may do here"]
+    console: Annotated[ConsolePermissions, "what you may do here"]
 
 
-class StopAnswer(TypedDict):
+class StopResponse(TypedDict):
     """May these nodes be stopped now, all together?"""
 
     nodes: Annotated[list[NodeName], "those that you named"]
@@ -185,7 +185,7 @@ class TimelineEntry(TypedDict):
     text: Annotated[str, "what"]
 
 
-class TimelineAnswer(TypedDict):
+class TimelineResponse(TypedDict):
     """A fail-over or a rebalance, step by step."""
 
     text: Annotated[str, "as in `lately`"]

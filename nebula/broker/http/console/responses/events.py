@@ -22,7 +22,7 @@ class EventGap(TypedDict):
     gap: Annotated[EventSpan, "what is missing"]
 
 
-class EventsAnswer(TypedDict):
+class EventsResponse(TypedDict):
     """What happened since a place, for those who cannot read a stream."""
 
     entries: Annotated[list[tuple[str, Event | EventGap]], "`event` or `gap`, and what the stream would have"]
@@ -36,7 +36,7 @@ class ErrorText(TypedDict):
     todo: Annotated[str | None, "what to do about it"]
 
 
-class WatchedAnswer(TypedDict, total=False):
+class WatchedResponse(TypedDict, total=False):
     """What the stream has for a path that is watched, as an event named `answer`."""
 
     path: Annotated[str, "the path"]

@@ -40,7 +40,7 @@ class ConsumerGroupRow(GroupSummary):
     partitions: Annotated[int | None, "how many `lag` is the sum of"]
 
 
-class GroupsAnswer(PageNumbers):
+class GroupsResponse(PageNumbers):
     """The consumer groups that you may see."""
 
     rows: Annotated[list[ConsumerGroupRow], "by name, unless `sort` says otherwise"]
@@ -101,7 +101,7 @@ class LagSeries(TypedDict):
     lag: Annotated[list[int | None], "records"]
 
 
-class GroupAnswer(GroupSummary):
+class GroupResponse(GroupSummary):
     """A group with its members, lag and rebalances."""
 
     members: Annotated[list[MemberRow], "who reads for it"]
@@ -124,7 +124,7 @@ class TransactionRow(TypedDict):
     groups: Annotated[list[str], "up to 20 groups that read their topics"]
 
 
-class TransactionsAnswer(PageNumbers):
+class TransactionsResponse(PageNumbers):
     """The open transactions that you may see."""
 
     rows: Annotated[list[TransactionRow], "the oldest first, unless `sort` says otherwise"]

@@ -13,7 +13,7 @@ class PageNumbers(TypedDict):
     page: Annotated[int, "which page this is"]
 
 
-class AnswerMoment(TypedDict):
+class ResponseTime(TypedDict):
     """What every answer has."""
 
     at: Annotated[float, "the moment that it is of"]

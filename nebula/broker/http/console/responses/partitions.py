@@ -22,7 +22,7 @@ class TopicLetters(TypedDict):
     ]
 
 
-class MapAnswer(TypedDict):
+class MapResponse(TypedDict):
     """All partitions in two letters each, for a picture of thousands."""
 
     nodes: Annotated[list[NodeName], "the nodes that the letters mean"]
@@ -90,7 +90,7 @@ NodeLink = TypedDict(
 NodeLink.__doc__ = "What one node says of another; null while the node that would say it is not heard."
 
 
-class RaftAnswer(PageNumbers):
+class RaftResponse(PageNumbers):
     """Partitions, and each of their replicas as it tells of itself."""
 
     rows: Annotated[list[PartitionDetails], "by topic and number"]
@@ -108,12 +108,12 @@ MemoryGap = TypedDict(
 MemoryGap.__doc__ = "A time that a node does not remember."
 
 
-class HistoryAnswer(TypedDict):
+class HistoryResponse(TypedDict):
     """The cluster at a moment of the past, and what happened from there on."""
 
     at: Annotated[float, "the moment"]
     until: Annotated[float, "the end of the events"]
     kept_from: Annotated[float | None, "the oldest moment that can be asked for"]
-    map: Annotated[MapAnswer, "as it was at that moment"]
+    map: Annotated[MapResponse, "as it was at that moment"]
     events: Annotated[list[Event], "the oldest first"]
     gaps: Annotated[list[MemoryGap], "what is not remembered"]

@@ -5,25 +5,25 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import Annotated, Any, TypedDict, TypeVar
 
-from nebula.broker.http.console.responses.access import MayAnswer, RightsAnswer, UsersAnswer
-from nebula.broker.http.console.responses.changes import ChaosAnswer
+from nebula.broker.http.console.responses.access import AccessCheckResponse, AclsResponse, UsersResponse
+from nebula.broker.http.console.responses.changes import ChaosResponse
 from nebula.broker.http.console.responses.cluster import (
-    ClusterAnswer,
-    NodesAnswer,
-    ReaderAnswer,
-    StopAnswer,
-    TimelineAnswer,
+    ClusterResponse,
+    NodesResponse,
+    ReaderResponse,
+    StopResponse,
+    TimelineResponse,
 )
-from nebula.broker.http.console.responses.events import EventsAnswer
-from nebula.broker.http.console.responses.groups import GroupAnswer, GroupsAnswer, TransactionsAnswer
-from nebula.broker.http.console.responses.partitions import HistoryAnswer, MapAnswer, RaftAnswer
-from nebula.broker.http.console.responses.topics import TopicAnswer, TopicsAnswer
+from nebula.broker.http.console.responses.events import EventsResponse
+from nebula.broker.http.console.responses.groups import GroupResponse, GroupsResponse, TransactionsResponse
+from nebula.broker.http.console.responses.partitions import HistoryResponse, MapResponse, RaftResponse
+from nebula.broker.http.console.responses.topics import TopicResponse, TopicsResponse
 from nebula.broker.http.source import Query
 
 A = TypeVar("A")
-AnswerPage = Callable[[Query, Any], A | Awaitable[A]]
+PageResponse = Callable[[Query, Any], A | Awaitable[A]]
 """Answers a path, for a reader."""
-AnswerThing = Callable[[str, Any], Awaitable[A]]
+ItemResponse = Callable[[str, Any], Awaitable[A]]
 """Answers for one thing by its name, for a reader."""
 
 LIST = {
@@ -38,41 +38,41 @@ INTERNAL = {"internal": "`1`: the cluster's own topics, too"}
 class ApiPages(TypedDict):
     """What is read once."""
 
-    cluster: AnswerPage[ClusterAnswer]
-    me: AnswerPage[ReaderAnswer]
-    stop: Annotated[AnswerPage[StopAnswer], {"node": "a node that is to be stopped; may be repeated"}]
-    nodes: AnswerPage[NodesAnswer]
-    topics: Annotated[AnswerPage[TopicsAnswer], LIST | INTERNAL]
-    groups: Annotated[AnswerPage[GroupsAnswer], LIST]
-    transactions: Annotated[AnswerPage[TransactionsAnswer], LIST]
+    cluster: PageResponse[ClusterResponse]
+    me: PageResponse[ReaderResponse]
+    stop: Annotated[PageResponse[StopResponse], {"node": "a node that is to be stopped; may be repeated"}]
+    nodes: PageResponse[NodesResponse]
+    topics: Annotated[PageResponse[TopicsResponse], LIST | INTERNAL]
+    groups: Annotated[PageResponse[GroupsResponse], LIST]
+    transactions: Annotated[PageResponse[TransactionsResponse], LIST]
     raft: Annotated[
-        AnswerPage[RaftAnswer],
+        PageResponse[RaftResponse],
         {"topic": "only its partitions", "partition": "only this one of the topic"} | LIST | INTERNAL,
     ]
-    map: Annotated[AnswerPage[MapAnswer], INTERNAL]
-    rights: Annotated[AnswerPage[RightsAnswer], LIST | {"unused": "`1`: only rules that nobody needs"}]
-    users: Annotated[AnswerPage[UsersAnswer], LIST]
+    map: Annotated[PageResponse[MapResponse], INTERNAL]
+    rights: Annotated[PageResponse[AclsResponse], LIST | {"unused": "`1`: only rules that nobody needs"}]
+    users: Annotated[PageResponse[UsersResponse], LIST]
     may: Annotated[
-        AnswerPage[MayAnswer],
+        PageResponse[AccessCheckResponse],
         {
             "user": "who", "do": "what: `read` unless you say so", "kind": "to which kind of thing: `topic` unless you say so",
             "name": "its name", "host": "the address from which they ask",
         },
     ]  # fmt: skip
     history: Annotated[
-        AnswerPage[HistoryAnswer],
+        PageResponse[HistoryResponse],
         {"at": "the moment; a negative number counts from now", "seconds": "how much follows: 60, at most 600"},
     ]
     timeline: Annotated[
-        AnswerPage[TimelineAnswer], {"ts": "of a row of `lately` in `/api/cluster`", "node": "of the same row"}
+        PageResponse[TimelineResponse], {"ts": "of a row of `lately` in `/api/cluster`", "node": "of the same row"}
     ]
-    chaos: AnswerPage[ChaosAnswer]
-    events: AnswerPage[EventsAnswer]
+    chaos: PageResponse[ChaosResponse]
+    events: PageResponse[EventsResponse]
     """A program that asks over the clients' port gets them at once; over HTTP they are a stream."""
 
 
 class ApiThings(TypedDict):
     """One topic or group."""
 
-    topics: AnswerThing[TopicAnswer]
-    groups: AnswerThing[GroupAnswer]
+    topics: ItemResponse[TopicResponse]
+    groups: ItemResponse[GroupResponse]

@@ -10,9 +10,9 @@ from inspect import cleandoc
 from types import NoneType, UnionType
 from typing import Annotated, Any, Literal, Union, get_args, get_origin, get_type_hints, is_typeddict
 
-from nebula.broker.http.console.responses.changes import ACTIONS, ActionAnswer
-from nebula.broker.http.console.responses.events import FOLLOW, EventGap, WatchedAnswer
-from nebula.broker.http.console.responses.lists import AnswerMoment
+from nebula.broker.http.console.responses.changes import ACTIONS, ActionResponse
+from nebula.broker.http.console.responses.events import FOLLOW, EventGap, WatchedResponse
+from nebula.broker.http.console.responses.lists import ResponseTime
 from nebula.broker.http.console.responses.paths import LIST, ApiPages, ApiThings
 from nebula.broker.http.console.responses.records import SEARCH, SearchLine
 from nebula.broker.monitoring.types import Event
@@ -40,7 +40,7 @@ All lists take these parameters:
 
 """
 EVENTS = """Server-sent events from all nodes, about once a second: each is an [Event](#event). In the place of lost ones stands an
-[EventGap](#eventgap), named `gap`. Answers that are watched come as a [WatchedAnswer](#watchedanswer), named `answer`."""
+[EventGap](#eventgap), named `gap`. Answers that are watched come as a [WatchedResponse](#watchedresponse), named `answer`."""
 RECORDS = """A search through the records of a topic. Each line is a JSON object. Close the connection to stop it. One search reads at
 most 16 MB a second, and less while clients are busy."""
 CHANGES = """A node with the setting `console = "write"` takes changes. `x-nebula-console` is a header that a foreign web page cannot send:
@@ -93,7 +93,7 @@ class ReferencePage:
             *index,
             "\n## Read\n\nEvery answer has these fields, too:\n\n",
         ]
-        parts += [*self._fields(AnswerMoment), "\n", LISTS, *_parameters(LIST)]
+        parts += [*self._fields(ResponseTime), "\n", LISTS, *_parameters(LIST)]
         for path, answer, takes in read:
             own = {name: meaning for name, meaning in takes.items() if name not in LIST}
             more = " It is a [list](#lists)." if LIST.items() <= takes.items() else ""
@@ -102,8 +102,8 @@ class ReferencePage:
         parts += ["### GET /api/records\n\n", RECORDS, "\n\n", *_parameters(SEARCH), *self._fields(SearchLine)]
         parts += ["\n## Change\n\n### POST /api/actions/NAME\n\n", CHANGES]
         parts += ["| name | takes |\n|---|---|\n", *(f"| `{name}` | {takes} |\n" for name, takes in ACTIONS.items())]
-        parts += ["\n", *self._fields(ActionAnswer), "\n## Types\n"]
-        for each in (Event, EventGap, WatchedAnswer):
+        parts += ["\n", *self._fields(ActionResponse), "\n## Types\n"]
+        for each in (Event, EventGap, WatchedResponse):
             self._type(each)
         told: dict[str, str] = {}
         while left := self._types.keys() - told.keys():  # a type may name others

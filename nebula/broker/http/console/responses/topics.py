@@ -27,7 +27,7 @@ class TopicRow(TypedDict):
     lag: Annotated[int | None, "records that the last of these groups is behind"]
 
 
-class TopicsAnswer(PageNumbers):
+class TopicsResponse(PageNumbers):
     """The topics that you may see."""
 
     rows: Annotated[list[TopicRow], "by name, unless `sort` says otherwise"]
@@ -65,7 +65,7 @@ class ConfigRow(TypedDict):
     about: Annotated[str, "what it does"]
 
 
-class TopicAnswer(TypedDict):
+class TopicResponse(TypedDict):
     """A topic with its partitions, groups and configs."""
 
     topic: Annotated[str, "its name"]
