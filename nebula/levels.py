@@ -28,7 +28,9 @@ THIRD: Level = 3
 """The controller's log says which level is finalized, and in which racks nodes stand."""
 FOURTH: Level = 4
 """Version 0.2.0; the three before it are all 0.1.0. Nodes compare their clocks, and there are further configs."""
-NEWEST: Level = FOURTH
+FIFTH: Level = 5
+"""Version 0.3.0."""
+NEWEST: Level = FIFTH
 """The highest level that this release knows."""
 CONSUMER_PROTOCOL: Level = THIRD
 """Groups whose coordinator assigns (KIP-848, KIP-1071), and configs of single groups."""

@@ -14,7 +14,7 @@ from io import BytesIO
 from pathlib import Path
 from typing import NamedTuple
 
-from nebula.levels import FIRST, SECOND, THIRD, Level
+from nebula.levels import FIRST, FOURTH, SECOND, THIRD, Level
 from nebula.testing.processes import ClusterFailed, ProcessCluster
 
 ROOT = Path(__file__).resolve().parent.parent.parent
@@ -36,7 +36,12 @@ class Release(NamedTuple):
         return {**os.environ, "PYTHONPATH": self.path}
 
 
-RELEASES = (Release("91cf5a8", FIRST), Release("7701cec", SECOND), Release("ba3bc095", THIRD))
+RELEASES = (
+    Release("91cf5a8", FIRST),
+    Release("7701cec", SECOND),
+    Release("ba3bc095", THIRD),
+    Release("0c14fc6f", FOURTH),
+)
 
 
 @cache

@@ -66,3 +66,7 @@ class RollingTests(UpgradeCase):
     def test_from_the_third_release(self) -> None:
         """Broken: the same for the third release."""
         self.upgrade(RELEASES[2])
+
+    def test_from_the_fourth_release(self) -> None:
+        """If this failed, a cluster of 0.2.0 could not be upgraded one node at a time."""
+        self.upgrade(RELEASES[3])

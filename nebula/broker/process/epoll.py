@@ -28,7 +28,7 @@ EVENTS = 256
 
 
 class WorkingWait(Protocol):
-    """What stands in the place of epoll's poll, and works meanwhile: a node's `Lanes`."""
+    """What stands in the place of epoll's poll, and works meanwhile: a node's `FastPath`."""
 
     stopped: bool
 
