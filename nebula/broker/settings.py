@@ -91,8 +91,8 @@ class NodeSettings:
     console_values: bool = True
     """Whether the console shows the keys and values of records."""
     http_data: str = "auto"
-    """Whether the HTTP port serves records and the schema registry: on, off or auto. auto is on, but off in an open cluster without
-    `insecure` if `listen_http` is set or the console shows no values."""
+    """Whether the HTTP port serves records and the schema registry: on, off or auto. auto is on, except in an open cluster where
+    `listen_http` is set, `console` is off or `console_values` is false."""
     metrics_by: str = "partition"
     """Whether metrics have a value for each partition, or only one for each topic: with thousands of partitions a scrape is a megabyte."""
     log_format: str = "auto"

@@ -325,7 +325,7 @@ class LoginTests(SynchronousTestCase):
 
     def test_open_node_shows_no_more_than_before(self) -> None:
         """If this failed, a node whose console hides values would hand them out at the same port."""
-        with ProcessCluster(1, settings={"CONSOLE_VALUES": "false"}) as cluster:
+        with ProcessCluster(1, settings={"CONSOLE_VALUES": "false", "INSECURE": "true"}) as cluster:
             refused = NodePort(cluster, "n1")("GET", "/topics/t/records")
             self.assertEqual(refused.status, 403)
             self.assertIn("--http-data on", refused.json["error"]["text"])

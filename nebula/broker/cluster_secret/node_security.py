@@ -122,6 +122,7 @@ class NodeSecurity:
         self._view = view
         self._clients = clients
         self._audit = audit
+        self._authenticator = logins
         self._warnings = LimitedWarnings()
         """Of strangers, who may try as often as they like."""
         self._first = FirstCredentials(logins, lambda: view.leader(CONTROLLER)[0] == identity.node)
@@ -144,6 +145,7 @@ class NodeSecurity:
             self._distrust = DistrustCheck(clients, self._is_distrusted, monotonic)
             if listeners.trust is not None:
                 self._previous_certificate = PreviousCertificate(listeners.trust, peers.hellos, peers.call)
+                listeners.trust.on_client_ca_removed = logins.client_ca_removed
 
     def serve_peers(self, serve: ServeCall) -> None:
         """Register what other nodes ask."""
@@ -217,8 +219,9 @@ class NodeSecurity:
         return [name for name in self._view.state.nodes if name != self._identity.node]
 
     def _changed(self, before: Sequence[Secret], now: Sequence[Secret]) -> None:
-        """The login of who has the secret goes on to work, unless somebody chose another password. Tokens are for the old secret."""
+        """Revoke the join tokens, delegation tokens and derived `admin` password of the previous secret."""
         self.tokens.clear()
+        self._authenticator.credentials_changed()
         self._first.changed(before, now)
 
     def _is_distrusted(self) -> bool:

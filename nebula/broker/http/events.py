@@ -16,6 +16,7 @@ from twisted.web.server import NOT_DONE_YET, Request
 from zope.interface import implementer
 
 from nebula.broker.monitoring.types import Event, NodeSource
+from nebula.model import NebulaError
 
 MAX_STREAMS = 32
 """Readers at a time. Each costs a call per event."""
@@ -104,8 +105,10 @@ class Stream:
 class Events(Resource):
     isLeaf = True
 
-    def __init__(self, source: NodeSource, reactor: IReactorTime) -> None:
+    def __init__(self, source: NodeSource, reactor: IReactorTime, admit: Callable[[Request], None]) -> None:
+        """:param admit: raises NebulaError once the reader's credential or ACL has been revoked."""
         super().__init__()
+        self._admit = admit
         self._source = source
         self._reactor = reactor
         self.streams: set[Stream] = set()
@@ -120,7 +123,13 @@ class Events(Resource):
         kinds = {kind.decode("latin-1") for kind in (request.args or {}).get(b"kind", [])}
 
         def tell(event: Event) -> None:
-            if not kinds or event["kind"] in kinds:
+            if stream.closed or (kinds and event["kind"] not in kinds):
+                return
+            try:
+                self._admit(request)
+            except NebulaError:
+                stream.abort()
+            else:
                 stream.send(message(event, event["id"]))
 
         stream.stop = self._source.listen(tell)

@@ -154,6 +154,11 @@ class QuietSite(Site):
         """Is it to come by TLS instead?"""
         return request.path not in OPEN and self.has_tls() and is_in_clear(request)
 
+    def admit(self, request: Request) -> None:
+        """Check the credentials of a request from another machine. :raises NebulaError: they are invalid, or lack an ACL."""
+        if request.path not in OPEN and not is_loopback(getattr(request.getHost(), "host", "")):
+            self.check(*who(request), [*(request.prepath or ()), *(request.postpath or ()), b""][0] in WHOLE)
+
     def getResourceFor(self, request: Request) -> Any:
         """The page, unless a browser was sent here under a foreign name, or whoever asks from elsewhere has to log in."""
         if not (request.method + request.uri).isascii():  # Twisted fails to say what is wrong with them
@@ -163,14 +168,13 @@ class QuietSite(Site):
         if self.sends_on(request):
             sent, said = sent_on(request)
             return RefusalPage(lambda: (sent, TEXT, said.encode()))
-        if request.path not in OPEN and not is_loopback(getattr(request.getHost(), "host", "")):
-            try:
-                self.check(*who(request), (request.postpath or [b""])[0] in WHOLE)
-            except NebulaError as refused:
-                status, text = getattr(refused, "status", 401), f"{refused}\n".encode()
-                if status == 401:
-                    request.setHeader(b"www-authenticate", CHALLENGE)
-                return RefusalPage(lambda: (status, TEXT, text))
+        try:
+            self.admit(request)
+        except NebulaError as refused:
+            status, text = getattr(refused, "status", 401), f"{refused}\n".encode()
+            if status == 401:
+                request.setHeader(b"www-authenticate", CHALLENGE)
+            return RefusalPage(lambda: (status, TEXT, text))
         return super().getResourceFor(request)
 
 
@@ -291,10 +295,10 @@ class HttpServer:
         self._metrics_by = metrics_by
         self._listen = listen
         self.port: IListeningPort | None = None
-        self.events = Events(source, reactor)
+        self.events = Events(source, reactor, lambda request: site.admit(request))
         self.api = Api(console, reactor) if console is not None else None
         # Forms are not read: 4 MiB of tiny fields would take 12 s, before anybody has asked who sends them.
-        site = QuietSite(self._root(), timeout=IDLE_S, reactor=reactor, parsePOSTFormSubmission=False)
+        site: QuietSite = QuietSite(self._root(), timeout=IDLE_S, reactor=reactor, parsePOSTFormSubmission=False)
         if rest is not None:
             RestLeaf(rest, reactor).mount(site.resource)
         site.check, site.prove = check or site.check, prove or site.prove

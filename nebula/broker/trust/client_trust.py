@@ -56,6 +56,9 @@ class ClientTrust:
         self._chain: list[x509.Certificate] = _stored(kept)
         self._client_ca = client_ca
         self._clients_signed_by: Any = None
+        self._client_authorities: set[x509.Certificate] = set()
+        self.on_client_ca_removed: Callable[[], None] = lambda: None
+        """Called when a certificate has been removed from the file `client_ca`."""
         self._names = tuple(dict.fromkeys((*names, *ALWAYS)))
         self._now = now
         self.use(secrets)
@@ -78,6 +81,10 @@ class ClientTrust:
             [Certificate(X509.from_cryptography(each)) for each in found]
         )
         self._options.clear()
+        removed = self._client_authorities.difference(found)
+        self._client_authorities = set(found)
+        if removed:
+            self.on_client_ca_removed()
 
     def tick(self) -> None:
         """Believe other authorities for clients, if the file with them has changed."""

@@ -72,8 +72,8 @@ class ConsoleUsers:
     def __init__(self, authorizer: Authorizer, authenticator: Authenticator) -> None:
         self._authorizer = authorizer
         self._authenticator = authenticator
-        self._known: dict[bytes, tuple[Proved, str]] = {}
-        """Digests of what was said, with who that is, and what the password was checked with."""
+        self._known: dict[bytes, tuple[Proved, object]] = {}
+        """By the digest of an `Authorization` header: its user, and the key that verified it (`Authenticator.key_of`)."""
 
     def prove(self, authorization: str, host: str) -> Deferred[None] | None:
         """Check a password that is not known yet, on the thread that checks those of clients. `reader` knows it then. None: there is none.
@@ -107,7 +107,7 @@ class ConsoleUsers:
 
     def _who(self, authorization: str) -> Proved | None:
         """The user who sends this header, if the password was checked and is still the user's, or the token has not ended."""
-        proved, key = self._known.get(_digest(authorization), (None, ""))
+        proved, key = self._known.get(_digest(authorization), (None, None))
         if proved is None or (proved.until_ms is not None and proved.until_ms <= self._authenticator.wall_ms()):
             return None
         return proved if self._authenticator.key_of(proved, PLAIN) == key else None

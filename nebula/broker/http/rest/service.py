@@ -88,10 +88,8 @@ class RestService:
         if call.foreign:
             raise RecordRequestRefused(403, "This request comes from a page of another site.")
         caller = self._reader(*call.who)
-        # An open node may have shown its HTTP port to more people than its clients' port, for metrics or a console that only reads.
-        as_clients = (
-            self._authorizer.enabled or s.insecure or (not s.listen_http and s.console != "off" and s.console_values)
-        )
+        # An open node may expose its HTTP port to more people than its client port, for metrics or a read-only console.
+        as_clients = self._authorizer.enabled or (not s.listen_http and s.console != "off" and s.console_values)
         if s.http_data == "off" or (s.http_data == "auto" and not as_clients):
             raise RecordRequestRefused(
                 403, "This node serves no records and schemas by HTTP. Start it with --http-data on."

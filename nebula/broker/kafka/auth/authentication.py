@@ -79,14 +79,16 @@ class Authenticator(ClusterListener):
         self.clock = reactor
         self._failures = Failures(reactor.seconds)
         self.checks = checks
+        self.served: set[AuthenticationSession] = set()
+        """The sessions of connected, authenticated clients."""
+        self.client_ca_version = 0
+        """How often a certificate authority was removed from `client_ca`."""
         self._verifier = self._bearers(fetches)
         self._rules = parse_rules(self._settings.certificate_users)
         self.wall_ms = wall_ms
         self._first_on_way = False
         """The first user is being made."""
         self._optional = optional
-        self.served: set[AuthenticationSession] = set()
-        """Those whose clients have logged in, and are connected."""
         self._cluster.listen(self)
 
     def make_first(self, password: str) -> None:
@@ -124,22 +126,31 @@ class Authenticator(ClusterListener):
             replaced.addErrback(lambda failure: failure.trap(NebulaError))
 
     def credentials_changed(self) -> None:
-        """A client whose password was changed or taken away has to log in again."""
-        for login in [login for login in self.served if not login.is_valid]:
-            login.end()
+        """End every session whose credential has been revoked. Its client must authenticate again."""
+        for session in [session for session in self.served if not session.is_valid]:
+            session.end()
 
     def restored(self) -> None:
         self.credentials_changed()
 
-    def key_of(self, proved: Proved, mechanism: str) -> str:
-        """What the password was checked with; nothing for logins without one, and for a token that ends before its login."""
+    def client_ca_removed(self) -> None:
+        """End the sessions that rest on a client certificate: only a new TLS handshake can verify its chain again."""
+        self.client_ca_version += 1
+        self.credentials_changed()
+
+    def key_of(self, proved: Proved, mechanism: str) -> object:
+        """Return the key that currently verifies a credential, or None if the credential has been revoked.
+
+        A cached authentication is valid only while this returns what it returned when the client authenticated.
+        """
         if proved.token:
             token = self._tokens.living(proved.token)
-            return token.id if token is not None and token.ends_ms >= (proved.until_ms or 0) else ""
+            return token.id if token is not None and token.ends_ms >= (proved.until_ms or 0) else None
+        if proved.key_id is not None and self._verifier is not None:
+            return self._verifier.public_key(proved.key_id)
         user = proved.user
-        mine = self._passwords(user)
-        found = mine.get(self._any_mechanism(user) if mechanism == "PLAIN" else mechanism)
-        return found.stored_key if found is not None else ""
+        found = self._passwords(user).get(self._any_mechanism(user) if mechanism == "PLAIN" else mechanism)
+        return found.stored_key if found is not None else None
 
     def begin(self, connection: KafkaConnection) -> AuthenticationSession | None:
         """The login of a new connection; None if clients need not log in here."""
@@ -160,7 +171,8 @@ class Authenticator(ClusterListener):
         # PyJWT takes long to import, and few nodes need it.
         from nebula.broker.kafka.auth.bearer import Provider, Verifier
 
-        return Verifier(Provider(s.oauth_keys, fetches, self.clock.seconds), s.oauth_issuer, s.oauth_audience)
+        provider = Provider(s.oauth_keys, fetches, self.clock.seconds, self.credentials_changed)
+        return Verifier(provider, s.oauth_issuer, s.oauth_audience)
 
     def mechanisms(self, connection: KafkaConnection) -> dict[str, Callable[[], Exchange]]:
         """Those that a connection may use, by name. Passwords and tokens themselves are sent over TLS only."""
@@ -408,8 +420,10 @@ class AuthenticationSession:
         )
         self._proved: Proved | None = None
         """The latest proof."""
-        self._key = ""
-        """What its password was checked with."""
+        self._key: object = None
+        """The key that verified the latest proof (`Authenticator.key_of`)."""
+        self._client_ca_version = authenticator.client_ca_version
+        """The version of `client_ca` that the TLS handshake uses."""
         self._lasts_ms = 0
         """How long the latest login lasts."""
         self._ended = False
@@ -538,6 +552,8 @@ class AuthenticationSession:
         self._proved, self._key = proved, self._authenticator.key_of(proved, mechanism)
         self._authenticator.served.add(self)
         self._authenticator.succeeded(self._connection.address, mechanism, proved.user)
+        if not self.is_valid:
+            self.end()
 
     def _failed(self, failure: Failure) -> Any:
         """Every cause ends alike."""
@@ -569,12 +585,13 @@ class AuthenticationSession:
 
     @property
     def is_valid(self) -> bool:
-        """Is the password still the one that the client has proved to know?"""
-        return (
-            self._first is None
-            or self._proved is None
-            or self._key == self._authenticator.key_of(self._proved, self._first[1])
-        )
+        """Whether the credential that the client authenticated with has not been revoked since."""
+        if self._first is None or self._proved is None:
+            return True
+        mechanism = self._first[1]
+        if mechanism == CERTIFICATE:
+            return self._client_ca_version == self._authenticator.client_ca_version
+        return self._key == self._authenticator.key_of(self._proved, mechanism)
 
     @property
     def may_have_tokens(self) -> bool:

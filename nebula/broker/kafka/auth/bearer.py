@@ -46,7 +46,8 @@ class Verifier:
         """The token's user, and when it ends. :raises CredentialsRejected: it is not to be trusted."""
         try:
             head = jwt.get_unverified_header(token)
-            key = self._keys.get(str(head.get("kid", "")))
+            key_id = str(head.get("kid", ""))
+            key = self._keys.get(key_id)
             if key is None:
                 raise CredentialsRejected(f"the token names no known key: {str(head.get('kid'))[:80]!r}")
             claims: dict[str, Any] = jwt.decode(
@@ -58,7 +59,12 @@ class Verifier:
         user = claims["sub"]
         if not isinstance(user, str) or not user or not user.isprintable():
             raise CredentialsRejected("the token's user has no name")
-        return Proved(user, int(claims["exp"]) * 1000)
+        return Proved(user, int(claims["exp"]) * 1000, key_id=key_id)
+
+    def public_key(self, key_id: str) -> object:
+        """Return the provider's current key with this id, or None if the provider has withdrawn it."""
+        key = self._keys.get(key_id)
+        return key.key if isinstance(key, jwt.PyJWK) else key
 
 
 class BearerExchange:
@@ -130,8 +136,12 @@ class Provider:
 
     log = Logger()
 
-    def __init__(self, place: str, jobs: JobRunner, seconds: Callable[[], float]) -> None:
-        """:raises StartRefused: the place is neither a readable file with keys nor an https address."""
+    def __init__(
+        self, place: str, jobs: JobRunner, seconds: Callable[[], float], refreshed: Callable[[], None] = lambda: None
+    ) -> None:
+        """:param refreshed: called after the keys were read again.
+        :raises StartRefused: the place is neither a readable file with keys nor an https address."""
+        self._refreshed = refreshed
         self._place = place
         self._jobs = jobs
         self._seconds = seconds
@@ -169,6 +179,7 @@ class Provider:
     def _found(self, keys: dict[str, Key] | None, error: BaseException | None) -> None:
         if keys:
             self._keys = keys
+            self._refreshed()
         else:
             text = "no keys from {place}: {error}. Logins by token go on with those known before"
             self.log.warn(text, place=self._place, error=error or "there are none")

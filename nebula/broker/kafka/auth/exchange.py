@@ -27,6 +27,8 @@ class Proved(NamedTuple):
     """When the proof ends, by the wall clock; None if it has no end of its own."""
     token: str = ""
     """The id of the delegation token that was used; empty for other logins."""
+    key_id: str | None = None
+    """The id of the identity provider's key that signed the bearer token; None for other credentials."""
 
 
 class Reply(NamedTuple):

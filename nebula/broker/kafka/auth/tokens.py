@@ -76,9 +76,11 @@ class TokenKeys:
         return rows.get(self._by_password.get(password, ""))
 
     def living(self, token_id: str) -> DelegationToken | None:
-        """The token of this id, if it has not ended."""
+        """Return the token with this id, unless it has expired or its cluster secret is no longer accepted."""
         token = self._cluster.state.access.tokens.rows.get(token_id)
-        return token if token is not None and token.ends_ms > self._wall_ms() else None
+        if token is None or token.ends_ms <= self._wall_ms() or token.secret not in self.keys():
+            return None
+        return token
 
     def credential(self, token_id: str, mechanism: str) -> Deferred[SetCredential | None]:
         token = self.living(token_id)
