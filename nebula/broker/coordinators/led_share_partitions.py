@@ -174,7 +174,8 @@ class LedSharePartition:
         catch_up: Callable[[], Awaitable[None]],
     ) -> None:
         self.key = key
-        self._outcomes, self._catch_up = outcomes, catch_up
+        self.outcomes = outcomes
+        self._catch_up = catch_up
         self.replica = replica
         self.term = replica.term
         self._states = states
@@ -261,7 +262,7 @@ class LedSharePartition:
             except (DamagedLog, OSError) as error:
                 self.replica.damaged(error)
             else:
-                machine = SharePartition(start, self._state.spans, self._outcomes, *self._moment())
+                machine = SharePartition(start, self._state.spans, self.outcomes, *self._moment())
                 if self._state.start == UNKNOWN:  # the next leader must not begin elsewhere
                     machine.version += 1
                 if machine.version:
@@ -333,6 +334,8 @@ class LedSharePartition:
         crash the next leader writes the letters again."""
         for letter in machine.letters():
             await self._write_letters(self, letter)
+            if not self.alive:
+                return
             machine.buried(letter)
         self._burying = False
         self.settle()

@@ -109,7 +109,7 @@ class ServiceHost:
         self.share_sessions = ShareSessions(self._session_ended)
         self.schemas = SchemaTopic(cluster, replicas, peers, clock, serve)
         self.publisher = InProcessPublisher(cluster, replicas, self.topics, peers, reactor, self.wall_ms, self.schemas)
-        self.letters = DeadLetters(cluster, self.topics, self.publisher)
+        self.letters = DeadLetters(cluster, self.topics, self.publisher, reactor)
         batches = TransactionalBatches(self.transactions)
         produce = ProduceApi(
             cluster,

@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import base64
 from collections.abc import Callable, Sequence
+from contextlib import suppress
+from typing import NamedTuple
 
 from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 
+from nebula.broker.control.change_refusals import ClusterChangeRefused, TopicNameTaken
 from nebula.broker.control.creation import TopicCreation
 from nebula.broker.control.links import Links
 from nebula.broker.control.view import ClusterView
@@ -16,13 +19,16 @@ from nebula.broker.kafka.apis.produce import checked
 from nebula.broker.kafka.schema_topic import SchemaTopic
 from nebula.broker.process.clock import Clock, pause
 from nebula.broker.replicas.replicas import Replicas
+from nebula.cluster.admission import Admission
 from nebula.cluster.config_edits import LETTER_TOPICS, in_force
 from nebula.cluster.configs import effective
 from nebula.cluster.group_configs import LETTERS_ALLOWED
 from nebula.cluster.shares import RecordSpan
+from nebula.cluster.shares.partition import ShareOutcome
 from nebula.cluster.topics import INTERNAL, BadTopicName, Topic, validate_name
 from nebula.model import InvalidBatch, NebulaError, NotLeading, Offset, TopicPartition
-from nebula.records.batch import walk
+from nebula.raft import Overloaded
+from nebula.records.batch import Header, walk
 from nebula.records.partitioner import partition_of
 from nebula.records.record import HeaderPair, Record, build_batch, read_records
 from nebula.storage import DamagedLog
@@ -92,6 +98,10 @@ class InProcessPublisher:
                     raise  # it would be refused again
                 except NebulaError as refused:
                     error = refused
+                    with suppress(
+                        Overloaded
+                    ):  # a peer's refusal arrives as text, so check whether the batch is at fault
+                        self._admitted(Admission.of(known.configs), TopicPartition(topic, index), bytearray(batch))
             elif self._cluster.state.nodes:
                 error = await self._topics.first_use(topic) or error
             await pause(self._reactor, PAUSE)
@@ -123,11 +133,18 @@ class InProcessPublisher:
         if known is None or replica is None:
             raise NotLeading(f"{topic}-{index} is not here")
         admission = replica.admit(known.configs)
-        records = memoryview(batch)
-        records, header = admission.take(replica.name, records, checked(admission, records), self._wall_ms())
-        if admission.schema_parts:
-            self._schemas.check(topic, admission.schema_parts, records)
+        if admission.restoring:
+            raise NotLeading(f"{replica.name} is being restored from a backup")
+        records, header = self._admitted(admission, TopicPartition(topic, index), batch)
         return {"partition": index, "offset": await replica.append(records, header)}
+
+    def _admitted(self, admission: Admission, place: TopicPartition, batch: bytearray) -> tuple[memoryview, Header]:
+        """The batch as it is to be stored. :raises InvalidBatch: the topic refuses it."""
+        records = memoryview(batch)
+        records, header = admission.take(str(place), records, checked(admission, records), self._wall_ms())
+        if admission.schema_parts:
+            self._schemas.check(place.topic, admission.schema_parts, records)
+        return records, header
 
 
 def _as_bytes(thing: str | bytes | None, what: str) -> bytes | None:
@@ -146,77 +163,131 @@ def _refuse_internal(topic: str) -> None:
 PREFIX = "__dlq.errors."
 READ = 1 << 20
 """Bytes of the log that are read for copies at once."""
+RETRY_S = 1.0
+"""Seconds before a letter is tried again while its topic is unavailable."""
+MAX_REASON_LENGTH = 200
+"""Characters of the header that says why a letter has no copy of its record."""
+
+
+class NoLetterTopic(NebulaError):
+    """The group's dead letter topic does not exist, or is not enabled for dead letters."""
+
+
+class Letter(NamedTuple):
+    """One form in which a dead letter can be published."""
+
+    key: bytes | None
+    value: bytes | None
+    headers: Sequence[HeaderPair]
 
 
 class DeadLetters:
-    """Dead letters (KIP-1191): what share groups give up goes to a topic that the group names.
+    """Dead letters (KIP-1191): records that a share group gives up go to a topic that the group names.
 
-    A letter says in its headers where the record was, who gave it up and why. If the group wants that, it also has the record's key,
-    value and headers. A record does not wait for its letter for ever: where none can be written, the log says why.
+    A letter's headers say where the record was, which group gave it up, and why. If the group asks for copies, the letter also has the
+    record's key, value and headers; if the topic refuses that copy, the letter goes without it. A letter waits while its topic is
+    unavailable. It is dropped, logged and counted only if the topic is missing or refuses every form of it.
     """
 
     log = Logger()
 
-    def __init__(self, cluster: ClusterView, topics: TopicCreation, publisher: InProcessPublisher) -> None:
-        self._cluster, self._topics = cluster, topics
+    def __init__(
+        self, cluster: ClusterView, topics: TopicCreation, publisher: InProcessPublisher, clock: Clock
+    ) -> None:
+        self._cluster = cluster
+        self._topics = topics
         self._publisher = publisher
+        self._clock = clock
 
     async def write(self, led: LedSharePartition, given_up: RecordSpan) -> None:
-        """Write a letter for each of these records, as far as that is possible."""
-        settings, offset = led.settings, given_up.first
-        try:
-            target = await self._target(settings.letters_to)
-            while offset < given_up.end:
+        """Write a letter for each of these records. Returns early if the leadership is lost: the next leader writes them."""
+        offset = given_up.first
+        while offset < given_up.end and led.alive and (settings := led.settings).letters_to:
+            try:
+                target = await self._target(settings.letters_to)
                 copies = self._copies(led, offset, given_up.end) if settings.letters_copy else {}
-                until = max(copies, default=given_up.end - 1) + 1
-                for number in range(offset, until):
-                    await self._write_one(led, target, number, given_up.deliveries, copies.get(number))
-                offset = until
-        except (NebulaError, OSError) as error:
-            self.log.error(
-                "share group {group} gave up the records {first} to {last} of {name}, and their dead letters cannot be written: {error}",
-                group=led.key.group, first=offset, last=given_up.end - 1, name=led.replica.name, error=error,
-            )  # fmt: skip
+                last = max(copies, default=given_up.end - 1)
+                while offset <= last and led.alive:
+                    await self._write_one(led, target, offset, given_up.deliveries, copies.get(offset))
+                    offset += 1
+            except (NoLetterTopic, ClusterChangeRefused) as error:
+                self._dropped(led, offset, given_up.end, error)
+                return
+            except NebulaError as error:
+                self.log.warn(
+                    "the dead letter of share group {group} for offset {offset} of {name} is not written yet, and is retried: {error}",
+                    group=led.key.group,
+                    offset=offset,
+                    name=led.replica.name,
+                    error=error,
+                )
+                await pause(self._clock, RETRY_S)
+
+    def _dropped(self, led: LedSharePartition, first: Offset, end: Offset, error: NebulaError) -> None:
+        led.outcomes[ShareOutcome.DEAD_LETTER_DROPPED] += end - first
+        self.log.error(
+            "share group {group} gave up the records {first} to {last} of {name}, and their dead letters cannot be written: {error}",
+            group=led.key.group,
+            first=first,
+            last=end - 1,
+            name=led.replica.name,
+            error=error,
+        )
 
     async def _target(self, name: str) -> Topic:
-        """The topic for the letters. :raises NebulaError: there is none that takes them."""
+        """The topic for the letters. :raises NoLetterTopic, ClusterChangeRefused: there is none that takes them."""
         cluster = self._cluster
         if cluster.topic(name) is None and in_force(LETTER_TOPICS, cluster.state.cluster_configs):
-            made = self._topics.plan(name, configs={LETTERS_ALLOWED: "true"})
-            await self._topics.create(made)
+            with suppress(TopicNameTaken):  # the leader of another partition was quicker
+                await self._topics.create(self._topics.plan(name, configs={LETTERS_ALLOWED: "true"}))
         topic = cluster.topic(name)
         if topic is None:
-            raise NebulaError(f"there is no topic {name!r}, and {LETTER_TOPICS.name} is not true")
+            raise NoLetterTopic(f"there is no topic {name!r}, and {LETTER_TOPICS.name} is not true")
         if effective(topic.configs, LETTERS_ALLOWED) != "true":
-            raise NebulaError(f"the topic {name} takes no dead letters: {LETTERS_ALLOWED} is not true")
+            raise NoLetterTopic(f"the topic {name} takes no dead letters: {LETTERS_ALLOWED} is not true")
         return topic
 
     async def _write_one(
         self, led: LedSharePartition, target: Topic, offset: Offset, deliveries: int, copy: Record | None
     ) -> None:
+        """:raises PublishFailed: the topic is unavailable."""
         place = led.replica.place
-        limit = led.settings.deliveries
-        why = f"delivered {deliveries} times, the limit" if deliveries >= limit else "rejected by a member"
-        told = {
-            "topic": place.topic if place is not None else led.key.topic_id, "partition": led.key.partition,
-            "offset": offset, "group": led.key.group, "delivery.count": deliveries, "message": why,
-        }  # fmt: skip
-        mine: list[HeaderPair] = [(PREFIX + name, str(value).encode()) for name, value in told.items()]
-        names = {name for name, _value in mine}
-        kept: Sequence[HeaderPair] = [row for row in copy.headers if row[0] not in names] if copy is not None else ()
-        key, value = (copy.key, copy.value) if copy is not None else (None, None)
-        await self._publisher.publish(
-            target.name, _plain(key), _plain(value), [*kept, *mine], led.key.partition % len(target.partitions)
-        )
+        topic = place.topic if place is not None else led.key.topic_id
+        at_limit = deliveries >= led.settings.deliveries
+        origin = {
+            "topic": topic,
+            "partition": led.key.partition,
+            "offset": offset,
+            "group": led.key.group,
+            "delivery.count": deliveries,
+            "message": f"delivered {deliveries} times, the limit" if at_limit else "rejected by a member",
+        }
+        headers: list[HeaderPair] = [(PREFIX + name, str(value).encode()) for name, value in origin.items()]
+        bare = Letter(None, None, headers)
+        if "compact" in effective(target.configs, "cleanup.policy"):  # it needs a key, and deletes a null value
+            bare = Letter(f"{led.key.group}:{topic}:{led.key.partition}:{offset}".encode(), b"", headers)
+        partition = led.key.partition % len(target.partitions)
+        if copy is not None:
+            kept = [header for header in copy.headers if not header[0].startswith(PREFIX)]
+            key = bare.key if copy.key is None else bytes(copy.key)
+            try:
+                await self._publisher.publish(target.name, key, _plain(copy.value), [*kept, *headers], partition)
+                return
+            except InvalidBatch as refused:
+                headers.append((PREFIX + "copy.error", str(refused)[:MAX_REASON_LENGTH].encode()))
+        try:
+            await self._publisher.publish(target.name, *bare, partition)
+        except InvalidBatch as refused:
+            self._dropped(led, offset, offset + 1, refused)
 
     def _copies(self, led: LedSharePartition, first: Offset, end: Offset) -> dict[Offset, Record]:
-        """Some of the records, from the first on. :raises DamagedLog, OSError: they cannot be read."""
+        """Some of the records, from the first on; none if the log cannot be read."""
         replica = led.replica
         try:
             chunks = replica.log.read_records_at(first, READ, replica.high_watermark)
-        except DamagedLog as error:
+        except (DamagedLog, OSError) as error:
             replica.damaged(error)
-            raise
+            return {}
         found: dict[Offset, Record] = {}
         for chunk in chunks:
             for at, _header in walk(chunk):

@@ -97,7 +97,8 @@ METRICS: dict[str, MetricInfo] = {
         "counter",
         ("group", "topic", "outcome"),
         "Records of a share group, by what happened to them: acquired by a member; accepted, released, rejected or renewed by it; expired, "
-        "for it did not answer in time; given_up, which is rejected or given out too often. Told by their partitions' leader.",
+        "for it did not answer in time; given_up, which is rejected or given out too often; dead_letter_dropped, if the dead letter "
+        "topic is missing or refused the letter. Reported by the partition's leader.",
     ),
     "nebula_group_records_out": MetricInfo(
         "gauge", ("group", "topic"), "Records of a share group that its members work on."

@@ -63,6 +63,8 @@ class ShareOutcome(StrEnum):
     """Their member did not answer in time."""
     GIVEN_UP = "given_up"
     """Rejected, or given out as often as they may be."""
+    DEAD_LETTER_DROPPED = "dead_letter_dropped"
+    """Given up, and the dead letter topic is missing or refused the letter."""
 
 
 OUTCOMES = {

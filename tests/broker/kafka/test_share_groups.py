@@ -201,6 +201,50 @@ class CallsTests(ShareGroupTestCase):
         self.node.step_on()
         self.assertEqual(self.offsets("t"), [("t", 3, 0)])
 
+    def reject_all(self, *values: str, **configs: str) -> None:
+        """Reject jobs in a group that copies them to a dead letter topic with these configs."""
+        self.node.create("dlq.t", 1, errors_deadletterqueue_group_enable="true", **configs)
+        self.config("errors.deadletterqueue.topic.name", "dlq.t")
+        self.config("errors.deadletterqueue.copy.record.enable", "true")
+        self.beat("a", 0, ["t"])
+        self.publish(*values)
+        self.fetch("a", 0)
+        self.assertEqual(self.acknowledge("a", 1, (0, len(values) - 1, [3])), [0])
+        for _ in range(20):
+            self.node.step_on()
+
+    def test_copy_too_large(self) -> None:
+        """If this failed, a job that is too large for the dead letter topic, and the jobs after it, would leave no letter."""
+        self.reject_all("small", "x" * 5000, "small too", max_message_bytes="2000")
+        letters = self.letters()
+        self.assertEqual([each.value and bytes(each.value) for each in letters], [b"small", None, b"small too"])
+        self.assertEqual(bytes(dict(letters[1].headers)["__dlq.errors.offset"]), b"1")
+        self.assertIn(b"max.message.bytes", bytes(dict(letters[1].headers)["__dlq.errors.copy.error"]))
+
+    def test_compacted_letter_topic(self) -> None:
+        """If this failed, a compacted dead letter topic would refuse jobs without a key, or delete letters as tombstones."""
+        self.reject_all("small", "x" * 5000, cleanup_policy="compact", max_message_bytes="2000")
+        found = [(bytes(each.key), bytes(each.value)) for each in self.letters()]
+        self.assertEqual(found, [(b"g:t:0:0", b"small"), (b"g:t:0:1", b"")])
+
+    def test_dropped_letters_are_counted(self) -> None:
+        """If this failed, a dead letter topic that refuses everything would stop the queue, or only the log would tell."""
+        self.reject_all("one", "two", max_message_bytes="70")
+        self.assertEqual(self.offsets("t"), [("t", 2, 0)])
+        self.assertIn(("nebula_group_records", ("g", "t", "dead_letter_dropped"), 2), list(self.node.shares.samples()))
+
+    def test_letters_wait_for_their_topic(self) -> None:
+        """If this failed, letters would be dropped while their topic is unavailable, or take the offsets of restored records."""
+        self.reject_all("one", nebula_restoring="true")
+        for _ in range(300):
+            self.node.step_on(0.1)
+        self.assertEqual((self.letters(), self.offsets("t")), ([], [("t", 0, 1)]))
+        self.node.cluster.state.topics.set_configs("dlq.t", {"errors.deadletterqueue.group.enable": "true"})
+        for _ in range(30):
+            self.node.step_on(0.1)
+        self.assertEqual([bytes(each.value) for each in self.letters()], [b"one"])
+        self.assertEqual(self.offsets("t"), [("t", 1, 0)])
+
     # ── where the group is ──────────────────────────────────────────────────────────────────────────────────────────
 
     def test_offsets(self) -> None:
@@ -241,7 +285,7 @@ class CallsTests(ShareGroupTestCase):
         self.assertEqual(self.acknowledge("a", 1, (0, 3, [2, 1, 1, 3])), [0])
         counts = {labels[-1]: value for name, labels, value in node.shares.samples() if name == "nebula_group_records"}
         wanted = {"acquired": 5, "released": 1, "accepted": 2, "rejected": 1, "given_up": 1, "renewed": 0, "expired": 0}
-        self.assertEqual(counts, wanted)
+        self.assertEqual(counts, {**wanted, "dead_letter_dropped": 0})
         self.assertIn(("nebula_group_records_out", ("g", "t"), 1), [*node.shares.samples()])
         other = {"topic_id": self.topic_id, "partitions": [{"partition_index": 1, "acknowledgement_batches": []}]}
         self.fetch("b", 0, topics=[other])
