@@ -10,7 +10,7 @@ from typing import NamedTuple
 from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 
-from nebula.broker.control.change_refusals import ClusterChangeRefused, TopicNameTaken
+from nebula.broker.control.change_refusals import ClusterChangeRefused, NotCaughtUp, TopicNameTaken, UnknownTopic
 from nebula.broker.control.creation import TopicCreation
 from nebula.broker.control.links import Links
 from nebula.broker.control.view import ClusterView
@@ -169,10 +169,6 @@ MAX_REASON_LENGTH = 200
 """Characters of the header that says why a letter has no copy of its record."""
 
 
-class NoLetterTopic(NebulaError):
-    """The group's dead letter topic does not exist, or is not enabled for dead letters."""
-
-
 class Letter(NamedTuple):
     """One form in which a dead letter can be published."""
 
@@ -210,10 +206,10 @@ class DeadLetters:
                 while offset <= last and led.alive:
                     await self._write_one(led, target, offset, given_up.deliveries, copies.get(offset))
                     offset += 1
-            except (NoLetterTopic, ClusterChangeRefused) as error:
-                self._dropped(led, offset, given_up.end, error)
-                return
             except NebulaError as error:
+                if isinstance(error, ClusterChangeRefused) and not isinstance(error, NotCaughtUp):
+                    self._dropped(led, offset, given_up.end, error)
+                    return
                 self.log.warn(
                     "the dead letter of share group {group} for offset {offset} of {name} is not written yet, and is retried: {error}",
                     group=led.key.group,
@@ -235,16 +231,16 @@ class DeadLetters:
         )
 
     async def _target(self, name: str) -> Topic:
-        """The topic for the letters. :raises NoLetterTopic, ClusterChangeRefused: there is none that takes them."""
+        """The topic for the letters. :raises ClusterChangeRefused: there is none that takes them."""
         cluster = self._cluster
         if cluster.topic(name) is None and in_force(LETTER_TOPICS, cluster.state.cluster_configs):
             with suppress(TopicNameTaken):  # the leader of another partition was quicker
                 await self._topics.create(self._topics.plan(name, configs={LETTERS_ALLOWED: "true"}))
         topic = cluster.topic(name)
         if topic is None:
-            raise NoLetterTopic(f"there is no topic {name!r}, and {LETTER_TOPICS.name} is not true")
+            raise UnknownTopic(f"there is no topic {name!r}, and {LETTER_TOPICS.name} is not true")
         if effective(topic.configs, LETTERS_ALLOWED) != "true":
-            raise NoLetterTopic(f"the topic {name} takes no dead letters: {LETTERS_ALLOWED} is not true")
+            raise UnknownTopic(f"the topic {name} takes no dead letters: {LETTERS_ALLOWED} is not true")
         return topic
 
     async def _write_one(
