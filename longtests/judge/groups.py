@@ -106,6 +106,7 @@ async def _join_classic(stage: Stage, member: Member) -> None:
     body = {"session_timeout_ms": LONG_MS, "rebalance_timeout_ms": LONG_MS, "protocol_type": "consumer"}
     body["protocols"] = [{"name": member.assignor or "range", "metadata": subscription}]
     member.owned, member.told, code = set(), True, errors.REBALANCE_IN_PROGRESS
+    outdated = False
     while code in (errors.MEMBER_ID_REQUIRED, errors.REBALANCE_IN_PROGRESS):
         answer = await stage.call("JoinGroup", 9, {**member.named(stage), **body}, member.line)
         code = answer["error_code"]
@@ -127,6 +128,10 @@ async def _join_classic(stage: Stage, member: Member) -> None:
             agreed = {"protocol_type": "consumer", "protocol_name": answer["protocol_name"], "assignments": rows}
             answer = await stage.call("SyncGroup", 5, {**member.named(stage), **agreed}, member.line)
             code, member.owned = answer["error_code"], _assigned(stage, bytes(answer["assignment"]))
+            if code == errors.ILLEGAL_GENERATION and member.instance and not outdated:
+                # The join of a static member can convert its group to the classic protocol, with a new generation. Clients join again.
+                outdated = True
+                code = errors.REBALANCE_IN_PROGRESS
     member.error = code
 
 

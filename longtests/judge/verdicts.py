@@ -150,7 +150,7 @@ def _static_and_changed(f: Finding) -> bool:
     if f.step.name != "join" or f.step.get("kind") != "classic" or "FENCED_INSTANCE_ID" not in str(f.whole[1]):
         return False
     was = [each for each in f.earlier("join") if each.get("who") == f.step.get("who")]
-    if f.kafka in ("ILLEGAL_GENERATION", "GROUP_ID_NOT_FOUND"):
+    if f.kafka == "GROUP_ID_NOT_FOUND":
         return any(each.get("kind") == "consumer" for each in was)
     other = any(each.get("topics") != f.step.get("topics") for each in was)
     return f.kafka == "INCONSISTENT_GROUP_PROTOCOL" or (other and f.path in (".read", ".each"))
