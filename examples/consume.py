@@ -49,6 +49,8 @@ def main() -> int:
             for record in islice(records, ask.count):
                 key, value = (part.decode(errors="replace") if part is not None else "" for part in record[4:6])
                 print(f"{record.partition}\t{record.offset}\t{key}\t{value}", flush=True)
+            if ask.group:
+                records.commit()  # closing does not commit the last record: it might be unfinished
     except ClientError as error:
         print(error, file=sys.stderr)
         return 1

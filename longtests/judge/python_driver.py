@@ -244,6 +244,7 @@ class Ours:
                     time.sleep(hold)
                     hold = 0
                 if not awaited:
+                    jobs.commit()
                     break
         return [seen, []]
 

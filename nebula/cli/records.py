@@ -234,6 +234,8 @@ def consume(
                 found = decoded_records(client, found)
             done = stack.enter_context(progress("consuming", min(goal, count or goal)))
             _print(limited(found, wanted, count), pieces, raw, done)
+            if group:
+                records.commit()  # closing does not commit the last record
 
 
 def _goal(client: Any, topics: Iterable[str], partitions: list[int] | None) -> int:

@@ -99,8 +99,8 @@ class AsyncioSession(ClientSession):
     async def work(self, job: Callable[[], T]) -> T:
         return await asyncio.to_thread(job)
 
-    async def shut(self, timeout: float | None, finished: bool) -> None:
-        await asyncio.get_running_loop().run_in_executor(None, self.live.close, timeout, finished)
+    async def shut(self, timeout: float | None) -> None:
+        await asyncio.get_running_loop().run_in_executor(None, self.live.close, timeout)
 
 
 @adapted(awaited)

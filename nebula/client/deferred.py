@@ -238,16 +238,16 @@ class ReactorHost(ClientHost):
     def ends_loop(self, consumer: Consumer) -> bool:
         return self._ending and consumer.endless
 
-    async def shut(self, timeout: float | None, finished: bool) -> None:
+    async def shut(self, timeout: float | None) -> None:
         patience = self.core.settings.delivery_timeout if timeout is None else timeout
         try:
-            await self.run(lambda deadline: self.core.shut(deadline, finished), patience)
+            await self.run(self.core.shut, patience)
         finally:
             self._stop()
 
     def _reactor_stops(self) -> Deferred[None]:
         async def end() -> None:
-            await self.shut(STOPPED_S, finished=False)
+            await self.shut(STOPPED_S)
             for _turn in range(2):  # the reactor sends what callbacks have just written, as a web server's last answers
                 await self.sleep(0)
 

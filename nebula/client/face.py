@@ -299,12 +299,13 @@ class ClientFace(Administration, Generic[RecordsT, FutureT, BlockT]):
     async def close(self, timeout: float | None = None) -> None:
         """Leave groups, wait for unacknowledged records, and close all connections. A closed client cannot be used again.
 
-        Records that are not acknowledged in time fail with `ClientClosed`.
+        Records that are not acknowledged in time fail with `ClientClosed`. Consumers close as with their own `close`: the record or batch
+        that was received last is not committed.
         """
-        await self._host.shut(timeout, finished=True)
+        await self._host.shut(timeout)
 
     async def _exit(self, failed: BaseException | None) -> None:
-        await self._host.shut(None if failed is None else HASTE_S, finished=failed is None)
+        await self._host.shut(None if failed is None else HASTE_S)
 
     # Tables.
 
@@ -580,17 +581,21 @@ class RecordsFace:
 
     @call
     async def close(self, timeout: float | None = None) -> None:
-        """Stop reading. In a group, commit all records that you got (with auto_commit), then leave the group."""
+        """Stop reading. In a group, commit the processed records (with auto_commit), then leave the group.
+
+        A record counts as processed once you ask for the next one. So the last record of a loop, or the last batch of `poll`, is delivered
+        again. If you have finished it, call `commit` first.
+        """
         await self._exit(None, timeout)
 
-    async def _exit(self, failed: BaseException | None, timeout: float | None = None) -> None:
+    async def _exit(self, _failed: BaseException | None, timeout: float | None = None) -> None:
         self._closed, consumer = True, self._consumer
         if consumer is None or consumer.closed is not None:
             return
         patience = self._host.core.settings.timeout if timeout is None else timeout
         with suppress(ClientClosed, MadeBeforeFork):
             if isinstance(consumer, GroupConsumer):
-                await self._host.run(lambda _deadline: consumer.leave(patience, failed is None), patience)
+                await self._host.run(lambda _deadline: consumer.leave(patience), patience)
             else:
                 await self._host.do(consumer.close)
 

@@ -65,7 +65,7 @@ class ClientHost(ABC):
         """Wait."""
 
     @abstractmethod
-    def shut(self, timeout: float | None, finished: bool) -> Awaitable[None]:
+    def shut(self, timeout: float | None) -> Awaitable[None]:
         """Let the core end as `Core.shut` does, and stop running it."""
 
     @abstractmethod

@@ -148,8 +148,8 @@ class ClientSession(ClientHost):
     async def work(self, job: Callable[[], T]) -> T:
         return job()
 
-    async def shut(self, timeout: float | None, finished: bool) -> None:
-        self.live.close(timeout, finished)
+    async def shut(self, timeout: float | None) -> None:
+        self.live.close(timeout)
 
     def guard(self) -> None:
         finish_when_stopped()
@@ -190,25 +190,25 @@ class ClientSession(ClientHost):
         if lost:
             log.error("%s not stored, and nobody looked at the result. %s", counted(len(lost), "record"), lost[-1])
 
-    def begin_to_close(self, seconds: float, finished: bool) -> threading.Event:
-        """Leave groups and send what waits, within so many seconds. The event is set after that. `finished` as for `Core.shut`."""
+    def begin_to_close(self, seconds: float) -> threading.Event:
+        """Leave groups and send what waits, within so many seconds. The event is set after that."""
         done, core = threading.Event(), self.core
 
         def begin() -> None:
-            core.loop.spawn(core.shut(core.loop.now + seconds, finished)).then(lambda _shut: done.set())
+            core.loop.spawn(core.shut(core.loop.now + seconds)).then(lambda _shut: done.set())
 
         if not self.thread.submit(begin):
             done.set()
         return done
 
-    def close(self, timeout: float | None, finished: bool = True) -> None:
+    def close(self, timeout: float | None) -> None:
         """Close, and wait for it. Records that are not acknowledged by then fail with `ClientClosed`."""
         if self.core.cluster.closed:
             return
         seconds = self.core.settings.timeout if timeout is None else timeout
         if self.thread.started:
             try:
-                self.begin_to_close(seconds, finished).wait(seconds + GRACE)
+                self.begin_to_close(seconds).wait(seconds + GRACE)
             finally:
                 self.thread.submit(self.core.close)
         else:
@@ -298,12 +298,12 @@ def abandon() -> None:
 
 
 def _close(seconds: float) -> None:
-    """Close all sessions at the same time. Their programs may have stopped in the middle of a record, so that is not committed."""
+    """Close all sessions at the same time."""
     sessions = list(_open)
     _open.clear()
     began = time.monotonic()
     try:
-        ends = [session.begin_to_close(seconds, finished=False) for session in sessions]
+        ends = [session.begin_to_close(seconds) for session in sessions]
         if not _all_by(ends, began + NOTICE_S):
             left = counted(_left(sessions), "record")
             log.warning(

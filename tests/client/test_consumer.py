@@ -240,6 +240,18 @@ class ConsumerTests(SynchronousTestCase):
         world.run(5.0)
         self.assertEqual(world.bugs, [])
 
+    def test_a_cancelled_poll_before_a_transaction_marker(self) -> None:
+        """If this failed, records that arrived just as a poll was cancelled would be skipped if a marker follows them."""
+        world = filled(3)
+        log = world.logs["stars", 0]
+        marker = build_batch([(b"\0\0\0\1", b"\0\0\0\0\0\0", (), 0)], attributes=0x30, producer_id=7, producer_epoch=0)
+        marker[:8] = (3).to_bytes(8, "big")
+        log.batches.append(marker)
+        log.end = 4
+        reader = consumer(world)
+        reader.give_back(world.call(reader.records(10, 60.0)))
+        self.assertEqual([record.offset for record in world.call(reader.records(10, 60.0))], [0, 1, 2])
+
     def test_aborted_transactions_are_hidden(self) -> None:
         """If this failed, records of an aborted transaction would be delivered to a reader of what is committed."""
         world = World()

@@ -83,6 +83,7 @@ class Contract:
             async for job in self.each(jobs):
                 seen.append((job.text(), job.deliveries))
                 if len(seen) == 4:
+                    await got(jobs.commit())
                     break
                 if job.text() != "now":
                     await got(jobs.release(job, delay=0.2) if job.text() == "later" else jobs.reject(job))
@@ -258,6 +259,7 @@ class ThreadTests(Contract, TestCase):
             self.other.publish(topic, "k", "1")
             with self.other.consume(topic, group=protocol, protocol=protocol, timeout=20) as others:
                 self.assertEqual(next(others).text(), "1")
+                others.commit()
             self.other.publish(topic, "k", "2")
             while not (found := [record.text() for record in kept]):
                 pass

@@ -129,17 +129,17 @@ class GroupTests(SynchronousTestCase):
         self.assertEqual(take(world, member(world), 1), [(0, 3)])
 
     def test_auto_commit_is_behind_the_program(self) -> None:
-        """If this failed, a crash in the middle of a poll's records would lose them."""
+        """If this failed, a crash or a close in the middle of a poll's records would lose them."""
         world, server = world_of(partitions=1, auto_commit_interval=1.0)
         first = member(world)
         given = len(world.call(first.records(3, 60.0)))
         world.run(3.0)
         self.assertEqual(server.offsets.get(("g", "stars", 0), 0), 0)
-        more = len(world.call(first.records(2, 60.0)))
+        self.assertEqual(len(world.call(first.records(2, 60.0))), 2)
         world.run(3.0)
         self.assertEqual(server.offsets, {("g", "stars", 0): given})
         world.call(first.leave(5.0))
-        self.assertEqual(server.offsets, {("g", "stars", 0): given + more})
+        self.assertEqual(server.offsets, {("g", "stars", 0): given})
 
     def test_auto_commit_before_a_marker(self) -> None:
         """If this failed, a crash would lose the records of a poll behind which a transaction's marker stands."""

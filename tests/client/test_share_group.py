@@ -99,7 +99,7 @@ class ShareGroupTests(SynchronousTestCase):
         """Broken: a record whose worker failed would be lost, or what it had finished before would come again."""
         first = self.member()
         done = self.work(first, 0.0, most=5)
-        self.world.call(first.leave(5.0, finished=False))
+        self.world.call(first.leave(5.0))
         self.assertEqual(
             sorted(set(self.work(self.member()))),
             sorted({(p, n) for p in range(3) for n in range(10)} - set(done[:-1])),

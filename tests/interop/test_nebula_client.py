@@ -180,6 +180,7 @@ class ConsumeTests(SynchronousTestCase):
                     raise OSError("a worker fails")
             with other.consume(topic, group=group, protocol="share", timeout=60) as again:
                 self.assertEqual(next(again).value, b"last")
+                again.commit()
             nebula.reset_group(group, topic, "earliest")
             self.assertGreater(sum(row.lag for row in nebula.group_lag(group)), 60)
             nebula.delete_group(group)

@@ -169,7 +169,7 @@ class Core:
     def _end_dropped(self, group: str | None) -> None:
         """End consumers that nobody reads any more. Those in this group would keep partitions from the next one.
 
-        Members of other groups stay until the client is closed: then it is known whether the program has finished their last record.
+        Members of other groups stay until the client is closed, because the program may still be processing their last record.
         """
         for each in self._open:
             if not each.dropped:
@@ -178,7 +178,7 @@ class Core:
                 each.close()
             elif each.coordinator.group == group and each.leave_if_dropped() is None:
                 each.dropped = False
-                self.loop.background(each.leave(self.settings.timeout, finished=False))
+                self.loop.background(each.leave(self.settings.timeout))
 
     async def loops_left(self, group: str) -> None:
         """Wait until the loops over this group that the program is done with have committed and left."""
@@ -271,18 +271,15 @@ class Core:
         known: dict[str, Any] = self.cluster.metadata.topics
         return sorted(name for name, topic in known.items() if not topic.error and (internal or not topic.internal))
 
-    async def shut(self, deadline: float, finished: bool = True) -> None:
-        """Abort an open transaction, leave the groups, wait for unacknowledged records until the deadline, then `close`.
-
-        :param finished: the program has processed all records that it has got, and not failed while it worked on one.
-        """
+    async def shut(self, deadline: float) -> None:
+        """Abort an open transaction, leave the groups, wait for unacknowledged records until the deadline, then `close`."""
         transactions = self.producer.transactions
         if transactions is not None and transactions.phase is TransactionPhase.OPEN:
             await transactions.abort(self.publisher, None, min(deadline, self.loop.now + ABORT_S))
         flushed = self.loop.spawn(self.publisher.flush(deadline))
         left = max(0.0, deadline - self.loop.now)
         members = [each for each in self._open if isinstance(each, GroupConsumer)]
-        for leaving in [self.loop.spawn(each.leave(left, finished)) for each in members]:
+        for leaving in [self.loop.spawn(each.leave(left)) for each in members]:
             await leaving
         try:
             await flushed

@@ -218,7 +218,10 @@ class Consumer:
             first[TopicPartition(record.topic, record.partition)] = record
         for place, record in first.items():
             each = self.positions.get(place)
-            if each is not None and each.taken == last[place].offset + 1:
+            if each is None:
+                continue
+            # The position may have moved past transaction markers that follow the last record.
+            if each.taken == last[place].offset + 1 or each.done <= record.offset < each.taken:
                 each.seek(record.offset)
         self._fetcher.pump_soon()
 

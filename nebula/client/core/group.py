@@ -373,17 +373,14 @@ class GroupConsumer(Consumer):
         self._take_over([], {})
         self._taken_away = self._stable = False
 
-    async def leave(self, timeout: float, finished: bool = True) -> None:
-        """Commit what the program has processed (with auto_commit), leave the group, and close.
+    async def leave(self, timeout: float) -> None:
+        """Commit the processed records (with auto_commit), leave the group, and close.
 
-        :param finished: that is all that the program has got. Otherwise it has failed, or was stopped, while it worked on a record, and
-            another member shall get that record.
+        The record or batch that the program received last is not committed: a close does not show whether its handler returned, raised,
+        was cancelled or is still running. The next member receives it again.
         """
         if self.closed is not None:
             return
-        if finished:
-            for each in self.positions.values():
-                each.done = each.handed
         try:
             await self._commit_done(min(timeout, LAST_COMMIT))
             self._task.cancel()
@@ -396,6 +393,8 @@ class GroupConsumer(Consumer):
     def close(self) -> None:
         """Close at once, without leaving the group."""
         super().close()
+        for each in self.positions.values():
+            each.token += 1  # a running loop ends after its current record: the fetched ones go to other members
         self._task.cancel()
         self.coordinator.close()
 
