@@ -1,13 +1,10 @@
 """Ports: where a node listens that was started with port P and told nothing else. No other module knows the distances.
 
-So nodes on one machine need one number each. Sockets that have a path are reached by `short_path`.
+So nodes on one machine need one number each.
 """
 
 from __future__ import annotations
 
-import os
-from collections.abc import Iterator
-from contextlib import contextmanager
 from typing import NamedTuple
 
 HostPort = tuple[str, int]
@@ -33,13 +30,3 @@ class Ports(NamedTuple):
     def of_clients(cls, port: int) -> Ports:
         """Those of the node whose clients use this port."""
         return cls.of(port - 2 * STEP)
-
-
-@contextmanager
-def short_path(path: str) -> Iterator[str]:
-    """Another name of a socket. Linux takes at most 107 characters, and folders for temporary files may have long names."""
-    folder = os.open(os.path.dirname(path), os.O_PATH)
-    try:
-        yield f"/proc/self/fd/{folder}/{os.path.basename(path)}"
-    finally:
-        os.close(folder)

@@ -15,6 +15,7 @@ from twisted.python import usage
 
 from nebula.broker.settings import NodeSettings, load_settings
 from nebula.model import StartRefused
+from nebula.platforms import require_linux, require_posix
 
 
 class Options(usage.Options):  # type: ignore[misc]
@@ -103,6 +104,7 @@ class Options(usage.Options):  # type: ignore[misc]
         flags = {k.replace("-", "_"): v for k, v in self.items()}
         flags["node"] = flags.pop("id")
         try:
+            require_posix("The broker")
             self.settings = self._of_worker(load_settings(flags, os.environ))
             import_module("nebula.native")  # refuses a kernel that is not there
         except StartRefused as refused:
@@ -110,7 +112,9 @@ class Options(usage.Options):  # type: ignore[misc]
         self._pidfile()
         self._logger()
         if not self.supervises and "twisted.internet.reactor" not in sys.modules:  # no --reactor was given
-            _choose_reactor()
+            from nebula.broker.process.reactor import install
+
+            install()
 
     @property
     def supervises(self) -> bool:
@@ -121,6 +125,7 @@ class Options(usage.Options):  # type: ignore[misc]
         """What this process runs with. :raises StartRefused: one of the machine's workers could not start."""
         if settings.workers == 1 and not settings.worker:
             return settings
+        require_linux("The setting workers")
         from nebula.workers.derived_settings import worker_settings
 
         numbers = [settings.worker] if settings.worker else range(settings.workers, 0, -1)
@@ -149,16 +154,6 @@ class Options(usage.Options):  # type: ignore[misc]
             form = self.log_form = form_for(form, path)
             name = f"{name} supervisor"
         parent["logger"] = choose(form, name, path)
-
-
-def _choose_reactor() -> None:
-    """Install the broker's own reactor; where there is no epoll, the platform's default serves as well, more slowly."""
-    from nebula.broker.process.reactor import install
-
-    try:
-        install()
-    except ImportError:
-        return
 
 
 def makeService(options: Options) -> IService:

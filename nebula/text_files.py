@@ -13,6 +13,8 @@ from collections.abc import Iterable, Iterator
 from itertools import chain
 from typing import BinaryIO
 
+from nebula.platforms import permissions_of_others
+
 MARKS = (
     (codecs.BOM_UTF8, "utf-8"),
     (codecs.BOM_UTF32_LE, "utf-32-le"),
@@ -54,7 +56,7 @@ def is_public(path: str) -> bool:
         mode = os.stat(path).st_mode
     except OSError:
         return False
-    return stat.S_ISREG(mode) and bool(mode & stat.S_IROTH)
+    return stat.S_ISREG(mode) and bool(permissions_of_others(mode) & stat.S_IROTH)
 
 
 def first_line(file: BinaryIO) -> str:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import errno
-import fcntl
 import io
 import os
 import tarfile
@@ -12,6 +11,7 @@ from contextlib import AbstractContextManager, contextmanager, suppress
 from typing import Protocol
 
 from nebula.backup.catalog import BackupFailed
+from nebula.platforms import changing_directory, try_lock
 
 PART = ".part"
 """How a file's name ends while it is written. An interruption may leave one; it counts for nothing."""
@@ -63,7 +63,7 @@ def _locked(path: str, place: str) -> Iterator[None]:
         lock = os.open(path, os.O_RDWR | os.O_CREAT, 0o600)
     try:
         try:
-            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            try_lock(lock)
         except BlockingIOError:
             raise BackupFailed(f"another `nebula backup create` writes to {place}: wait until it has ended") from None
         except OSError as error:
@@ -117,16 +117,12 @@ class BackupDirectory:
                     file.write(data)
                     file.flush()
                     os.fsync(file.fileno())
-                os.replace(path + PART, path)
+                with changing_directory(os.path.dirname(path)):
+                    os.replace(path + PART, path)
             except BaseException:
                 with suppress(OSError):
                     os.unlink(path + PART)
                 raise
-        folder = os.open(os.path.dirname(path), os.O_RDONLY)
-        try:
-            os.fsync(folder)
-        finally:
-            os.close(folder)
 
     def remove(self, names: Iterable[str]) -> int:
         gone = list(names)

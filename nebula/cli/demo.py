@@ -24,8 +24,8 @@ from nebula.cli.output import progress
 from nebula.client import NebulaClient
 from nebula.client.session import abandon
 from nebula.errors import ClientError
+from nebula.platforms import require_posix
 from nebula.ports import Ports
-from nebula.testing.breaking import Breaker
 from nebula.testing.processes import ClusterFailed, ProcessCluster, free_base
 from nebula.testing.wireclient import WireClient
 
@@ -131,6 +131,9 @@ def demo(records: int, keep: bool, any_port: bool) -> int:
 
 def run(records: int, keep: bool, any_port: bool) -> int:
     """Run the demo; returns its exit code."""
+    require_posix("`nebula demo`")
+    from nebula.testing.breaking import Breaker  # needs Unix sockets
+
     records -= records % BATCH
     base = free_base(3) if any_port or (free_base(3) and _taken()) else PORTS
     if base != PORTS and not any_port:

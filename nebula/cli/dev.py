@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from nebula.model import NebulaError, StartRefused
+from nebula.platforms import require_posix
 from nebula.ports import Ports
 
 if TYPE_CHECKING:
@@ -54,6 +55,7 @@ def open_pages(cluster: EmbeddedCluster, reactor: Any) -> list[str]:
 )
 def dev(nodes: int, port: int, any_port: bool, data_dir: str | None) -> int:
     """Run a real broker for coding, in this one process, until Ctrl-C. Kafka clients connect to 127.0.0.1:7001."""
+    require_posix("`nebula dev`")
     began = time.monotonic()
     from nebula.broker.process.reactor import install
     from nebula.broker.process.signals import stop, stop_on_signals

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
-import stat
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
@@ -13,6 +11,7 @@ from typing import Any, TypeVar
 import click
 
 from nebula.errors.words import counted as counted
+from nebula.platforms import restrict_to_owner
 
 F = TypeVar("F", bound=Callable[..., Any])
 OutputRow = Mapping[str, Any]
@@ -29,9 +28,7 @@ def output_option(command: F) -> F:
 def keep_private(output: Any) -> None:
     """Let only its owner read the file to which a password or a token is written, as in `--generate > FILE`."""
     with suppress(OSError, ValueError):  # a stream that is no file
-        mode = os.fstat(output.fileno()).st_mode
-        if stat.S_ISREG(mode):
-            os.fchmod(output.fileno(), stat.S_IMODE(mode) & 0o700)
+        restrict_to_owner(output.fileno())
 
 
 def show(rows: Sequence[OutputRow], output: str, empty: str = "nothing to show") -> None:

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any, BinaryIO, NamedTuple
 import click
 
 from nebula.cli.output import counted, printable
+from nebula.platforms import input_is_ready
 from nebula.text_files import SAVE, UnclearText, lines_as_utf8
 
 if TYPE_CHECKING:
@@ -78,10 +79,8 @@ def batches(
 
 def _waiting(file: BinaryIO) -> bool:
     """Has a pipe more to give at once?"""
-    import select
-
     try:
-        return bool(select.select([file], [], [], 0)[0])
+        return input_is_ready(file.fileno())
     except (OSError, ValueError):
         return True
 

@@ -9,6 +9,7 @@ import tempfile
 import click
 
 from nebula.cli.running import INTERRUPTED
+from nebula.platforms import require_linux
 
 
 @click.command()
@@ -30,6 +31,7 @@ def storm(seed: int, minutes: float, faults: str | None, upgrade_from: str, dire
     It touches no other cluster, and leaves nothing behind but the files of a storm that found something. The exit code is 0 only if no rule
     was broken.
     """
+    require_linux("`nebula storm`")
     from nebula.testing.storm.playing import Order, known_faults, play
 
     chosen = None if faults is None else tuple(name.strip() for name in faults.split(",") if name.strip())

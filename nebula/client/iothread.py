@@ -27,6 +27,7 @@ from nebula.errors.client import (
     TimedOut,
 )
 from nebula.model import Buffer
+from nebula.platforms import acquire, send_chunks
 
 if TYPE_CHECKING:
     import ssl
@@ -145,7 +146,7 @@ class IOThread:
         if self._stopping or not self.submit(start):
             raise ClientClosed()
         try:
-            settled = done.acquire(timeout=max(0.0, timeout))
+            settled = acquire(done, timeout)
         except BaseException:  # Ctrl-C
             self.submit(stop, True)
             raise
@@ -229,8 +230,6 @@ class IOThread:
 
 READ = 256 << 10
 """Most bytes of one read: a batch or two, and little enough that several connections can take turns."""
-PIECES = 64
-"""Most chunks in one sendmsg; the system allows 1,024."""
 READABLE, WRITABLE = selectors.EVENT_READ, selectors.EVENT_WRITE
 
 
@@ -346,10 +345,7 @@ class SocketLink:
         out = self._out
         try:
             while out:
-                if self._tls is None:
-                    sent = self._socket.sendmsg([out[i] for i in range(min(len(out), PIECES))])
-                else:
-                    sent = self._socket.send(out[0])
+                sent = send_chunks(self._socket, out) if self._tls is None else self._socket.send(out[0])
                 while out and sent >= len(out[0]):
                     sent -= len(out.popleft())
                 if sent:

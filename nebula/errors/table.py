@@ -114,6 +114,9 @@ NEB-1210 NotTheOnlyOne
 NEB-1211 NewerData
   what: The data directory was used by a newer release of Nebula, and its cluster uses what this release does not know.
   do: Start the node with that release. After `nebula upgrade` there is no way back.
+NEB-1290 UnsupportedPlatform
+  what: The feature is not available on this operating system. The broker needs Linux or macOS; workers and `nebula storm` need Linux.
+  do: Run it in WSL 2 or in a Linux container. The client and the other commands work on Linux, macOS and Windows.
 NEB-1301 StorageFailed kafka 56 again
   what: A write or fsync of the log failed. The node acknowledges nothing more from this directory until it is restarted.
   do: Look at the disk (full? failing? `dmesg`), then restart the node. The other replicas go on meanwhile.

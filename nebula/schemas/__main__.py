@@ -59,7 +59,7 @@ def do(task: str, *arguments: Any) -> Any:
 def serve(do: Callable[..., Any], memory: int, task_s: float, idle_s: float | None) -> None:
     """Do tasks until the input ends, or one of the limits is reached."""
     tempfile.tempdir = folder = sys.argv[1]
-    with suppress(ValueError):  # it may not, or has a lower limit already
+    with suppress(ValueError, OSError):  # it may not, or has a lower limit already
         resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
         resource.setrlimit(resource.RLIMIT_DATA, (memory, memory))
     try:

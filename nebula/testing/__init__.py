@@ -9,11 +9,17 @@ from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
     from nebula.testing.embedded import EmbeddedCluster
+    from nebula.testing.external import ExternalBroker
     from nebula.testing.processes import ProcessCluster
     from nebula.testing.threaded import Broker
 
-__all__ = ["Broker", "EmbeddedCluster", "ProcessCluster"]
-_HOMES = {"Broker": "threaded", "EmbeddedCluster": "embedded", "ProcessCluster": "processes"}
+__all__ = ["Broker", "EmbeddedCluster", "ExternalBroker", "ProcessCluster"]
+_HOMES = {
+    "Broker": "threaded",
+    "EmbeddedCluster": "embedded",
+    "ExternalBroker": "external",
+    "ProcessCluster": "processes",
+}
 
 
 def __getattr__(name: str) -> Any:
@@ -22,4 +28,11 @@ def __getattr__(name: str) -> Any:
 
     if name not in _HOMES:
         raise AttributeError(f"module 'nebula.testing' has no attribute {name!r}")
+    if name != "ExternalBroker":
+        from nebula.platforms import require_posix
+
+        require_posix(
+            "The test broker",
+            "run `nebula dev` in WSL 2 or in a Linux container, and set NEBULA_TEST_BROKERS to its address for the pytest fixture",
+        )
     return getattr(import_module(f"nebula.testing.{_HOMES[name]}"), name)

@@ -13,7 +13,7 @@ from threading import Thread
 from types import TracebackType
 from typing import Any
 
-from nebula.ports import short_path
+from nebula.platforms import short_path
 from nebula.testing.processes import ProcessCluster
 
 DEEDS = ("kill", "freeze", "thaw", "start")

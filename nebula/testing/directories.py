@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-import fcntl
 import os
 import shutil
 import tempfile
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import cache
+
+from nebula.platforms import try_lock
 
 PREFIX = "nebula-"
 OWNER = "owner"
@@ -25,7 +26,7 @@ def new_directory() -> str:
     made = tempfile.mkdtemp(prefix=PREFIX)
     path = os.path.join(made, OWNER)
     owner = os.open(f"{path}.new", os.O_CREAT | os.O_RDWR, 0o600)
-    fcntl.flock(owner, fcntl.LOCK_EX)
+    try_lock(owner)
     os.rename(f"{path}.new", path)  # so nobody sees it without its lock
     _owners[made] = owner
     return made
@@ -60,7 +61,7 @@ def _remove_abandoned() -> None:
                 if each.name.startswith(PREFIX) and each.stat(follow_symlinks=False).st_uid == os.getuid():
                     owner = os.open(os.path.join(each.path, OWNER), os.O_RDWR | os.O_NOFOLLOW)
                     try:
-                        fcntl.flock(owner, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                        try_lock(owner)
                         _remove(each.path)
                     finally:
                         os.close(owner)

@@ -25,6 +25,7 @@ from twisted.internet.defer import Deferred, gatherResults
 from nebula.broker.node import NebulaNode
 from nebula.broker.settings import NodeSettings
 from nebula.model import StartRefused
+from nebula.platforms import LINUX, raise_open_files
 from nebula.ports import Ports
 from nebula.testing.directories import new_directory, remove_directory
 from nebula.testing.processes import free_base
@@ -41,6 +42,8 @@ class EmbeddedCluster:
         :param directory: where the nodes keep their data; without it, a new directory that `stop` removes.
         :param settings: settings of all nodes, as in `NodeSettings`. `group_initial_delay` is 0 unless it is given.
         """
+        if not LINUX:
+            raise_open_files()  # macOS starts with 256
         self._reactor = reactor
         self._settings = {"group_initial_delay": 0.0, **settings}
         self._own = directory is None

@@ -21,6 +21,7 @@ from nebula.addresses import text_of
 from nebula.broker.trust.client_trust import client_authorities
 from nebula.broker.trust.secret import admin_password, read_secrets
 from nebula.model import NebulaError
+from nebula.platforms import LINUX, SIGKILL, reserve_port_number, resident_bytes
 from nebula.ports import Ports
 from nebula.testing import fork_server
 from nebula.testing.directories import new_directory, owner_of, remove_directory
@@ -37,8 +38,8 @@ SURPRISE = re.compile(r"Traceback \(most recent call last\)|Unhandled")
 FIRST_BASE, LAST_BASE = 21001, 29001
 """A node's highest port is 3,000 above its base. So all are below the ports that the system gives to outgoing connections."""
 _bases = cycle(range(FIRST_BASE, LAST_BASE, 10))
-_claims: dict[int, socket.socket] = {}
-"""A socket for each base that this process has used. It keeps tests that run at the same time from taking the same ports."""
+_claims: set[int] = set()
+"""The bases that this process has reserved."""
 
 
 def free_base(count: int) -> int:
@@ -53,16 +54,10 @@ def free_base(count: int) -> int:
 
 
 def _claim(base: int) -> bool:
-    """Reserve a base against other processes, with an abstract socket: the kernel frees its name when the process ends (unix(7))."""
-    if base not in _claims:
-        claim = socket.socket(socket.AF_UNIX)
-        try:
-            claim.bind(f"\0nebula-ports-{base}")
-        except OSError:
-            claim.close()
-            return False
-        _claims[base] = claim
-    return True
+    """Reserve a base against other processes, so that tests that run at the same time do not take the same ports."""
+    if base not in _claims and reserve_port_number(base):
+        _claims.add(base)
+    return base in _claims
 
 
 def _is_free(port: int) -> bool:
@@ -141,12 +136,13 @@ class ProcessCluster:
         have to log in, and the first user is `admin`. A `secured` cluster has a secret: `trusted` is what its clients trust.
 
         `forked` nodes are forks of a process that has imported the server. They start in a fraction of the time, and end with this
-        process. They are not started by `command`, so one that a subclass or a `wrapper` changes is run all the same."""
+        process. They are not started by `command`, so one that a subclass or a `wrapper` changes is run all the same. Only Linux
+        forks."""
         self.wrapper: list[str] = []
         """A command that runs every node's command, for example ["fiu-run", "-x"]."""
         self.flags: dict[str, list[str]] = {}
         """Additional flags of single nodes, by their names."""
-        self._forked = fork_server.usual if forked is None else forked
+        self._forked = LINUX and (fork_server.usual if forked is None else forked)
         self._environ = dict(os.environ)
         self.add_settings(settings or {})
         self.base = base if base is not None else free_base(size)
@@ -271,9 +267,8 @@ class ProcessCluster:
             return log.read()
 
     def rss_bytes(self, name: str) -> int:
-        """Resident memory of a node's process. :raises OSError: it has ended, or this system has no /proc."""
-        with open(f"/proc/{self.processes[name].pid}/statm") as statm:
-            return int(statm.read().split()[1]) * os.sysconf("SC_PAGE_SIZE")
+        """Resident memory of a node's process. :raises OSError: it has ended."""
+        return resident_bytes(self.processes[name].pid)
 
     def node_of(self, broker_id: int) -> str:
         """The name of the node that has this Kafka node id."""
@@ -320,7 +315,7 @@ class ProcessCluster:
 
         return str(eventually(f"a leader of {topic}-{partition}", led, seconds))
 
-    def kill(self, name: str, how: int = signal.SIGKILL) -> int:
+    def kill(self, name: str, how: int = SIGKILL) -> int:
         """Send a node a signal, wait until it has ended, and return its exit code."""
         process = self.processes[name]
         if process.poll() is None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import sys
 from collections.abc import Iterator, Sequence
 from importlib.machinery import ModuleSpec, PathFinder
@@ -11,7 +12,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 if TYPE_CHECKING:
-    from nebula.testing import Broker
+    from nebula.testing import Broker, ExternalBroker
 
 
 class PlainImports:
@@ -26,9 +27,22 @@ sys.meta_path.insert(0, PlainImports())
 
 
 @pytest.fixture
-def nebula() -> Iterator[Broker]:
-    """A real, empty broker for one test. Its `client()` is a client of it, its `bootstrap` the address for all others."""
-    from nebula.testing import Broker
+def nebula() -> Iterator[Broker | ExternalBroker]:
+    """A real, empty broker for one test, with `client()`, `bootstrap` and `registry_url`.
 
-    with Broker() as broker:
+    If NEBULA_TEST_BROKERS is set, the fixture uses the broker at that address instead of starting one.
+    """
+    from nebula import testing
+    from nebula.platforms import UnsupportedPlatform
+
+    broker: Broker | ExternalBroker
+    if bootstrap := os.environ.get("NEBULA_TEST_BROKERS"):
+        alone = "PYTEST_XDIST_WORKER" not in os.environ
+        broker = testing.ExternalBroker(bootstrap, os.environ.get("NEBULA_TEST_REGISTRY", ""), clean_up=alone)
+    else:
+        try:
+            broker = testing.Broker()
+        except UnsupportedPlatform as unsupported:
+            raise pytest.fail.Exception(str(unsupported), pytrace=False) from None
+    with broker:
         yield broker

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.python.failure import Failure
 
-from nebula.broker.process.epoll import TurnReactor
+from nebula.broker.process.reactor import close_reactor, new_reactor
 from nebula.testing.embedded import EmbeddedCluster
 from nebula.testing.processes import ClusterFailed
 
@@ -36,7 +36,7 @@ class Broker:
 
     def __init__(self, nodes: int = 1, **settings: Any) -> None:
         """`settings` are those of all nodes, by the names in `nebula.broker.settings.NodeSettings`."""
-        self._reactor: Any = TurnReactor()  # type: ignore[no-untyped-call]
+        self._reactor = new_reactor()
         self.cluster = EmbeddedCluster(self._reactor, nodes, **settings)
         """The nodes. Use them in the reactor's thread only."""
         self._clients: list[NebulaClient] = []
@@ -87,9 +87,7 @@ class Broker:
         self._reactor.callFromThread(self._reactor.stop)
         self._thread.join(SLOWEST_S)
         if not self._thread.is_alive():
-            for waker in self._reactor._internalReaders:  # Twisted expects that the process ends with its reactor
-                waker.connectionLost(None)
-            self._reactor._poller.close()
+            close_reactor(self._reactor)
 
     def _call(self, act: Callable[[], Any]) -> None:
         """Call `act` in the reactor's thread, and wait until its Deferred has fired."""

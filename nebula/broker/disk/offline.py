@@ -8,6 +8,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 
+from nebula import platforms
 from nebula.model import START, Buffer, DecodeError, InvalidBatch, NebulaError, Offset, Position
 from nebula.records.batch import HEADER_SIZE, crc_ok, read_header
 from nebula.records.control import ends_transaction, read_end
@@ -33,10 +34,10 @@ class ReadOnlyFile:
     """A file opened for reading only, with the methods of `storage.disk.File`. The operating system refuses writes."""
 
     def __init__(self, path: str) -> None:
-        self._fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+        self._fd = os.open(path, os.O_RDONLY | platforms.O_BINARY)
 
     def pread(self, size: int, at: int) -> bytes:
-        return os.pread(self._fd, size, at)
+        return platforms.pread(self._fd, size, at)
 
     def pwritev(self, buffers: Sequence[Buffer], at: int) -> int:
         return os.pwritev(self._fd, buffers, at)

@@ -23,6 +23,7 @@ from typing import Any, Protocol, TypeVar
 
 from nebula.broker.process.jobs import JobRunner, JobThread, ThreadedReactor, Worker
 from nebula.model import Buffer
+from nebula.platforms import FILES
 
 # syncfs(2), which Python does not have: everything written to one file system, durable at once.
 #
@@ -199,7 +200,7 @@ class System(Protocol):
 class RealSystem:
     """The one that this process runs on."""
 
-    files: FileCalls = os
+    files: FileCalls = FILES
     rng: random.Random = random.SystemRandom()
     isdir, exists, rmtree = staticmethod(os.path.isdir), staticmethod(os.path.exists), staticmethod(shutil.rmtree)
     syncfs, syncfs_from_now, allowed = staticmethod(syncfs), staticmethod(syncfs_from_now), staticmethod(allowed)

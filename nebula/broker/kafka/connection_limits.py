@@ -10,7 +10,6 @@ from __future__ import annotations
 from collections import Counter, OrderedDict
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
-from socket import IPPROTO_TCP, TCP_USER_TIMEOUT
 from time import perf_counter
 from typing import Any, Protocol
 from weakref import WeakSet
@@ -20,6 +19,7 @@ from twisted.logger import Logger
 from nebula import wire
 from nebula.broker.kafka.connection import KafkaConnection
 from nebula.broker.process.clock import Clock, Timer, pause
+from nebula.platforms import set_user_timeout
 
 
 class LimitedConnection(KafkaConnection, Protocol):
@@ -126,7 +126,7 @@ LOOKS = 10
 def limit_silence(transport: Any, limit_ms: int) -> None:
     """Let the system end a connection whose other side acknowledges nothing for so long."""
     with suppress(AttributeError, OSError):  # not TCP, or gone
-        transport.socket.setsockopt(IPPROTO_TCP, TCP_USER_TIMEOUT, limit_ms)
+        set_user_timeout(transport.socket, limit_ms)
 
 
 class IdleClients:

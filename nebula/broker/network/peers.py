@@ -16,7 +16,6 @@ import time
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from itertools import count
-from socket import IPPROTO_TCP, TCP_USER_TIMEOUT
 from typing import Any, cast
 
 from twisted.internet.defer import Deferred, maybeDeferred
@@ -40,6 +39,7 @@ from nebula.broker.trust.stage import SecurityStage
 from nebula.gossip.member import UNSPECIFIED
 from nebula.levels import FIRST, level_of
 from nebula.model import Buffer, DecodeError, GroupID, NebulaError, NodeName, Voter
+from nebula.platforms import set_user_timeout
 from nebula.ports import Ports
 from nebula.raft import codec
 from nebula.raft.messages import Append, Install
@@ -409,7 +409,7 @@ class PeerProtocol(FramedProtocol):
         super().connectionMade()
         self.open = True
         with suppress(OSError, AttributeError):  # no socket, or gone already: shows elsewhere
-            self.transport.socket.setsockopt(IPPROTO_TCP, TCP_USER_TIMEOUT, UNACKNOWLEDGED_MS)
+            set_user_timeout(self.transport.socket, UNACKNOWLEDGED_MS)
         self._deadline = self.peers.reactor.callLater(HELLO_S, self._silent)
         if not self.is_encrypted:
             self._greet()

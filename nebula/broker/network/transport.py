@@ -35,6 +35,7 @@ from nebula.broker.network.tls import TLSProtocol
 from nebula.broker.process.limited_warnings import LimitedWarnings
 from nebula.broker.process.reactor import loosen
 from nebula.model import Buffer, DecodeError
+from nebula.platforms import TCP_KEEPIDLE
 from nebula.wire.frames import BLOCK, FrameReader
 
 HIGH_WATER = 4 << 20
@@ -472,7 +473,7 @@ def tune_socket(sock: socket.socket) -> None:
             pass  # a kernel without cubic, or a socket already gone: both are found out elsewhere, if they matter
 
 
-KEEPALIVE = ((socket.TCP_KEEPIDLE, 60), (socket.TCP_KEEPINTVL, 15), (socket.TCP_KEEPCNT, 4))
+KEEPALIVE = ((TCP_KEEPIDLE, 60), (socket.TCP_KEEPINTVL, 15), (socket.TCP_KEEPCNT, 4))
 """A peer that says nothing is asked after a minute whether it is still there, and taken for gone a minute later."""
 
 

@@ -2,7 +2,7 @@
 
 Nothing here knows of streams, replicas or Kafka. Every other wing may use it.
 
-- `reactor`, `epoll`: Nebula's reactor. `clock`: what most parts need of a reactor.
+- `reactor`, `epoll`, `portable_reactor`: Nebula's reactor. `clock`: what most parts need of a reactor.
 - `turns`: work at the end of a turn, and long work in short steps. `jobs`: on threads. `repeated`: what is done again and again.
 - `counters`, `limited_warnings`, `logs`: what is counted, and what is written to the log.
 - `stalls`: turns of the reactor that took too long, and what they did.

@@ -5,10 +5,12 @@ from __future__ import annotations
 import atexit
 import ctypes
 import gc
-import resource
 import sys
 from types import MethodType
+from typing import Any
 from weakref import proxy
+
+from nebula.platforms import LINUX, raise_open_files
 
 M_TRIM_THRESHOLD, M_TOP_PAD, M_MMAP_THRESHOLD = -1, -2, -3
 """Parameters of glibc's mallopt(3), from malloc.h."""
@@ -26,13 +28,31 @@ round ends, its result comes back. With Python's default of 5 ms, the p99 beside
 and with half of it no less."""
 
 
+def new_reactor() -> Any:
+    """The broker's reactor for this platform."""
+    if LINUX:
+        from nebula.broker.process.epoll import TurnReactor
+
+        return TurnReactor()
+    from nebula.broker.process.portable_reactor import PortableReactor
+
+    return PortableReactor()
+
+
+def close_reactor(reactor: Any) -> None:
+    """Close the descriptors of a reactor that has stopped. Twisted leaves them to the end of the process."""
+    for waker in reactor._internalReaders:
+        waker.connectionLost(None)
+    for poller in ("_poller", "_kq"):  # epoll's and kqueue's
+        if hasattr(reactor, poller):
+            getattr(reactor, poller).close()
+
+
 def install() -> None:
-    """Install our reactor as the global one (`twistd --reactor nebula`). Raises ImportError where there is no epoll."""
+    """Install the broker's reactor as the global one (`twistd --reactor nebula`)."""
     from twisted.internet.main import installReactor
 
-    from nebula.broker.process.epoll import TurnReactor
-
-    installReactor(TurnReactor())  # type: ignore[no-untyped-call]
+    installReactor(new_reactor())
 
 
 def tune_process() -> bool:
@@ -61,16 +81,6 @@ def loosen(owner: object, *parts: object) -> None:
                 setattr(part, name, weak)
             elif type(value) is MethodType and value.__self__ is owner:
                 setattr(part, name, MethodType(value.__func__, weak))
-
-
-def raise_open_files() -> int:
-    """Allow as many open files as this user may have: every replica has one, every connection another. The new limit."""
-    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    try:
-        resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
-    except (ValueError, OSError):  # macOS names a hard limit that it does not grant
-        return soft
-    return hard
 
 
 def _tune_malloc() -> bool:

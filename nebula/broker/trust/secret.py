@@ -6,19 +6,18 @@ new one as its second line, then as its first, and then the old one is removed.
 
 from __future__ import annotations
 
-import fcntl
 import os
 import re
 import secrets as random
 import stat
 from collections.abc import Iterable, Sequence
-from contextlib import suppress
 from shlex import quote
 
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
 from nebula.model import StartRefused
+from nebula.platforms import changing_directory, permissions_of_others
 from nebula.text_files import SAVE
 
 SHORTEST = 32
@@ -82,18 +81,12 @@ def write_secrets(path: str, secrets: Sequence[Secret]) -> None:
     path = os.path.realpath(path)
     new = f"{path}.new"
     data = "".join(f"{secret.reveal()}\n" for secret in secrets).encode("ascii", "surrogateescape")
-    folder = os.open(os.path.dirname(path) or ".", os.O_RDONLY)
-    try:
-        with suppress(OSError):  # there are file systems without locks
-            fcntl.flock(folder, fcntl.LOCK_EX)  # the workers of a machine share the file
+    with changing_directory(os.path.dirname(path), exclusive=True):  # the workers of a machine share the file
         with open(new, "wb", opener=lambda name, flags: os.open(name, flags | os.O_TRUNC, 0o600)) as file:
             file.write(data)
             file.flush()
             os.fsync(file.fileno())
         os.replace(new, path)
-        os.fsync(folder)
-    finally:
-        os.close(folder)
 
 
 def admin_password(secret: Secret) -> str:
@@ -111,7 +104,7 @@ def read_secrets(path: str) -> tuple[Secret, ...]:
             mode, data = os.fstat(file.fileno()).st_mode, file.read(1 << 16)
     except OSError as error:
         raise StartRefused(f"NEB-1209 secret_file: cannot read {path}: {error.strerror}") from error
-    if mode & (stat.S_IROTH | stat.S_IWOTH):
+    if permissions_of_others(mode) & (stat.S_IROTH | stat.S_IWOTH):
         raise StartRefused(
             f"NEB-1209 secret_file: everybody on this machine can read {path}, and so join the cluster.\n"
             f"Type: chmod 600 {quote(path)} (in Kubernetes, set the volume's defaultMode to 0440)"

@@ -20,7 +20,7 @@ from nebula.broker.http.console.injected_faults import SLOW_S, InjectedFault, cu
 from nebula.broker.http.console.responses.changes import ChaosResponse, FaultRow
 from nebula.broker.http.console.tables import ActionBody, ActionOutcome, BadQuestion, near, text, whole
 from nebula.model import NodeName
-from nebula.ports import short_path
+from nebula.platforms import short_path
 
 PATIENCE_S = 10.0
 LASTS_S, MAX_FAULT_S = 60, 3600

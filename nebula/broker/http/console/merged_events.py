@@ -8,14 +8,16 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterable, Iterator
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
-from nebula.broker.http.console.node_report import NodeAccount
 from nebula.broker.http.console.partition_health import partitions_in_words
 from nebula.broker.http.console.responses.cluster import RecentChange
 from nebula.broker.http.console.responses.events import EventGap
 from nebula.broker.monitoring.types import Event
 from nebula.model import NodeName
+
+if TYPE_CHECKING:  # `nebula raft` imports this module, also where the broker cannot be imported
+    from nebula.broker.http.console.node_report import NodeAccount
 
 KEPT = 5_000
 

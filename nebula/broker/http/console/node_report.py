@@ -33,6 +33,7 @@ from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas
 from nebula.broker.settings import SETTABLE, NodeSettings
 from nebula.model import GroupID, NodeName, Offset, Term
+from nebula.platforms import own_resident_bytes
 
 FRESH_S = 0.5
 """Seconds for which an account is given again: several consoles may ask, and a long one is given in parts."""
@@ -386,7 +387,7 @@ class Gauges:
         return {
             "at": round(time.time(), 3), "ready": self._cluster.caught_up, "clients": len(self._server.connections),
             "stall_ms": round(self._stalls.max_s * 1000, 1), "disk_free": disk.f_bavail * disk.f_frsize,
-            "disk_size": disk.f_blocks * disk.f_frsize, "disk_full": self._data.space.full, "memory": resident_bytes(),
+            "disk_size": disk.f_blocks * disk.f_frsize, "disk_full": self._data.space.full, "memory": own_resident_bytes(),
             "histograms": {
                 "sync": list(self._data.log_syncs.timing.counts), "ack": list(self._server.timings[PRODUCE].counts),
             },
@@ -401,12 +402,3 @@ class Gauges:
         return {
             name: (self._peers.up(name), str(members[name].status) if name in members else "unknown") for name in others
         }
-
-
-def resident_bytes() -> int | None:
-    """The memory of this process; None where the system does not say."""
-    try:
-        with open("/proc/self/statm", "rb") as stream:
-            return int(stream.read().split()[1]) * os.sysconf("SC_PAGE_SIZE")
-    except (OSError, ValueError):
-        return None

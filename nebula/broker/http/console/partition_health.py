@@ -4,13 +4,15 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection, Mapping
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
-from nebula.broker.http.console.node_report import ReplicaRow
 from nebula.broker.http.console.responses.partitions import PartitionState
 from nebula.cluster.topics import INTERNAL
 from nebula.errors.words import counted
 from nebula.model import GroupID, NodeName, Offset, Term
+
+if TYPE_CHECKING:  # `nebula raft` imports this module, also where the broker cannot be imported
+    from nebula.broker.http.console.node_report import ReplicaRow
 
 LETTERS: dict[PartitionState, str] = {
     "ok": "+",

@@ -1,0 +1,1 @@
+"""Other operating systems and other versions of the dependencies."""

@@ -1,0 +1,280 @@
+"""Differences between Linux, macOS and Windows. Other modules call these functions instead of checking the platform themselves.
+
+- The client and the CLI run on all three.
+- The broker needs POSIX. On macOS it is for development only: it has no fast path, and fsync does not flush the drive's cache there.
+- Workers and `nebula storm` need Linux.
+
+Most functions test for the feature and not for the name of the system. `tests/platforms` removes features to imitate the other two.
+"""
+
+from __future__ import annotations
+
+import os
+import socket
+import stat
+import sys
+import threading
+import time
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager, suppress
+from functools import cache
+from importlib import import_module
+from itertools import islice
+from typing import Any
+
+from nebula.model import Buffer, StartRefused
+
+
+def _optional(name: str) -> Any:
+    try:
+        return import_module(name)
+    except ImportError:
+        return None
+
+
+_fcntl = _optional("fcntl")
+POSIX = _fcntl is not None
+LINUX = POSIX and sys.platform == "linux"
+
+
+class UnsupportedPlatform(StartRefused):
+    """A feature is not available on this operating system. The message names the alternative."""
+
+    code = "NEB-1290"
+    advises = True
+
+
+def require_posix(feature: str, alternative: str = "run it in WSL 2 or in a Linux container") -> None:
+    """:raises UnsupportedPlatform: this is Windows, where the broker does not run."""
+    if not POSIX:
+        raise UnsupportedPlatform(f"{feature} is not available on Windows: {alternative}.")
+
+
+def require_linux(feature: str) -> None:
+    """:raises UnsupportedPlatform: this is not Linux."""
+    if not LINUX:
+        where = "a Linux container" if POSIX else "WSL 2 or in a Linux container"
+        raise UnsupportedPlatform(f"{feature} is only available on Linux: run it in {where}.")
+
+
+# Files
+
+O_BINARY: int = getattr(os, "O_BINARY", 0)
+"""Without this flag, Windows translates line endings in `os.read`."""
+WINDOWS_LOCK_OFFSET = 1 << 42
+"""Locks are mandatory on Windows, so the locked byte lies beyond any data."""
+
+
+class FilesWithoutLinuxCalls:
+    """The module `os`, with replacements for the two file calls that macOS lacks."""
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(os, name)
+
+    def fdatasync(self, fd: int) -> None:
+        os.fsync(fd)
+
+    def posix_fallocate(self, fd: int, offset: int, length: int) -> None:
+        if os.fstat(fd).st_size < offset + length:
+            os.ftruncate(fd, offset + length)
+
+
+FILES: Any = os if hasattr(os, "fdatasync") and hasattr(os, "posix_fallocate") else FilesWithoutLinuxCalls()
+"""The broker's file calls."""
+
+
+def pread(fd: int, size: int, offset: int) -> bytes:
+    """Read at an offset. On Windows this moves the file position, so threads must not share the descriptor."""
+    if hasattr(os, "pread"):
+        return os.pread(fd, size, offset)
+    os.lseek(fd, offset, os.SEEK_SET)
+    return os.read(fd, size)
+
+
+def try_lock(fd: int) -> None:
+    """Lock a file until the descriptor is closed. :raises BlockingIOError: another process holds the lock."""
+    if POSIX:
+        _fcntl.flock(fd, _fcntl.LOCK_EX | _fcntl.LOCK_NB)
+    elif msvcrt := _optional("msvcrt"):
+        os.lseek(fd, WINDOWS_LOCK_OFFSET, os.SEEK_SET)
+        try:
+            msvcrt.locking(fd, msvcrt.LK_NBLCK, 1)
+        except PermissionError as held:
+            raise BlockingIOError(*held.args) from None
+        finally:
+            os.lseek(fd, 0, os.SEEK_SET)
+
+
+@contextmanager
+def changing_directory(path: str, exclusive: bool = False) -> Iterator[None]:
+    """Sync a directory after the block has renamed files in it. `exclusive` also makes other processes wait that do the same.
+
+    Windows can neither open nor sync a directory.
+    """
+    if not POSIX:
+        yield
+        return
+    fd = os.open(path, os.O_RDONLY)
+    try:
+        if exclusive:
+            with suppress(OSError):  # some file systems have no locks
+                _fcntl.flock(fd, _fcntl.LOCK_EX)
+        yield
+        os.fsync(fd)
+    finally:
+        os.close(fd)
+
+
+def permissions_of_others(mode: int) -> int:
+    """The bits of a file mode that apply to all users. Windows uses ACLs, and reports these bits as set for every file."""
+    return mode & stat.S_IRWXO if POSIX else 0
+
+
+def restrict_to_owner(fd: int) -> None:
+    """Remove all permissions of other users from a regular file. On Windows the file keeps the ACL of its directory."""
+    mode = os.fstat(fd).st_mode
+    if POSIX and stat.S_ISREG(mode):
+        os.fchmod(fd, stat.S_IMODE(mode) & stat.S_IRWXU)
+
+
+def input_is_ready(fd: int) -> bool:
+    """Whether a read would return at once. :raises OSError: the system cannot tell."""
+    winapi, msvcrt = _optional("_winapi"), _optional("msvcrt")
+    if winapi is None:
+        import select
+
+        return bool(select.select([fd], [], [], 0)[0])
+    mode = os.fstat(fd).st_mode  # select takes only sockets on Windows
+    if stat.S_ISFIFO(mode):
+        return bool(winapi.PeekNamedPipe(msvcrt.get_osfhandle(fd))[0])
+    return stat.S_ISREG(mode)
+
+
+# Sockets
+
+TCP_KEEPIDLE: int = getattr(socket, "TCP_KEEPIDLE", getattr(socket, "TCP_KEEPALIVE", 0))
+MAX_SEND_CHUNKS = 64
+"""Chunks in one sendmsg. The system allows 1,024."""
+MAX_SOCKET_PATH = 103
+"""Bytes in the path of a Unix socket on macOS. Linux allows 107."""
+_reserved_names: list[socket.socket] = []
+
+
+def send_chunks(sock: socket.socket, chunks: Iterable[Buffer]) -> int:
+    """Send the beginning of `chunks` with one system call, and return the number of bytes sent."""
+    first = list(islice(chunks, MAX_SEND_CHUNKS))
+    return sock.sendmsg(first) if POSIX else sock.send(first[0])
+
+
+def set_user_timeout(sock: socket.socket, timeout_ms: int) -> None:
+    """Close the connection when sent data stays unacknowledged for this long. Other systems than Linux keep their default."""
+    if hasattr(socket, "TCP_USER_TIMEOUT"):
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, timeout_ms)
+
+
+@contextmanager
+def short_path(path: str) -> Iterator[str]:
+    """An alias for the path of a Unix socket that is short enough to bind or connect to."""
+    directory, name = os.path.split(path)
+    if len(os.fsencode(path)) <= MAX_SOCKET_PATH:
+        yield path
+    elif LINUX:
+        fd = os.open(directory, os.O_PATH)
+        try:
+            yield f"/proc/self/fd/{fd}/{name}"
+        finally:
+            os.close(fd)
+    else:
+        from tempfile import TemporaryDirectory
+
+        with TemporaryDirectory(dir="/tmp") as short:  # TMPDIR may be the long part
+            os.symlink(os.path.abspath(directory), os.path.join(short, "d"))
+            yield os.path.join(short, "d", name)
+
+
+def reserve_port_number(port: int) -> bool:
+    """Reserve a number against other processes until this one ends, without binding the port. False if it is taken."""
+    try:
+        if LINUX:
+            reservation = socket.socket(socket.AF_UNIX)
+            try:
+                reservation.bind(f"\0nebula-ports-{port}")  # an abstract name, see unix(7)
+            except OSError:
+                reservation.close()
+                raise
+            _reserved_names.append(reservation)
+        else:
+            _fcntl.lockf(_reservations_file(), _fcntl.LOCK_EX | _fcntl.LOCK_NB, 1, port)
+    except OSError:
+        return False
+    return True
+
+
+@cache
+def _reservations_file() -> int:
+    """An empty file in which each reserved port number is a locked byte."""
+    from tempfile import gettempdir
+
+    path = os.path.join(gettempdir(), f"nebula.{os.getuid()}.ports")
+    return os.open(path, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW, 0o600)
+
+
+# Processes and threads
+
+SIGKILL = 9
+"""For modules that Windows imports, where `signal` lacks the name."""
+MACOS_OPEN_MAX = 10_240
+"""macOS reports an unlimited hard limit of open files, and grants this many."""
+WINDOWS_WAIT_S = 0.2
+
+
+def raise_open_files() -> int:
+    """Raise the limit of open files as far as the system allows, and return the new limit."""
+    import resource
+
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    for limit in (hard, max(soft, MACOS_OPEN_MAX)):
+        with suppress(ValueError, OSError):
+            resource.setrlimit(resource.RLIMIT_NOFILE, (limit, hard))
+            return limit
+    return soft
+
+
+def resident_bytes(pid: int) -> int:
+    """The resident memory of a process. Without /proc this runs `ps`. :raises OSError: the process has ended."""
+    if LINUX:
+        with open(f"/proc/{pid}/statm", "rb") as statm:
+            return int(statm.read().split()[1]) * os.sysconf("SC_PAGE_SIZE")
+    import subprocess
+
+    kib = subprocess.run(["ps", "-o", "rss=", "-p", str(pid)], capture_output=True).stdout.strip()
+    if not kib.isdigit():
+        raise ProcessLookupError(f"ps does not list process {pid}")
+    return int(kib) << 10
+
+
+def own_resident_bytes() -> int | None:
+    """The resident memory of this process, or None where it cannot be read without blocking."""
+    with suppress(OSError, ValueError):
+        return resident_bytes(os.getpid()) if LINUX else None
+    return None
+
+
+def acquire(lock: threading.Lock, timeout_s: float) -> bool:
+    """Wait for a lock. On Windows one wait is limited to 49 days and ignores Ctrl-C, so it is split into short ones."""
+    longest_s = threading.TIMEOUT_MAX if POSIX else WINDOWS_WAIT_S
+    deadline = time.monotonic() + timeout_s
+    while timeout_s > longest_s:
+        if lock.acquire(timeout=longest_s):
+            return True
+        timeout_s = deadline - time.monotonic()
+    return lock.acquire(timeout=max(0.0, timeout_s))
+
+
+def base_reactor() -> Any:
+    """Twisted's reactor class for a system without epoll."""
+    import select
+
+    if hasattr(select, "kqueue"):
+        return import_module("twisted.internet.kqreactor").KQueueReactor
+    return import_module("twisted.internet.selectreactor").SelectReactor

@@ -1,0 +1,79 @@
+"""The client, the CLI and the test broker in processes that imitate macOS and Windows."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.testing import Broker, ExternalBroker
+
+HERE = Path(__file__).parent
+SUITE = """
+def test_publish(nebula):
+    assert nebula.client().publish("orders", "k1", "value", partition=0)["offset"] == 0
+"""
+
+
+class ImitationTestCase(SynchronousTestCase):
+    """Runs Python with the features of one system."""
+
+    def setUp(self) -> None:
+        self.directory = Path(self.enterContext(TemporaryDirectory()))
+        shutil.copy(HERE / "imitation.py", self.directory / "sitecustomize.py")
+
+    def python(self, system: str, *arguments: str, status: int = 0, **variables: str) -> str:
+        path = os.pathsep.join([str(self.directory), str(HERE.parents[1])])
+        environ = {**os.environ, "PYTHONPATH": path, "IMITATED_SYSTEM": system, **variables}
+        done = subprocess.run(
+            [sys.executable, *arguments], env=environ, cwd=self.directory, capture_output=True, text=True, timeout=300
+        )
+        self.assertEqual(done.returncode, status, done.stdout + done.stderr)
+        return done.stdout + done.stderr
+
+
+class OtherSystemsTests(ImitationTestCase):
+    """The first steps of a user without Linux."""
+
+    def test_macos(self) -> None:
+        """Broken: the test broker, the client or a command needs a feature that only Linux has."""
+        self.assertIn("passed on darwin", self.python("macos", str(HERE / "tour.py")))
+
+    def test_windows(self) -> None:
+        """Broken: the client or a command needs POSIX, or `nebula dev` ends in a traceback."""
+        with Broker() as broker:
+            self.assertTrue(broker.registry_url)
+            self.assertIn("passed", self.python("windows", str(HERE / "tour.py"), broker.bootstrap))
+
+    def test_fixture_on_windows(self) -> None:
+        """Broken: the pytest fixture fails without naming the alternative, or the alternative does not work."""
+        (self.directory / "test_orders.py").write_text(SUITE)
+        pytest = ["-m", "pytest", "-q", "-p", "no:cacheprovider", "-p", "nebula.testing.pytest_plugin"]
+        output = self.python("windows", *pytest, status=1, PYTEST_DISABLE_PLUGIN_AUTOLOAD="1")
+        self.assertIn("The test broker is not available on Windows: run `nebula dev` in WSL 2", output)
+        with Broker() as broker:
+            self.python("windows", *pytest, PYTEST_DISABLE_PLUGIN_AUTOLOAD="1", NEBULA_TEST_BROKERS=broker.bootstrap)
+
+
+class ExternalBrokerTests(SynchronousTestCase):
+    """A running broker in the place of the test broker."""
+
+    def test_clean_up(self) -> None:
+        """Broken: tests see each other's records, or a broker that holds somebody's data loses topics."""
+        with Broker() as broker:
+            owner = broker.client()
+            with ExternalBroker(broker.bootstrap) as external:
+                self.assertEqual(external.registry_url, broker.registry_url)
+                client = external.client()
+                client.publish("orders", "k1", "value")
+                self.assertEqual(next(iter(client.consume("orders", group="billing", timeout=60))).key, b"k1")
+            self.assertEqual((owner.topics(), owner.groups()), ([], []))
+            owner.create_topic("precious", 1)
+            with ExternalBroker(broker.bootstrap) as external:
+                external.client().create_topic("orders", 1)
+            self.assertEqual(sorted(owner.topics()), ["orders", "precious"])
