@@ -39,14 +39,14 @@ def pem(*signed: Signed) -> bytes:
     return b"".join(each.certificate.public_bytes(Encoding.PEM) for each in signed)
 
 
-def sign(names: Sequence[str], by: Signed | None = None, days: float = 30) -> Signed:
+def sign(names: Sequence[str], by: Signed | None = None, days: float = 30, begins_in_days: float = -2) -> Signed:
     """A certificate for a server under these names, or for an authority, if its name has no dot."""
     key = ec.generate_private_key(ec.SECP256R1())
     subject = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, names[0])])
     now = datetime.datetime.now(datetime.UTC)
     builder = x509.CertificateBuilder().subject_name(subject).issuer_name(by.certificate.subject if by else subject)
     builder = builder.public_key(key.public_key()).serial_number(x509.random_serial_number())
-    builder = builder.not_valid_before(now - 2 * DAY).not_valid_after(now + days * DAY)
+    builder = builder.not_valid_before(now + begins_in_days * DAY).not_valid_after(now + days * DAY)
     is_authority = "." not in names[0]
     builder = builder.add_extension(x509.BasicConstraints(is_authority, None), critical=True)
     builder = builder.add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)

@@ -25,7 +25,7 @@ class RollingTests(UpgradeCase):
         for name in cluster.names:
             self.change(name, None)
             if name == "n1":
-                self.until("An upgrade is under way: n2 and n3 still run an older release", "doctor")
+                self.until("An upgrade is in progress: n2 and n3 still run an older release", "doctor")
         self.change("n1", release)  # the way back, with what the new release has written meanwhile
         self.change("n1", None)
         self.judge(load.stop())

@@ -96,7 +96,7 @@ class SecuredTests(UpgradeCase):
         token = made["token_id"], b64encode(made["hmac"]).decode()
         before = self.access()
         self.change("n1", None)
-        self.until("An upgrade is under way: n2 and n3 still run an older release", "doctor")
+        self.until("An upgrade is in progress: n2 and n3 still run an older release", "doctor")
         self.assertEqual(self.access(), before)
         self.works("n1", token)
         with self.client(node="n1") as client:  # what an upgraded node takes, the others take too

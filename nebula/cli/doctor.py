@@ -21,7 +21,7 @@ from nebula.cli.output import counted, output_option, show
 from nebula.cli.running import UNHEALTHY
 from nebula.cli.upgrade import behind, upgrade_levels
 from nebula.errors.client import CertificateRefused, ClientError
-from nebula.errors.words import span
+from nebula.errors.words import NEXT_UPGRADE_STEP, listed, span, upgrade_in_progress
 from nebula.levels import FIRST
 
 SLOW_MS = 500.0
@@ -101,8 +101,8 @@ def _upgrade(levels: dict[str, Any] | None) -> Iterator[Finding]:
         return
     older, away = behind(levels)
     if older:
-        text = f"An upgrade is under way: {' and '.join(older)} still {'run' if len(older) > 1 else 'runs'} an older release of Nebula."
-        todo = "Upgrade the next node once /readyz of the latest answers 200."
+        text = upgrade_in_progress(older)
+        todo = NEXT_UPGRADE_STEP
     else:
         text = "An upgrade is not finished: each node can still go back to the older release, and new features wait."
         todo = f"Start {' and '.join(away)}." if away else "Finish it with `nebula upgrade`."
@@ -182,6 +182,8 @@ def summary(findings: list[Finding]) -> Iterator[str]:
     missing = {finding.node for finding in others if finding.check == "runs" and finding.status != "ok"}
     named: Counter[str] = Counter()
     for finding in others:
+        if finding.check == "upgrade" and finding.text in first.text:
+            continue
         if finding.check in get_args(ProblemKind):
             if finding.status != "ok" and finding.text not in first.text:
                 named[finding.check] += 1
@@ -333,7 +335,7 @@ def how_secured(told: Mapping[str, Any]) -> Finding:
         return _open(told)
     bare = sorted(told.keys() - having.keys())
     if bare:
-        text = f"{_names(bare)} {'has' if len(bare) == 1 else 'have'} no secret yet, so the cluster is open still"
+        text = f"{listed(bare)} {'has' if len(bare) == 1 else 'have'} no secret yet, so the cluster is open still"
         return _warn(text, f"Restart {bare[0]} with --secret-file, and wait until it is ready.")
     odd = sorted({other for each in having.values() if each["stage"] < CLOSED for other in each["without"]})
     if odd:
@@ -341,9 +343,9 @@ def how_secured(told: Mapping[str, Any]) -> Finding:
         if len(known) > 1:
             return _warn(
                 "the nodes have different secrets, so the cluster is open still",
-                f"Give {_names(odd)} the same file, and restart.",
+                f"Give {listed(odd)} the same file, and restart.",
             )
-        text = f"the cluster is open still, for {_names(odd)} may have no secret"
+        text = f"the cluster is open still, for {listed(odd)} may have no secret"
         return _warn(text, f"Start {odd[0]} with --secret-file, or take it off: nebula members remove {odd[0]}.")
     if any(each["stage"] < CLOSED for each in having.values()):
         return _warn("all nodes have the secret, and will insist on it in some seconds", "Wait.")
@@ -358,7 +360,7 @@ def _replaced(told: Mapping[str, Any]) -> Finding:
     if not waits:
         text = "the secret is being replaced by hand, and the old one counts still"
         return _warn(text, "Finish it, or type: nebula secret rotate --yes")
-    text = f"the secret is being replaced, and the old one counts still: the nodes wait for {_names(sorted(waits))}"
+    text = f"the secret is being replaced, and the old one counts still: the nodes wait for {listed(sorted(waits))}"
     away = sorted(name for name, why in waits.items() if why and name not in told)
     return _warn(text, f"Start {away[0]}, or take it off: nebula members remove {away[0]}." if away else "Wait.")
 
@@ -381,7 +383,7 @@ def _clients(told: Mapping[str, Any]) -> Finding:
         return Finding("ok", "security", None, "nodes and clients are secured")
     bare = sum(told[name]["open_clients"] for name in lax)
     if bare:
-        at = _names(sorted({address for name in lax for address in told[name]["from"]})[:3])
+        at = listed(sorted({address for name in lax for address in told[name]["from"]})[:3])
         text = f"the nodes are secured. {counted(bare, 'connection')} of clients from {at} {'is' if bare == 1 else 'are'} not"
         return _warn(
             text, f"Give these clients a certificate and a login ({PAGE}), then restart each node with --login on."
@@ -391,10 +393,6 @@ def _clients(told: Mapping[str, Any]) -> Finding:
 
 def _warn(text: str, todo: str) -> Finding:
     return Finding("warn", "security", None, text, todo)
-
-
-def _names(names: list[str]) -> str:
-    return " and ".join(filter(None, (", ".join(names[:-1]), names[-1])))
 
 
 # What `nebula doctor` can check of a cluster that is not Nebula's: what every Kafka broker answers.

@@ -13,14 +13,14 @@ from nebula.errors.client import ClientError
 
 
 def behind(levels: Mapping[str, Any]) -> tuple[list[str], list[str]]:
-    """The nodes that run an older release than the one that was asked, and those that cannot be reached."""
+    """The nodes that run an older release than the newest in the cluster, and those that cannot be reached."""
     nodes = levels["nodes"]
     older = [name for name, level in nodes.items() if level is not None and level < levels["newest"]]
     return older, [name for name, level in nodes.items() if level is None]
 
 
 def upgrade_levels(client: Any) -> dict[str, Any] | None:
-    """What a node says of the levels of all; None if no node runs a release that has levels."""
+    """Return the cluster's levels, with the highest level that any node knows as `newest`; None if no node's release has levels."""
 
     def ask(node: int | None) -> dict[str, Any] | None:
         try:
@@ -29,7 +29,10 @@ def upgrade_levels(client: Any) -> dict[str, Any] | None:
             return None
         return told if told is not None and "nodes" in told else None  # the release before answers with an error
 
-    return ask(None) or next(filter(None, together(ask, [node.id for node in client.nodes()])), None)
+    levels = ask(None) or next(filter(None, together(ask, [node.id for node in client.nodes()])), None)
+    if levels is None:
+        return None
+    return levels | {"newest": max([levels["newest"], *filter(None, levels["nodes"].values())])}
 
 
 @click.command()

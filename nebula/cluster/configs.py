@@ -274,7 +274,9 @@ def check_level(configs: Iterable[str], level: Level) -> None:
     for name in configs:
         definition = DEFINITIONS.get(name)
         if definition is not None and definition.since > level:
-            raise BadConfig(f"{name} needs all nodes on a newer release of Nebula, and then: nebula upgrade")
+            raise BadConfig(
+                f"NEB-1111 The cluster's level is too low for the config {name}. When all nodes run the new release, run `nebula upgrade`."
+            )
 
 
 def restored(configs: Mapping[str, str], known: Mapping[str, Definition] = DEFINITIONS) -> dict[str, str]:

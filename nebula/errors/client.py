@@ -239,10 +239,17 @@ class BufferFull(ClientError):
         self.size = size
 
 
+LEVEL_TOO_LOW = "NEB-1111"
+"""Kafka has no error code for a change that needs `nebula upgrade`, so nodes name this code in the error message."""
+
+
 def from_kafka(kafka_code: int, text: str = "") -> ClientError:
     """The exception for an error code in a broker's answer; `text` says what it was about."""
     entry = BY_KAFKA.get(kafka_code)
     made = _CLASSES.get(entry.code, UnknownKafkaError) if entry is not None else UnknownKafkaError
     if made is UnknownKafkaError:
         text = f"{text or 'an answer'}: Kafka's error {kafka_code}"
-    return made(text, kafka_code=kafka_code)
+    error = made(text.replace(f"{LEVEL_TOO_LOW} ", ""), kafka_code=kafka_code)
+    if LEVEL_TOO_LOW in text:
+        error.code = LEVEL_TOO_LOW
+    return error

@@ -2,10 +2,25 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 
 def counted(count: int, noun: str) -> str:
     """1 record, 2,000 records."""
     return f"{count:,} {noun}{'' if count == 1 else 's'}"
+
+
+def listed(names: Sequence[str]) -> str:
+    """n1; n1 and n2; n1, n2 and n3."""
+    return " and ".join(filter(None, (", ".join(names[:-1]), names[-1])))
+
+
+def upgrade_in_progress(older: Sequence[str]) -> str:
+    """The sentence that `nebula doctor` and the console show while these nodes run an older release than others."""
+    return f"An upgrade is in progress: {listed(older)} still {'run' if len(older) > 1 else 'runs'} an older release of Nebula."
+
+
+NEXT_UPGRADE_STEP = "Upgrade the next node once /readyz of the last one returns 200."
 
 
 def span(seconds: float) -> str:

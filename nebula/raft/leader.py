@@ -148,6 +148,8 @@ class Leader:
             progress.compacted = message.compacted
             raft.follow_start(message.start)
         if isinstance(message, m.AppendReply) or message.match > progress.match:
+            if raft.announce_to_stragglers and progress.match < min(raft.commit, message.match):
+                self.beat_now = True  # a heartbeat announces the commit only as far as the follower has acknowledged
             progress.acknowledged(message.match, raft.now)
             if message.match > raft.commit:
                 self.count()

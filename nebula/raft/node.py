@@ -112,6 +112,8 @@ class RaftNode:
         self.elector = LeaderElector(self, rng)
         self.announce_commits = False
         """Announce a commit to followers at once, not with the next append or heartbeat. For a group that followers serve too."""
+        self.announce_to_stragglers = False
+        """Also announce it at once to a follower that acknowledges entries only after a majority has committed them."""
         self.start_goal = log.log_start
         """The furthest log start for consumers that any replica reported. The shell moves this log's start there. Only grows."""
         self.settled: Offset = 0

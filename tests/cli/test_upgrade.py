@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 from nebula.broker.control.identity import Identity
 from nebula.levels import FIRST, NEWEST, Level
 from nebula.model import Voter
@@ -27,6 +29,13 @@ class UpgradeTests(Live):
         self.assertIn("Finish it with `nebula upgrade`", (await self.ran("doctor")).out)
         refused = await self.ran("quota", "set", "--user", "ann", "producer_byte_rate=1000")
         self.assertIn("run `nebula upgrade`", refused.err)
+        await self.good("topic", "create", "orders", "-p", "1")
+        for change in (
+            ("quota", "set", "--user", "ann", "producer_byte_rate=1000"),
+            ("group", "alter", "--defaults", "-c", "share.auto.offset.reset=earliest"),
+            ("topic", "alter", "orders", "-c", "confluent.value.schema.validation=true"),
+        ):
+            self.assertEqual(re.findall(r"NEB-\d+", (await self.ran(*change)).err), ["NEB-1111"], change)
         self.assertIn(f"would finalize the cluster from level {FIRST} to {NEWEST}", (await self.good("upgrade")).err)
         self.assertIn("No node can go back to an older release now", (await self.good("upgrade", "--yes")).err)
         await self.good("quota", "set", "--user", "ann", "producer_byte_rate=1000")

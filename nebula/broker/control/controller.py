@@ -11,20 +11,24 @@ its leader's start is sent that record. What a crash leaves is either the old st
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
 from typing import Any
 
-from twisted.internet.defer import Deferred, fail, succeed
+from twisted.internet.defer import Deferred, fail, gatherResults, succeed
 from twisted.logger import Logger
 
+from nebula.broker.process.clock import Clock, within
+from nebula.broker.process.turns import WaitList
 from nebula.broker.replicas.environment import CallPeer, ServeCall
 from nebula.broker.replicas.replica import Replica
 from nebula.cluster import commands
-from nebula.cluster.commands import Command
+from nebula.cluster.access.register import AccessCommand
+from nebula.cluster.commands import Command, EditConfigs, SetConfigs
 from nebula.cluster.needed_levels import needed_level
 from nebula.cluster.results import Result, refused
 from nebula.cluster.state import ClusterState
+from nebula.levels import FIFTH
 from nebula.model import (
     Buffer,
     DecodeError,
@@ -56,8 +60,7 @@ PARTS_A_TURN = 2
 
 OLDER_NODES = refused(
     "OlderNodes",
-    "The cluster was made by an older release of Nebula, which does not know this. When all nodes run the new release, run"
-    " `nebula upgrade`.",
+    "NEB-1111 The cluster's level is too low for this change. When all nodes run the new release, run `nebula upgrade`.",
 )
 
 
@@ -104,6 +107,8 @@ class Controller:
         """Those of them whose node was the leader no more at the last look."""
         self._on_applied = on_applied
         self._on_restored = on_restored
+        self.propagation: Propagation | None = None
+        """Delays the results of access and config changes until the other nodes have applied them."""
         replica.drive(self)
         self._begin_with(replica.log.start_record())
 
@@ -308,5 +313,60 @@ class Controller:
         outcome = self.state.carry_out(command)
         self._on_applied(command, outcome)
         waiting = self._results.pop(offset, None)
-        if waiting is not None:
+        if waiting is None:
+            return
+        if self.propagation is not None and self.state.finalized(FIFTH) and isinstance(command, ENFORCED_BY_EVERY_NODE):
+            self.propagation.wait(offset + 1).addCallback(lambda _none: waiting.callback(outcome))
+        else:
             waiting.callback(outcome)
+
+
+ENFORCED_BY_EVERY_NODE = EditConfigs | SetConfigs | AccessCommand
+PROPAGATION_TIMEOUT_S = 0.25
+"""How long the result of such a command waits for the slowest node. A healthy one needs an fsync and two round trips."""
+
+
+class Propagation:
+    """Lets the controller's leader wait until every live node has applied its log up to an offset.
+
+    One round of requests is in flight at a time. A node that misses a round's timeout is not waited for until it has responded, so a
+    slow node delays a long series of commands once, and not every command of it.
+    """
+
+    def __init__(self, clock: Clock, call: CallPeer, live_peers: Callable[[], Iterable[NodeName]]) -> None:
+        self._clock = clock
+        self._call = call
+        self._live_peers = live_peers
+        self._next_round = WaitList[None]()
+        self._offset: Offset = 0
+        self._in_flight = False
+        self._asked: set[NodeName] = set()
+        """The nodes that have not responded yet, to this round or an earlier one."""
+
+    def wait(self, offset: Offset) -> Deferred[None]:
+        """Fire once the live nodes have applied everything before `offset`, or have timed out. Never fails."""
+        self._offset = max(self._offset, offset)
+        done = self._next_round.add()
+        if not self._in_flight:
+            self._begin_round()
+        return done
+
+    def _begin_round(self) -> None:
+        waiting = self._next_round
+        self._next_round = WaitList()
+        self._in_flight = True
+
+        def end(_outcome: object) -> None:
+            self._in_flight = False
+            if self._next_round:
+                self._begin_round()
+            waiting.fire(None)
+
+        requests = [self._ask(name) for name in self._live_peers() if name not in self._asked]
+        responded: Deferred[Any] = Deferred(lambda _cancelled: None)  # the timeout must not cancel the requests
+        gatherResults(requests).addCallback(lambda _all: None if responded.called else responded.callback(None))
+        within(self._clock, PROPAGATION_TIMEOUT_S, responded).addBoth(end)
+
+    def _ask(self, name: NodeName) -> Deferred[None]:
+        self._asked.add(name)
+        return self._call(name, "wait_applied", self._offset).addBoth(lambda _outcome: self._asked.discard(name))

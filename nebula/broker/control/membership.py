@@ -13,16 +13,16 @@ import random
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 
-from twisted.internet.defer import gatherResults
+from twisted.internet.defer import Deferred, gatherResults
 from twisted.logger import Logger
 
 from nebula.broker.control.assigned_replicas import TURN_S, AssignedReplicas
 from nebula.broker.control.cluster_formation import ClusterFormation
-from nebula.broker.control.controller import CONTROLLER_TOPIC, SEGMENT_BYTES, Controller
+from nebula.broker.control.controller import CONTROLLER_TOPIC, SEGMENT_BYTES, Controller, Propagation
 from nebula.broker.control.identity import Identity, wished_id
 from nebula.broker.control.links import Addresses, Links
 from nebula.broker.control.replica_mover import ReplicaMover
-from nebula.broker.control.view import ClusterView
+from nebula.broker.control.view import CHANGE_S, ClusterView
 from nebula.broker.disk.space import DiskSpace
 from nebula.broker.process.clock import Clock
 from nebula.broker.process.turns import at_turn_end
@@ -99,6 +99,7 @@ class ClusterMembership(ReplicaListener):
         for listener in (self.view, self):
             replicas.listen(listener)
         serve("alive", self._applied_end, None)
+        serve("wait_applied", self._wait_applied, int)
         serve("forgotten", self.registration.forgotten, None)
         serve("leads", self._led_elsewhere, [(int, TERMS, str)])
         self._lone_replicas.serve_peers(serve)
@@ -141,6 +142,7 @@ class ClusterMembership(ReplicaListener):
             return host.drain.disk_failed(error)
         later = partial(self._clock.callLater, 0)
         controller = Controller(replica, self._links.call, self._any_member, later, self._applied, self._restored)
+        controller.propagation = Propagation(self._clock, self._links.call, partial(self._live_followers, replica))
         controller.serve_peers(self._serve)
         self.view.follow(controller)
         replica.prefer(min(replica.members.voters, default=None) == self._identity.me)
@@ -294,6 +296,13 @@ class ClusterMembership(ReplicaListener):
         """Tell the controller; what is lost is told again at the next look."""
         told = self.view.submit(FinishReassign(group, tuple(voter.node for voter in goal)))
         told.addErrback(lambda failure: failure.trap(NebulaError) and None)
+
+    def _live_followers(self, controller: Replica) -> list[NodeName]:
+        members = (*controller.members.voters, *controller.members.learners)
+        return [each.node for each in members if self._links.connected(each) and self.view.is_there(each.node)]
+
+    def _wait_applied(self, offset: Offset) -> Deferred[None]:
+        return self.view.wait_until(lambda: self._applied_end() >= offset, CHANGE_S)
 
     def _applied_end(self) -> Offset:
         """How far this node has applied the controller's log; also a sign of life."""

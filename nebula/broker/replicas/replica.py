@@ -278,6 +278,7 @@ class Replica:
         self._machine, self.unusual = machine, True
         self._drain.recall(self)
         self.raft.announce_commits = True
+        self.raft.announce_to_stragglers = True
 
     @property
     def applied(self) -> Position:

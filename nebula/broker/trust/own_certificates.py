@@ -63,6 +63,17 @@ class _Shown(NamedTuple):
     key: Any
     chain: list[x509.Certificate]
 
+    @property
+    def not_before(self) -> datetime:
+        return max(link.not_valid_before_utc for link in (self.certificate, *self.chain))
+
+    @property
+    def not_after(self) -> datetime:
+        return min(link.not_valid_after_utc for link in (self.certificate, *self.chain))
+
+    def is_valid(self, now: datetime) -> bool:
+        return self.not_before <= now <= self.not_after
+
 
 @implementer(IOpenSSLServerConnectionCreator)
 class OwnCertificates:
@@ -76,10 +87,17 @@ class OwnCertificates:
         self.place = files.directory or " and ".join(dict.fromkeys(files.paths))
         """The files, for people."""
         self._now = now
+        self._shown: dict[str, _Shown] = {}
+        """The certificates in use, by host name; "" is the default one."""
+        self._retry_at: datetime | None = None
+        """When to read files again that were refused for their dates."""
         self._watched = WatchedFiles(self.place, files.all, self._read, seconds)
 
     def tick(self) -> None:
         """Take the files' new contents, if they have changed."""
+        if self._retry_at is not None and self._now() > self._retry_at:
+            self._retry_at = None
+            self._watched.forget()
         self._watched.tick()
 
     def serverConnectionForTLS(self, protocol: Any) -> SSL.Connection:
@@ -93,21 +111,31 @@ class OwnCertificates:
         if not found:
             raise UnusableFile("; ".join(problems))
         now = self._now()
-        found.sort(key=lambda each: (_is_valid(each.certificate, now), each.certificate.not_valid_after_utc))
+        found.sort(key=lambda each: (each.is_valid(now), each.certificate.not_valid_after_utc))
         by_name = {name: each for each in found for name in names_of(each.certificate)}
+        shown = {**by_name, "": found[-1]}
+        self._refuse_invalid_replacement(shown, now)
         used = {id(each): each for each in (*by_name.values(), found[-1])}
         options = {number: self._options_of(each) for number, each in used.items()}
         self._by_name = {name: options[id(each)] for name, each in by_name.items()}
         self._default = options[id(found[-1])]
+        self._shown = shown
         self.certificates = [each.certificate for each in used.values()]
-        self.ends = {
-            each.certificate: min(link.not_valid_after_utc for link in (each.certificate, *each.chain))
-            for each in used.values()
-        }
+        self.ends = {each.certificate: each.not_after for each in used.values()}
         """Until when clients take each certificate: one that leads to it may end earlier."""
         self.end = min(self.ends.values())
         for text in (*problems, *filter(None, (_untimely(each, now) for each in self.certificates))):
             self.log.warn("certificates of {files}: {text}", files=self.place, text=text)
+
+    def _refuse_invalid_replacement(self, shown: dict[str, _Shown], now: datetime) -> None:
+        """:raises UnusableFile: a valid certificate would be replaced by one that has expired or is not valid yet."""
+        for name, new in shown.items():
+            old = self._shown.get(name)
+            if old is not None and old.is_valid(now) and not new.is_valid(now):
+                early = now < new.not_before
+                self._retry_at = min(new.not_before, old.not_after) if early else old.not_after
+                problem = f"is not valid before {new.not_before}" if early else f"expired at {new.not_after}"
+                raise UnusableFile(f"the certificate for {name_of(new.certificate)}, or one of its chain, {problem}")
 
     def _found(self) -> tuple[list[_Shown], list[str]]:
         """Each key with its certificate, and what is wrong with files."""
@@ -209,10 +237,6 @@ def _has_signed(above: x509.Certificate, below: x509.Certificate) -> bool:
     except (ValueError, TypeError, InvalidSignature):
         return False
     return True
-
-
-def _is_valid(certificate: x509.Certificate, now: datetime) -> bool:
-    return certificate.not_valid_before_utc <= now <= certificate.not_valid_after_utc
 
 
 def _untimely(certificate: x509.Certificate, now: datetime) -> str:

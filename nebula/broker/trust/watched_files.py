@@ -58,6 +58,10 @@ class WatchedFiles:
         else:
             self.log.info("read {files} again, after a change", files=self._place)
 
+    def forget(self) -> None:
+        """Read the files again at the next check, even if they have not changed."""
+        self._stamps = []
+
     def _stamps_now(self) -> list[tuple[str, int, int, int]]:
         """By this a file that was replaced or written differs from before."""
         found = []

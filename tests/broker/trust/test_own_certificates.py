@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import ssl
+from datetime import UTC, datetime, timedelta
 from typing import Any
 
 from cryptography.hazmat.primitives.serialization import BestAvailableEncryption, Encoding, pkcs7
@@ -103,6 +104,36 @@ class OwnCertificateTests(SynchronousTestCase):
         self.write(key_pem=new.key_as())
         self.now += 1
         self.assertEqual(self.seen(own), new.certificate.serial_number)
+
+    def test_invalid_dates_do_not_replace_a_valid_certificate(self) -> None:
+        """If this failed, an expired certificate that was put in place by mistake would lock all clients out."""
+        old_issuer = sign(["between"], ROOT, days=-1)
+        for wrong, issuer in (
+            (sign(["node.example"], BETWEEN, -1), BETWEEN),
+            (sign(["node.example"], old_issuer), old_issuer),
+        ):
+            self.write(key_pem=KEY, cert_pem=FULL)
+            own = self.own()
+            self.write(key_pem=wrong.key_as(), cert_pem=pem(wrong, issuer))
+            with capturedLogs() as logged:
+                for _ in range(2):
+                    self.now += 1
+                    self.assertEqual(self.seen(own), NODE.certificate.serial_number)
+            self.assertIn("expired at", logged[0]["error"])
+
+    def test_a_certificate_that_is_not_valid_yet(self) -> None:
+        """If this failed, a certificate that was issued ahead of time would lock clients out, or would never be used."""
+        self.write(key_pem=KEY, cert_pem=FULL)
+        endpoint = parse_tls_endpoint(f"ssl:7001:{self.folder}/key.pem:{self.folder}/cert.pem")
+        assert endpoint is not None
+        today = datetime.now(UTC)
+        own = OwnCertificates(endpoint.files, lambda: self.now, lambda: today + timedelta(seconds=self.now))
+        new = sign(["node.example"], BETWEEN, begins_in_days=1)
+        self.write(key_pem=new.key_as(), cert_pem=pem(new, BETWEEN))
+        for seconds, expected in ((1, NODE), (2 * 86_400, new)):
+            self.now = seconds
+            own.tick()
+            self.assertEqual(own.certificates, [expected.certificate])
 
     def test_what_is_wrong_is_named(self) -> None:
         """If this failed, a node would start with files that are of no use, and each client would hear only that a handshake failed."""

@@ -28,8 +28,8 @@ from nebula.broker.http.console.traffic_history import percentile_ms
 from nebula.broker.monitoring.health_checks import filling
 from nebula.broker.monitoring.types import HealthProblem, VerdictStatus
 from nebula.cluster.topics import INTERNAL
-from nebula.errors.words import counted
-from nebula.levels import FIRST, level_of
+from nebula.errors.words import NEXT_UPGRADE_STEP, counted, listed, upgrade_in_progress
+from nebula.levels import FIRST, NEWEST, level_of
 from nebula.model import NodeName
 
 
@@ -129,18 +129,31 @@ class ClusterHandlers:
         for name in sorted(self._snapshot.heard):
             now = self._snapshot.news[name].now
             for each in now["troubles"] if "troubles" in now else filling(name, now["disk_free"], now["disk_size"]):
+                if each["kind"] == "disk" and now["disk_full"]:
+                    continue  # the verdict says that it is full already
                 found.setdefault((each["kind"], each["about"], "" if each["kind"] == "clock" else each["text"]), each)
         return sorted(found.values(), key=lambda each: (each["status"] != "bad", each["kind"] in ASIDE))
+
+    def _with_upgrade(self, said: Verdict) -> Verdict:
+        """Mention a rolling upgrade in the verdict on a healthy cluster. The status stays, for playbooks check it between nodes."""
+        hellos = self._links.hellos()
+        levels = {name: level_of(hellos[name]) for name in self._snapshot.state.nodes if name in hellos}
+        levels[self._snapshot.me] = NEWEST
+        older = sorted(name for name, level in levels.items() if level < max(levels.values()))
+        if not older or said["status"] != "ok":
+            return said
+        return _said("ok", f"{said['text']} {upgrade_in_progress(older)}", NEXT_UPGRADE_STEP)
 
     def cluster(self) -> ClusterHealth:
         """The overview."""
         seen, snapshot = self.seen(), self._snapshot
         totals = snapshot.totals
         states, troubles = totals.states, self._troubles()
+        said = verdict(seen, [*totals.dead.values()], [*totals.tight.values()], [*totals.few.values()], troubles)
         rate = snapshot.rate()
         acks = [news.histograms["ack"] for news in snapshot.news.values() if "ack" in news.histograms]
         return {
-            "verdict": verdict(seen, [*totals.dead.values()], [*totals.tight.values()], [*totals.few.values()], troubles),
+            "verdict": self._with_upgrade(said),
             "troubles": troubles,
             "nodes": [self._node(node) for node in seen],
             "partitions": {
@@ -202,8 +215,7 @@ def verdict(
     """
     older = [node.name for node in nodes if node.is_older]
     if older:
-        text = f"An upgrade is under way: {' and '.join(older)} still {'run' if len(older) > 1 else 'runs'} the first release of Nebula."
-        return _said("warn", text, "Upgrade the next node once /readyz of the latest answers 200.")
+        return _said("warn", upgrade_in_progress(older), NEXT_UPGRADE_STEP)
     missing = [node for node in nodes if node.state != "up"]
     gone = ", ".join(_absent(node) for node in missing)
     start = remedy(missing)
@@ -219,7 +231,11 @@ def verdict(
             if len(full) < len(nodes) - len(missing)
             else "no records are taken"
         )
-        text = f"The disk of {' and '.join(full)} is full: {rest}."
+        text = (
+            f"The disks of {listed(full)} are full: {rest}."
+            if len(full) > 1
+            else f"The disk of {full[0]} is full: {rest}."
+        )
         return _said("bad", text, "Free space there, or let retention delete more. No restart is needed.")
     trouble = next((each for each in troubles if each["kind"] not in ASIDE), None)
     if trouble is not None and (trouble["status"] == "bad" or not missing):
@@ -249,9 +265,9 @@ def _stops(few: Sequence[PartitionHealth]) -> str:
     if not replicas:
         return ""
     names = [*sorted(replicas)[:SHOWN], *([f"{len(replicas) - SHOWN:,} more topics"] if len(replicas) > SHOWN else [])]
-    listed = f"{', '.join(names[:-1])} or {names[-1]}" if len(names) > 1 else names[0]
+    topics = f"{', '.join(names[:-1])} or {names[-1]}" if len(names) > 1 else names[0]
     has, most = "has" if len(replicas) == 1 else "have", max(replicas.values())
-    return f"may stop {listed}, which {has} {'a single replica' if most == 1 else 'fewer than three replicas'}"
+    return f"may stop {topics}, which {has} {'a single replica' if most == 1 else 'fewer than three replicas'}"
 
 
 def _said(status: VerdictStatus, text: str, todo: str | None) -> Verdict:

@@ -193,7 +193,7 @@ class VerdictTests(SynchronousTestCase):
     def test_an_upgrade(self) -> None:
         """Broken: whoever upgrades the first node is told that the others hang, and looks at their processes."""
         nodes = [UP[0], NodeSeen("n2", "silent", is_older=True), NodeSeen("n3", "silent", is_older=True)]
-        text = "An upgrade is under way: n2 and n3 still run the first release of Nebula."
+        text = "An upgrade is in progress: n2 and n3 still run an older release of Nebula."
         self.assertEqual(self.said(nodes, health(n2=None, n3=None))[:2], ("warn", text))
 
     def test_a_network_that_fails(self) -> None:
@@ -252,6 +252,8 @@ class VerdictTests(SynchronousTestCase):
         """Broken: publishes are refused for want of room, and nobody is told where."""
         full = [NodeSeen("n1", "up", None, 1.0, True), *UP[1:]]
         self.assertIn("The disk of n1 is full: other nodes lead", self.said(full, health())[1])
+        all_full = [node._replace(disk_full=True) for node in UP]
+        self.assertEqual(self.said(all_full, health())[1], "The disks of n1, n2 and n3 are full: no records are taken.")
         said = verdict(UP, [], [], [], [*filling("n1", 5, 100)])
         self.assertEqual((said["status"], said["text"]), ("warn", "Everything works. The disk of n1 (95%) fills up."))
 
