@@ -28,7 +28,6 @@ What each crash leaves behind, and what the next start does with it
     *roll*: the full segment with a torn tail, and perhaps its successor. A successor that does not begin where the chain
     ends is removed. A roll itself syncs nothing. The full segment's last bytes, the first ones of its successor and the
     successor's name go into one sync round, and nothing in it is acknowledged before that round is over.
-    *preparing a file*: something in the node's `spares` directory. A start removes everything there.
     *truncate*: some of the later segments gone, from the end, or the file not yet cut. Raft truncates again. If the cut
     goes below the checkpoint or the mark, they are moved back first.
     *reset*: one replacement of `start` with the next generation; older generations' segments are leftovers.
@@ -51,13 +50,13 @@ Bit rot
 
 A full disk
     If there is no room for a write, `append` takes back what it wrote and raises: the log ends where it ended before. If there is
-    none for a checkpoint, an index, a mark or a prepared file, that is left out. Only moving a checkpoint or a mark back must not
+    none for a checkpoint, an index or a mark, that is left out. Only moving a checkpoint or a mark back must not
     fail: then the error is raised, and the caller frees the node's ballast and tries again (`broker/disk/space.py`).
 
 Off the hot path
-    The `Background` writes checkpoints, indexes of full segments and start records, and prepares the next
-    segment's file (`spares.py`). Truncation, reset and `delete_before` sync in place: they are rare, and Raft relies on them
-    being durable when they return. Each of them first withdraws the background's jobs on the log's files (`background.py`).
+    The `Background` writes checkpoints, indexes of full segments and start records. Truncation, reset and
+    `delete_before` sync in place: they are rare, and Raft relies on them being
+    durable when they return. Each of them first withdraws the background's jobs on the log's files (`background.py`).
 
 Caveats
     Sealed segments (the full ones, which do not change) are not read at a start. Rot there is found by a reader, by the scrubber
@@ -73,14 +72,12 @@ from nebula.storage.layout import UnsafePath, partition_directory
 from nebula.storage.log import NebulaLog
 from nebula.storage.memory import MemoryLog
 from nebula.storage.segment import DamagedLog
-from nebula.storage.spares import Spares
 
 __all__ = [
     "BallotJournal",
     "DamagedLog",
     "MemoryLog",
     "NebulaLog",
-    "Spares",
     "SyncMarks",
     "UnsafePath",
     "partition_directory",

@@ -41,11 +41,9 @@ from nebula.storage.segment import (
     walk,
     whole,
 )
-from nebula.storage.spares import Reserve
 
-WASTE = 1 << 20
-"""How many of a prepared file's zeros may stay behind a full segment's end. Cutting them off costs the next sync a journal entry, so
-it is done only if there are more than a usual batch has."""
+MAX_SLACK_BYTES = 1 << 20
+"""Reserved space that may stay behind a sealed segment's end. Releasing it is a metadata update, which the next sync has to wait for."""
 CURSORS = 32
 """How many places are remembered up to which somebody has just read. A reader that goes on there need not search."""
 
@@ -57,7 +55,6 @@ class Chain:
         self,
         files: SegmentFiles,
         sealed: Sealed,
-        reserve: Reserve | None,
         outline: Outline,
         segment_bytes: int,
         rows: list[Segment],
@@ -72,14 +69,11 @@ class Chain:
         """
         self._files = files
         self._sealed = sealed
-        self._reserve = reserve
         self._outline = outline
         self._unsynced = Unsynced(files)
         self.report_corruption = report_corruption
         self.segment_bytes = segment_bytes
         """When a batch does not fit, the next segment begins. A batch larger than this has a segment of its own."""
-        self._syncs = 0
-        """Sync rounds of the last segment."""
         self.appended = 0
         """How many bytes were appended since the log was opened."""
         self.cursors: dict[tuple[str, Position | Offset], tuple[Position, int, Position]] = {}
@@ -88,8 +82,6 @@ class Chain:
         """The segments, oldest first. Only this class changes them."""
         self.active = active or self._begin(outline.start.position)
         """The file and the index of the last segment."""
-        if reserve is not None and any(map(self._is_filled, rows[:-1])):
-            reserve.segment_filled()
 
     @property
     def end(self) -> Position:
@@ -195,7 +187,7 @@ class Chain:
             segment.end, segment.size = entry.end, last + len(entry.data)
         at = followed.last if followed is not None else 0
         segment.last = LastBatch(last + at, int.from_bytes(entries[-1].data[at + 17 : at + 21], "big"))
-        self._appended(segment, segment.size - before)
+        self.appended += segment.size - before
 
     def grew(
         self,
@@ -204,28 +196,21 @@ class Chain:
         newest_ms: int,
         last: LastBatch,
         marks: Sequence[tuple[int, Offset, int]],
-        syncs: int,
         durable: bool,
     ) -> None:
-        """A lane has written batches with records behind the last segment's end, and synced it so often. `durable`: after the last one."""
+        """Record that the fast path has appended batches to the last segment. `durable`: they need no sync any more."""
         segment, (file, index) = self.rows[-1], self.active
         for at, offset, newest in marks:
             index.add(Position(end.term, offset), at, newest)
         segment.end, segment.size, segment.newest_ms, segment.last = end, segment.size + nbytes, newest_ms, last
-        self._syncs += syncs
         if not durable:
             self._unsynced.wrote(file)
-        self._appended(segment, nbytes)
+        self.appended += nbytes
 
     @property
     def is_handed_out(self) -> bool:
         """Was a sync requested for all that was written or named?"""
         return self._unsynced.is_empty
-
-    def _appended(self, segment: Segment, nbytes: int) -> None:
-        self.appended += nbytes
-        if self._reserve is not None and self._reserve.worthwhile and self._is_filled(segment):
-            self._reserve.want(self.segment_bytes, segment.size // max(1, self._syncs))
 
     def roll(self) -> None:
         """End the segment that is written to, unless it is empty, and begin the next."""
@@ -235,33 +220,25 @@ class Chain:
     def _roll(self) -> None:
         """Begin the next segment. Nothing is synced here: the next sync round covers the written bytes and the new name."""
         full, (file, index) = self.rows[-1], self.active
-        filled = self._is_filled(full)  # not one that was rolled for its age: an idle log reserves no space
+        filled = full.size * 2 >= self.segment_bytes  # an idle log, which rolls by age, reserves no space
         self.active = self._begin(full.end, allocate=filled)  # may fail, on a full disk: then nothing has changed
-        if filled and self._reserve is not None:
-            self._reserve.segment_filled()
-        if file.size() - full.size > WASTE:
+        if file.size() - full.size > MAX_SLACK_BYTES:
             file.truncate(full.size)
         self._sealed.store_soon(full, index)
-        self._syncs = 0
         self._unsynced.leave(file)
 
-    def _is_filled(self, segment: Segment) -> bool:
-        return segment.size * 2 >= self.segment_bytes
-
     def _begin(self, base: Position, *, allocate: bool = False) -> OpenSegment:
-        """A new last segment, in the prepared file if one is ready; its name is not durable yet."""
-        file = self._reserve.take(self._files.segment(base)) if self._reserve is not None else None
-        if file is None:
-            file = self._files.open(base, create=True)
-            file.truncate(0)
-            if allocate:
-                self._allocate(file)
+        """Create a new last segment. Its name is not durable yet."""
+        file = self._files.open(base, create=True)
+        file.truncate(0)
+        if allocate:
+            self._allocate(file)
         self.rows.append(Segment(base, base, 0, -1, NO_BATCH))
         self._unsynced.named()
         return OpenSegment(file, SparseIndex(base))
 
     def _allocate(self, file: File) -> None:
-        """Reserve the blocks of a segment's file, because no prepared one was ready."""
+        """Reserve the blocks of a segment's file, so that its syncs need not record a new size."""
         try:
             file.prepare(self.segment_bytes)
         except OSError as error:
@@ -270,7 +247,6 @@ class Chain:
 
     def hand_out(self) -> list[Syncable]:
         """Everything that was written or named since the last call. The caller must request its sync at once."""
-        self._syncs += 1
         return self._unsynced.hand_out(self.active.file)
 
     def sync_between(self, place: Position, end: Position) -> Position:

@@ -7,7 +7,6 @@
         marks                                       how far each log is known to be synced; see `durability.py`
         ballast                                     a few MiB that are given up when the disk is full
         events, events.old                          what happened on the node, for people; may be deleted
-        spares/                                     files for coming segments; see `spares.py`
         w2/, w3/                                    the data directories of the machine's other workers, if it has any
         partitions/
             GROUP-NAME/                             a log: one replica of a partition (TOPIC-INDEX), or of the controller
@@ -30,7 +29,7 @@ lead out of the data directory. The longest topics do not fit there with their g
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 from typing import NamedTuple
 
@@ -80,6 +79,7 @@ class NodeLayout:
         self.ballast = f"{root}/ballast"
         self.events = f"{root}/events"
         self.spares = f"{root}/spares"
+        """Releases up to 0.2.0 kept preallocated segment files there. A start removes it."""
         self.partitions = f"{root}/partitions"
 
     def worker(self, number: int) -> str:
@@ -202,10 +202,10 @@ class SegmentFiles:
         """Open a segment and keep it open (`Disk.open`)."""
         return self.disk.open(self.segment(base), create=create, kept=True)
 
-    def remove(self, base: Position, retire: Callable[[str], None] | None = None) -> None:
-        """Delete a segment, or `retire` it, and then its index. An index without a segment does no harm."""
+    def remove(self, base: Position) -> None:
+        """Delete a segment, and then its index. An index without a segment does no harm."""
         path, index = self.segment(base), self.index(base)
         if self.disk.exists(path):
-            (retire or self.disk.unlink)(path)
+            self.disk.unlink(path)
         if self.disk.exists(index):
             self.disk.unlink(index)

@@ -49,7 +49,6 @@ from nebula.storage.sealed import Sealed
 from nebula.storage.segment import DamagedLog, OpenSegment, Segment, transaction_end, walk
 from nebula.storage.small_files import Cleaning, decode_start, encode_quarantine, encode_start, read_cleaning
 from nebula.storage.snapshots import Snapshots
-from nebula.storage.spares import Spares
 
 SEGMENT_BYTES = 8 << 20
 """When a batch does not fit, the next segment begins. A batch larger than this has a segment of its own."""
@@ -66,7 +65,6 @@ class NebulaLog(Outlined):
         found: Recovery,
         segment_bytes: int,
         background: Background,
-        spares: Spares | None,
         mark: SyncMark | None,
         level: FinalizedLevel,
     ) -> None:
@@ -78,8 +76,6 @@ class NebulaLog(Outlined):
         self._remains = CutOffSegments(files)
         self.snapshots = Snapshots(files.disk, files.layout)
         self._jobs = LogJobs(background)
-        self._spares = spares
-        self._reserve = spares.reserve() if spares is not None else None
         self._mark = mark
         self._level = level
         self._join(
@@ -100,9 +96,8 @@ class NebulaLog(Outlined):
         behind: int,
     ) -> None:
         """Put the parts together, when the log is opened and when it starts over in new files."""
-        retire = self._spares.retire if self._spares is not None else files.disk.unlink
-        sealed = Sealed(files, self._jobs, retire)
-        chain = Chain(files, sealed, self._reserve, outline, segment_bytes, rows, active, self.report_corruption)
+        sealed = Sealed(files, self._jobs)
+        chain = Chain(files, sealed, outline, segment_bytes, rows, active, self.report_corruption)
         self._files, self.outline, self._chain = files, outline, chain
         self._reader = LogReader(chain, outline)
         safe = self._durability = Durability(outline.start.position, chain.end, self._mark)
@@ -122,7 +117,6 @@ class NebulaLog(Outlined):
         segment_bytes: int = SEGMENT_BYTES,
         verify: bool = False,
         background: Background | None = None,
-        spares: Spares | None = None,
         mark: SyncMark | None = None,
         level: FinalizedLevel | None = None,
     ) -> NebulaLog:
@@ -130,7 +124,6 @@ class NebulaLog(Outlined):
 
         :param verify: read every byte, and do not believe the checkpoint.
         :param background: does slow work elsewhere. Without it that is done in place.
-        :param spares: has prepared files. Without them every segment's file grows from nothing.
         :param mark: says how far the log was synced. Without it rot behind the checkpoint looks like a torn tail.
         :param level: says which releases must be able to read the files. Without it, only this one.
         :raises DecodeError: the start file is damaged. Nothing is deleted because of that.
@@ -141,9 +134,7 @@ class NebulaLog(Outlined):
         marked = mark.begin(generation) if mark is not None else None
         found = Recovery(files, start, verify=verify, marked=marked, had=mark.had if mark is not None else START)
         found.run()
-        return cls(
-            files, found, segment_bytes, background or ImmediateBackground(), spares, mark, level or FinalizedLevel()
-        )
+        return cls(files, found, segment_bytes, background or ImmediateBackground(), mark, level or FinalizedLevel())
 
     def close(self, save: bool = True) -> None:
         """Close all files. The last writes are not synced here, but by the group commit.
@@ -155,8 +146,6 @@ class NebulaLog(Outlined):
         if save:
             with suppress(OSError, DamagedLog):  # the disk has failed or is damaged, and the next start will find out
                 self.checkpoint()
-        if self._reserve is not None:
-            self._reserve.drop()
         self._chain.close()
 
     # ── what it is ──────────────────────────────────────────────────────────────────────────────────────────────────

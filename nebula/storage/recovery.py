@@ -66,7 +66,7 @@ class Recovery:
         self._layout = files.layout
         self._start = start
         self._verify = verify
-        self._sealed = Sealed(files, LogJobs(ImmediateBackground()), files.disk.unlink)
+        self._sealed = Sealed(files, LogJobs(ImmediateBackground()))
         self._bases: list[Position] = []
         self._changed = False
         """Files were created or removed. Then the directory must be synced."""

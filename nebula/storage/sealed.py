@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Callable
 from contextlib import suppress
 
 from nebula.model import Position
@@ -23,11 +22,9 @@ class Sealed:
     UNWRITTEN = 4
     """How many indexes may wait to be written. If the disk is too slow for that, others are not written, and rebuilt when needed."""
 
-    def __init__(self, files: SegmentFiles, jobs: LogJobs, retire: Callable[[str], None]) -> None:
-        """`retire` is called with the path of a segment's file that is not needed any more."""
+    def __init__(self, files: SegmentFiles, jobs: LogJobs) -> None:
         self._files = files
         self._jobs = jobs
-        self._retire = retire
         self._open: OrderedDict[Position, OpenSegment] = OrderedDict()
         self._unwritten: dict[Position, bytes] = {}
 
@@ -110,6 +107,6 @@ class Sealed:
         self._open.pop(base, None)
 
     def remove(self, base: Position) -> None:
-        """Close and retire a segment's file."""
+        """Close and delete a segment's file."""
         self.forget(base)
-        self._files.remove(base, self._retire)
+        self._files.remove(base)

@@ -52,7 +52,6 @@ from nebula.storage.ended_transactions import EndedTransactions
 from nebula.storage.log import Compaction, LogStart
 from nebula.storage.recovery import Recovery
 from nebula.storage.rewriting import CompactionPlan
-from nebula.storage.spares import Spares
 from tests.mutants.catchers import Seeds, Test
 from tests.mutants.mutation import Mutant
 
@@ -271,9 +270,6 @@ DISK = (
     Mutant("a checkpoint from before a repair is kept",
            CheckpointWriter.start_over, "self._make(place, NOWHERE)", "self._make(place, self.written)",
            (Test("storage.test_crash.RotTests.test_repaired_with_wider_batches"),)),
-    Mutant("a prepared file still has an older segment's batches",
-           Spares._prepare, "file.pwritev([memoryview(_ZEROS)[: size - at]], at)", "pass",
-           (Test("storage.test_spares.EarlierLifeTests"),)),
 )
 DELETION = (
     Mutant("a start believes the checkpoint in the middle of a compaction pass",

@@ -46,7 +46,6 @@ class ManualHost(ReplicaHost, SyncsAtOnce):
         environment = ReplicaEnvironment(
             disk=self.disk, directory=directory, peers=self, log_syncs=syncs or self, ballot_syncs=self,
             at_turn_end=self.turns.append, clock=lambda: self.now, rng=random.Random(me.node), space=space or Unlimited(),
-            spare_bytes=0,
         )  # fmt: skip
         settings = RaftSettings(election_timeout=1.0, heartbeat=0.1)
         gave_up = lambda replica, _error: self.broken.append(replica)  # noqa: E731

@@ -7,7 +7,7 @@ from typing import Any
 from nebula.records.entries import StartRecord
 from nebula.storage import MemoryLog
 from tests.storage import log_contract
-from tests.storage.world import ByHand, StoppableDisk, create, mark_on, reopen, settle, spares_on, start_at
+from tests.storage.world import ByHand, StoppableDisk, create, mark_on, reopen, settle, start_at
 
 
 class MemoryLogTests(log_contract.LogContract):
@@ -40,18 +40,17 @@ class ClosedLogTests(NebulaLogTests):
 
 
 class EquippedLogTests(NebulaLogTests):
-    """With a mark, prepared files, and a background that does nothing before the restart."""
+    """With a mark, and a background that does nothing before the restart."""
 
     def make(self, segment_bytes: int = 600, start: StartRecord | None = None) -> Any:
         self.disk = StoppableDisk()
         self.segment_bytes = segment_bytes
         self.background = ByHand()
-        spares = spares_on(self.disk, self.background)
-        return create(self.disk, segment_bytes, start, spares, self.background, mark_on(self.disk))
+        return create(self.disk, segment_bytes, start, self.background, mark_on(self.disk))
 
     def again(self, log: Any) -> Any:
         settle(log)
         self.background.run()
-        found = reopen(self.disk, self.segment_bytes, spares=spares_on(self.disk), mark=mark_on(self.disk))
+        found = reopen(self.disk, self.segment_bytes, mark=mark_on(self.disk))
         self.assertIsNone(found.quarantine)
         return found

@@ -27,7 +27,6 @@ from tests.storage.world import (
     records,
     reopen,
     settle,
-    spares_on,
     start_at,
 )
 
@@ -38,7 +37,6 @@ Script = Callable[[NebulaLog, list[Entry]], None]
 class EveryOperationTests(SynchronousTestCase):
     """The machine stops at the k-th disk operation of a script, for every k."""
 
-    spares = False
     seeds = range(6)
 
     def run_script(self, script: Script, allowed: Callable[[list[Entry], NebulaLog], bool]) -> None:
@@ -54,14 +52,14 @@ class EveryOperationTests(SynchronousTestCase):
                 except PowerCut:
                     pass
                 disk.stop_at = -1
-                after = crash(disk, seed * 1000 + stop, self.spares)
+                after = crash(disk, seed * 1000 + stop)
                 self.assertTrue(allowed(entries, after), f"stopped at {stop} of {total}, seed {seed}: {after.end()}")
                 self.assertIsNone(after.quarantine, f"stopped at {stop}, seed {seed}")
                 self._goes_on(disk, after)
 
     def _prepare(self) -> tuple[StoppableDisk, NebulaLog, list[Entry]]:
         disk = StoppableDisk()
-        log = create(disk, spares=spares_on(disk) if self.spares else None, mark=mark_on(disk))
+        log = create(disk, mark=mark_on(disk))
         entries = fill(log, 12)
         log.checkpoint()
         return disk, log, entries
@@ -78,7 +76,7 @@ class EveryOperationTests(SynchronousTestCase):
         fresh = [mark(end.term + 1, end), data(Position(end.term + 1, end.offset), 2, 90)]
         log.append(fresh)
         settle(log)
-        again = crash(disk, 7, self.spares)
+        again = crash(disk, 7)
         self.assertEqual((again.end(), content(again)), (fresh[-1].end, known + joined(fresh)))
 
     def test_append_and_roll(self) -> None:
@@ -202,30 +200,6 @@ class EveryOperationTests(SynchronousTestCase):
                 continue
             disk.stop_at = -1
             self.assertEqual(crash(disk, stop).end(), START)
-
-
-class EveryOperationWithSparesTests(EveryOperationTests):
-    """The same where files are prepared and used again: at every write and sync of the preparation too."""
-
-    spares = True
-    seeds = range(2)
-
-    def test_a_retired_file_in_use_again(self) -> None:
-        """If this failed, batches of an earlier life of the file, whole and valid, would be joined to the log."""
-
-        def script(log: NebulaLog, entries: list[Entry]) -> None:
-            log.delete_before(start_at(entries[7].end, ((1, 0),)))
-            for _ in range(16):
-                entry = data(log.end(), 1, 60)  # of one size, so that old batches lie where new ones will
-                log.append([entry])
-                settle(log)
-                entries.append(entry)
-
-        def allowed(synced: list[Entry], log: NebulaLog) -> bool:
-            rest = [e for e in synced if e.end > log.start()]
-            return content(log)[: len(joined(rest))] == joined(rest) and log.end().offset <= synced[-1].end.offset + 1
-
-        self.run_script(script, allowed)
 
 
 class TornTailTests(SynchronousTestCase):

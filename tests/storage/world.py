@@ -10,8 +10,8 @@ from nebula.records.batch import read_header, stamp
 from nebula.records.control import marker, voters_batch
 from nebula.records.entries import DATA, MARKER, VOTERS, Entry, StartRecord
 from nebula.records.record import build_batch
-from nebula.storage import NebulaLog, Spares, SyncMarks
-from nebula.storage.background import Background, ErrorCallback, ImmediateBackground, Work
+from nebula.storage import NebulaLog, SyncMarks
+from nebula.storage.background import Background, ErrorCallback, Work
 from nebula.storage.durability import SyncMark
 from tests.simulator.disk import SimulatedDisk
 from tests.simulator.partition.background import SimulatedJob
@@ -100,18 +100,18 @@ def start_at(place: Position = START, terms: tuple[tuple[int, int], ...] = ()) -
 
 def create(
     disk: SimulatedDisk, segment_bytes: int = 600, start: StartRecord | None = None,
-    spares: Spares | None = None, background: Background | None = None, mark: SyncMark | None = None,
+    background: Background | None = None, mark: SyncMark | None = None,
 ) -> NebulaLog:  # fmt: skip
     disk.makedirs("/n1/partitions")
     NebulaLog.create(disk, PATH, start or start_at())
-    return NebulaLog.open(disk, PATH, segment_bytes=segment_bytes, spares=spares, background=background, mark=mark)
+    return NebulaLog.open(disk, PATH, segment_bytes=segment_bytes, background=background, mark=mark)
 
 
 def reopen(
     disk: SimulatedDisk, segment_bytes: int = 600, verify: bool = False,
-    spares: Spares | None = None, mark: SyncMark | None = None,
+    mark: SyncMark | None = None,
 ) -> NebulaLog:  # fmt: skip
-    return NebulaLog.open(disk, PATH, segment_bytes=segment_bytes, verify=verify, spares=spares, mark=mark)
+    return NebulaLog.open(disk, PATH, segment_bytes=segment_bytes, verify=verify, mark=mark)
 
 
 def settle(log: NebulaLog, commit: bool = True) -> None:
@@ -162,9 +162,9 @@ def records(log: NebulaLog) -> list[int]:
     return found
 
 
-def crash(disk: SimulatedDisk, seed: int, spares: bool = False) -> NebulaLog:
+def crash(disk: SimulatedDisk, seed: int) -> NebulaLog:
     disk.crash(random.Random(seed))
-    return reopen(disk, spares=spares_on(disk) if spares else None, mark=mark_on(disk))
+    return reopen(disk, mark=mark_on(disk))
 
 
 def mark_on(disk: SimulatedDisk) -> SyncMark:
@@ -175,7 +175,3 @@ def tick(log: NebulaLog) -> None:
     """What a node does at each tick: marks that have moved are written."""
     assert log._mark is not None
     log._mark._marks.write_moved()
-
-
-def spares_on(disk: SimulatedDisk, background: Background | None = None, most_bytes: int = 1 << 20) -> Spares:
-    return Spares(disk, "/n1/spares", background or ImmediateBackground(), most_bytes)

@@ -357,7 +357,7 @@ class _Task:
 
 
 class FileWorker:
-    """The thread for files that nobody waits for: checkpoints, indexes, the next segments' files.
+    """The thread for files that nobody waits for: checkpoints, indexes, start records.
 
     One thread, so that what is given first is done first, and so that this work never takes more than one of the disk's
     lanes from the sync rounds.

@@ -15,7 +15,6 @@ from nebula.model import GroupID, NodeName, Position, Voter
 from nebula.records.entries import StartRecord
 from nebula.storage.background import Background, ImmediateBackground
 from nebula.storage.disk import Disk
-from nebula.storage.spares import HELD_BYTES
 
 CONTROLLER: GroupID = 0
 """The group whose log is the cluster's state."""
@@ -106,8 +105,6 @@ class ReplicaEnvironment:
     space: DiskSpace = field(default_factory=Unlimited)
     background: Background = field(default_factory=ImmediateBackground)
     """For files that nobody waits for."""
-    spare_bytes: int = HELD_BYTES
-    """How much of the disk may be held by files prepared for the next segments."""
     level: FinalizedLevel = field(default_factory=FinalizedLevel)
     """What all nodes of the cluster can read."""
     verify: bool = False

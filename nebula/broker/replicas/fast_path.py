@@ -460,7 +460,7 @@ class FastPath:
             end = replica.producers.end = Position(term, row.end)
             durable = row.persisted == row.end and not replica.caching
             last = LastBatch(row.last_at, row.last_crc)
-            replica.log.chain.grew(end, row.nbytes, row.newest_ms, last, row.marks, row.syncs, durable)
+            replica.log.chain.grew(end, row.nbytes, row.newest_ms, last, row.marks, durable)
             loan.file.used, loan.file.clean = True, loan.file.clean and durable
             raft.tail.wrote(end)
             if not (durable or replica.caching):

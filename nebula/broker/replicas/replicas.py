@@ -27,7 +27,7 @@ from nebula.raft import Ballot, RaftNode, RaftSettings
 from nebula.raft.leader import majority
 from nebula.raft.messages import Append, Install, PreVote, RaftMessage
 from nebula.records.entries import StartRecord
-from nebula.storage import BallotJournal, DamagedLog, NebulaLog, Spares, SyncMarks
+from nebula.storage import BallotJournal, DamagedLog, NebulaLog, SyncMarks
 from nebula.storage.creation import is_half_made, log_exists, remove_log
 from nebula.storage.disk import is_full
 from nebula.storage.layout import NodeLayout, is_cut, name_file
@@ -59,7 +59,7 @@ CLOSED_AT_ONCE = 200
 VISITED = 1000
 """Replicas of one lot of `Replicas.visit`. They have not been used for a while, and each takes some microseconds."""
 CHECKPOINTS_PER_TICK = 8
-"""At most so many at once: they wait in one line with the preparation of files."""
+"""At most so many at once: they wait in one line with other background work."""
 
 
 class Replicas(ReplicaListener):
@@ -688,7 +688,7 @@ class ReplicaFiles:
         self._environment = environment
         self._disk = environment.disk
         self._layout = NodeLayout(environment.directory)
-        self._spares = Spares(environment.disk, self._layout.spares, environment.background, environment.spare_bytes)
+        self._disk.rmtree(self._layout.spares)
         self._marks = SyncMarks(environment.disk, self._layout.marks)
 
     def exist(self, group: GroupID, name: str) -> bool:
@@ -725,7 +725,7 @@ class ReplicaFiles:
     def _open(self, path: str, group: GroupID, segment_bytes: int) -> NebulaLog:
         environment = self._environment
         return with_room(environment.space, lambda: NebulaLog.open(
-            self._disk, path, segment_bytes=segment_bytes, background=environment.background, spares=self._spares,
+            self._disk, path, segment_bytes=segment_bytes, background=environment.background,
             verify=environment.verify, mark=self._marks.of(group), level=environment.level,
         ))  # fmt: skip
 

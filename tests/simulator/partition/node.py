@@ -72,7 +72,7 @@ class SimulatedNode:
             ballot_syncs=SimulatedSyncer(world.rng, self.later),
             at_turn_end=self._at_turn_end, clock=lambda: world.clock.now, rng=random.Random(world.rng.random()),
             space=self._space, background=SimulatedBackground(world.clock, world.rng.random(), self._guarded),
-            spare_bytes=world.spare_bytes, verify=world.rot,
+            verify=world.rot,
         )  # fmt: skip
         self.host = ReplicaHost(self.voter, environment, world.settings, self._failed, self._broken)
         if world.cleaning is not None:
