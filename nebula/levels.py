@@ -38,6 +38,8 @@ SHARE_GROUPS: Level = THIRD
 """Groups that read a partition together like a queue (KIP-932), and the topic with their states."""
 SEGMENT_LISTS: Level = FOURTH
 """Checkpoints of long logs have the rows of older segments in a file of their own."""
+JOURNAL: Level = FIFTH
+"""Acknowledged records may be only in the node's journal, which earlier releases do not replay."""
 
 
 class FinalizedLevel:

@@ -376,7 +376,7 @@ class NebulaNode(MultiService):
         if self.space.tick():
             self.replicas.resume()
             self.membership.assignment.resume()
-        self.drain.write_caching.sync()
+        self.drain.tick()
         self.broker.expire()
         self.security.tick()
         self.rest.tick()
@@ -461,7 +461,7 @@ class NebulaNode(MultiService):
         self.rest.stop()
         for thread in self._threads:
             thread.stop()
-        self.drain.write_caching.sync()
+        self.drain.sync_cached()
         self.data.stop()
         self.memory.stop()
         if not self.exit_code:

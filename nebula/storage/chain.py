@@ -4,16 +4,16 @@ Rules:
 
 1. Writing syncs nothing. A segment's name is made durable by the same sync round as the first bytes in it, so before any
    acknowledgement.
-2. A cut is durable when `cut` returns: other batches may be appended in the place of those that went.
+2. A cut is durable when `cut` returns: other batches may be appended in the place of those that went. So it fences the journal first.
 3. Before `cut` and `remove` the log's jobs are settled, because some of them are about these files.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
-from typing import NoReturn
+from typing import NoReturn, Protocol
 
 from nebula.model import Buffer, InvalidBatch, InvariantBroken, Offset, Position
 from nebula.records.batch import HEADER_SIZE, Header, crc_ok, newest_ms, read_header
@@ -46,6 +46,24 @@ MAX_SLACK_BYTES = 1 << 20
 """Reserved space that may stay behind a sealed segment's end. Releasing it is a metadata update, which the next sync has to wait for."""
 CURSORS = 32
 """How many places are remembered up to which somebody has just read. A reader that goes on there need not search."""
+UnsyncedRange = tuple[File, Segment, int]
+"""A segment's file and row, and the byte from which on no sync was requested."""
+
+
+class ChainJournal(Protocol):
+    """What one log needs of the node's journal (`journal.py`)."""
+
+    def track(self, files: SegmentFiles, base: Position) -> None:
+        """Record that a frame has an entry for this segment."""
+
+    def oldest_segment(self) -> Position | None:
+        """Return the base of the oldest segment that a replay could write to, if there is one."""
+
+    def fence(self, path: str) -> None:
+        """Sync the journaled segments, and write a fence file to `path`, so that a replay skips all entries so far."""
+
+    def close_sealed(self, file: File) -> None:
+        """Close a sealed segment's file once its journaled bytes are synced."""
 
 
 class Chain:
@@ -60,6 +78,7 @@ class Chain:
         rows: list[Segment],
         active: OpenSegment | None,
         report_corruption: Callable[[str], NoReturn],
+        journal: ChainJournal | None,
     ) -> None:
         """
         :param outline: notes markers and membership changes.
@@ -67,10 +86,11 @@ class Chain:
         :param active: the file and the index of the last one.
         :param report_corruption: called when durable bytes are damaged.
         """
-        self._files = files
+        self.files = files
         self._sealed = sealed
         self._outline = outline
-        self._unsynced = Unsynced(files)
+        self._journal = journal
+        self._unsynced = Unsynced(files, journal)
         self.report_corruption = report_corruption
         self.segment_bytes = segment_bytes
         """When a batch does not fit, the next segment begins. A batch larger than this has a segment of its own."""
@@ -125,7 +145,7 @@ class Chain:
         if end > place:
             if last is None or not is_filler(last.header) or last.end.term != place.term:
                 self._astray(number, at, end)
-                raise InvariantBroken(f"{place} is no boundary between batches of {self._files.layout.directory}")
+                raise InvariantBroken(f"{place} is no boundary between batches of {self.files.layout.directory}")
             return last.at, last
         return at, None
 
@@ -171,7 +191,7 @@ class Chain:
             with suppress(OSError):  # the chain ends there all the same, and the next write covers the rest
                 file.truncate(before)
             raise
-        self._unsynced.wrote(file)
+        self._unsynced.wrote(file, segment, before)
         for entry in entries:
             last = segment.size
             index.add(segment.end, last, segment.newest_ms)
@@ -204,8 +224,14 @@ class Chain:
             index.add(Position(end.term, offset), at, newest)
         segment.end, segment.size, segment.newest_ms, segment.last = end, segment.size + nbytes, newest_ms, last
         if not durable:
-            self._unsynced.wrote(file)
+            self._unsynced.wrote(file, segment, segment.size - nbytes)
         self.appended += nbytes
+
+    def journaled(self, size: int) -> None:
+        """Record that a foreign writer's frames hold the last segment up to byte `size` (`Journal.lease`). Call this after `grew`."""
+        assert self._journal is not None
+        self._journal.track(self.files, self.rows[-1].base)
+        self._unsynced.covered(self.active.file, size)
 
     @property
     def is_handed_out(self) -> bool:
@@ -229,7 +255,7 @@ class Chain:
 
     def _begin(self, base: Position, *, allocate: bool = False) -> OpenSegment:
         """Create a new last segment. Its name is not durable yet."""
-        file = self._files.open(base, create=True)
+        file = self.files.open(base, create=True)
         file.truncate(0)
         if allocate:
             self._allocate(file)
@@ -249,6 +275,25 @@ class Chain:
         """Everything that was written or named since the last call. The caller must request its sync at once."""
         return self._unsynced.hand_out(self.active.file)
 
+    def unsynced_ranges(self) -> Iterable[UnsyncedRange]:
+        """Return the bytes that were written since they were last handed out."""
+        return self._unsynced.ranges.values()
+
+    def hand_out_names(self) -> list[Syncable]:
+        """Like `hand_out`, when a frame of the journal holds the `unsynced_ranges`: only new names are left to sync."""
+        return self._unsynced.hand_out_names(self.active.file)
+
+    def fence(self) -> None:
+        """Keep a replay of the journal from writing to this chain's segments, because their bytes are about to change."""
+        if self._journal is not None:
+            self._journal.fence(self.files.layout.fence)
+
+    @property
+    def replayed_from(self) -> Position:
+        """A replay of the journal writes to no segment that ends here or earlier."""
+        oldest = self._journal.oldest_segment() if self._journal is not None else None
+        return self.end if oldest is None else oldest
+
     def sync_between(self, place: Position, end: Position) -> Position:
         """Sync the segments between `place` and `end`, in place. Returns up to where the chain is synced then."""
         for number, segment in enumerate(self.rows):
@@ -265,6 +310,7 @@ class Chain:
         at, inside = self.locate(number, place)
         if inside is not None:  # a filler stands for what is committed, and that is never given up
             raise InvariantBroken(f"cannot truncate to {place}: inside a filler")
+        self.fence()
         if number < len(self.rows) - 1:
             self._reopen(number)
         segment, (file, index) = self.rows[-1], self.active
@@ -276,6 +322,7 @@ class Chain:
         self.cursors.clear()
         file.truncate(at)
         file.sync()
+        self._unsynced.covered(file, at)
 
     def _reopen(self, number: int) -> None:
         """Make a sealed segment the last one again."""
@@ -293,6 +340,7 @@ class Chain:
     def drop_before(self, place: Position) -> None:
         """Delete the segments that lie wholly before `place`, but never the last one."""
         while len(self.rows) > 1 and self.rows[0].end <= place:
+            self._unsynced.forget(self.rows[0])
             self._sealed.remove(self.rows.pop(0).base)
         self.cursors.clear()
 
@@ -301,12 +349,12 @@ class Chain:
         number = bisect_left(self.rows, old[0].base, key=lambda s: s.base)
         if self.rows[number : number + len(old)] != list(old) or new.end != old[-1].end:
             raise InvariantBroken(f"segments from {old[0].base} on are not those that were rewritten")
-        disk, cache = self._files.disk, self._files.index(old[0].base)
+        disk, cache = self.files.disk, self.files.index(old[0].base)
         for segment in old:
             self._sealed.forget(segment.base)
         if disk.exists(cache):  # not written over: an unsynced file may have its old content again after a crash
             disk.unlink(cache)
-        disk.rename(path, self._files.segment(old[0].base))
+        disk.rename(path, self.files.segment(old[0].base))
         self.rows[number : number + len(old)] = [new]
         self._sealed.store(new, index)
         self.cursors.clear()
@@ -324,56 +372,75 @@ class Chain:
         """Close and delete all segments, because the log starts over with the next generation."""
         self.close()
         for segment in reversed(self.rows):
-            self._files.remove(segment.base)
+            self.files.remove(segment.base)
 
 
 class Unsynced:
-    """The files of a log that the next sync round must cover.
+    """The bytes and names of a log that the next sync round must cover, by their own files or by a frame of the journal."""
 
-    Files that were written to, and names that were given, since they were last handed out to be synced.
-    """
-
-    def __init__(self, files: SegmentFiles) -> None:
+    def __init__(self, files: SegmentFiles, journal: ChainJournal | None) -> None:
         self._names = Directory(files.disk, files.layout.directory)
+        self._journal = journal
         self._unnamed = False
         """The last segment's name is not durable yet."""
-        self._written: list[File] = []
+        self.ranges: dict[File, UnsyncedRange] = {}
         self._left: list[File] = []
-        """Files of full segments that were handed out to be synced. The next call of `hand_out` closes them."""
+        """Files of sealed segments that were handed out to be synced. They are closed with the next hand-out."""
 
-    def wrote(self, file: File) -> None:
-        if not self._written or self._written[-1] is not file:
-            self._written.append(file)
+    def wrote(self, file: File, segment: Segment, at: int) -> None:
+        if file not in self.ranges:
+            self.ranges[file] = file, segment, at
+
+    def covered(self, file: File, size: int) -> None:
+        """Record that the first `size` bytes of `file` need no sync any more."""
+        found = self.ranges.pop(file, None)
+        if found is not None and size < found[1].size:
+            self.ranges[file] = file, found[1], max(size, found[2])
 
     @property
     def is_empty(self) -> bool:
-        return not (self._written or self._unnamed)
+        return not (self.ranges or self._unnamed)
 
     def named(self) -> None:
-        """A segment was given a name."""
+        """Record that a segment was created."""
         self._unnamed = True
 
     def leave(self, file: File) -> None:
-        """Nobody writes to `file` any more. Close it, now or once it is synced."""
-        if file not in self._written:
+        """Close the file of a segment that was just sealed, now or once it is synced."""
+        if file not in self.ranges:
+            self._close_sealed(file)
+
+    def forget(self, segment: Segment) -> None:
+        """Close the file of a segment that is deleted before it was handed out."""
+        for file in [file for file, row, _at in self.ranges.values() if row is segment]:
+            del self.ranges[file]
             file.close()
 
     def hand_out(self, active: File) -> list[Syncable]:
-        """Return everything that is not synced yet. The caller must request its sync at once.
+        """Return everything that is not synced yet. The caller must request its sync at once. `active` is still written to."""
+        return [*self.ranges, *self.hand_out_names(active)]
 
-        `active` is the file that is still written to.
-        """
-        for file in self._left:
-            file.close()
-        files, self._written = self._written, []
-        self._left = [file for file in files if file is not active]
+    def hand_out_names(self, active: File) -> list[Syncable]:
+        """Like `hand_out`, but return only the directory, if it has a new name."""
+        while self._left:
+            self._close_sealed(self._left.pop())
+        self.ranges.pop(active, None)
+        if self.ranges:
+            self._left = list(self.ranges)
+            self.ranges.clear()
         if not self._unnamed:
-            return list(files)
+            return []
         self._unnamed = False
-        return [*files, self._names]
+        return [self._names]
+
+    def _close_sealed(self, file: File) -> None:
+        if self._journal is None:
+            file.close()
+        else:
+            self._journal.close_sealed(file)
 
     def sync(self) -> None:
-        for file in self._written:
+        for file in self.ranges:
             file.sync()
 
     def sync_names(self) -> None:
@@ -381,9 +448,10 @@ class Unsynced:
         self._unnamed = False
 
     def close(self) -> None:
-        for file in [*self._written, *self._left]:
+        for file in [*self.ranges, *self._left]:
             file.close()
-        self._written, self._left = [], []
+        self.ranges.clear()
+        self._left.clear()
 
 
 class LogReader:

@@ -9,7 +9,7 @@ from nebula.storage.layout import LogLayout, start_file
 from nebula.storage.small_files import RETURNED, decode_start, encode_quarantine, encode_start
 
 
-def create_log(disk: Disk, path: str, start: StartRecord, had: Position | None = None) -> None:
+def create_log(disk: Disk, path: str, start: StartRecord, had: Position | None = None, generation: int = 1) -> None:
     """Make an empty log that begins at the start record's position. Durable when this returns.
 
     `had` says how far an earlier log of the same replica had come. What that had acknowledged still counts, so the new log is in
@@ -19,7 +19,7 @@ def create_log(disk: Disk, path: str, start: StartRecord, had: Position | None =
     disk.makedirs(path)
     if had is not None:
         disk.replace_file(layout.quarantine, encode_quarantine(had, RETURNED))
-    disk.replace_file(layout.start, encode_start(1, start))
+    disk.replace_file(layout.start, encode_start(generation, start))
     disk.sync_dir(layout.parent)
 
 

@@ -5,6 +5,7 @@
         identity.json                               node, incarnation, cluster id, and how the cluster was founded
         ballots                                     terms and votes of all groups; see `ballots.py`
         marks                                       how far each log is known to be synced; see `durability.py`
+        journal                                     recent writes of all logs; see `journal.py`
         ballast                                     a few MiB that are given up when the disk is full
         events, events.old                          what happened on the node, for people; may be deleted
         w2/, w3/                                    the data directories of the machine's other workers, if it has any
@@ -16,6 +17,7 @@
                 CHECKSUM.segments                           the checkpoint's rows of older segments, if there are many
                 cleaning                            how far it is compacted; see `small_files.py`
                 quarantine                          how far it had reached before it lost something; see `small_files.py`
+                fence                               which entries of the journal are obsolete; see `journal_format.py`
                 damaged/                            what a repair has cut off meanwhile; see `cut_off_segments.py`
                 snapshot-0, snapshot-1              producers' state at some place: a cache; see `snapshots.py`
                 GENERATION-TERM-OFFSET.log          a segment; TERM-OFFSET is the Position of its first byte
@@ -76,6 +78,7 @@ class NodeLayout:
         self.identity = f"{root}/identity.json"
         self.ballots = f"{root}/ballots"
         self.marks = f"{root}/marks"
+        self.journal = f"{root}/journal"
         self.ballast = f"{root}/ballast"
         self.events = f"{root}/events"
         self.spares = f"{root}/spares"
@@ -148,8 +151,15 @@ class LogLayout:
         self.checkpoint = f"{directory}/checkpoint"
         self.quarantine = f"{directory}/quarantine"
         self.cleaning = f"{directory}/cleaning"
+        self.fence = f"{directory}/fence"
         self.remains = f"{directory}/damaged"
         self.snapshots = (f"{directory}/snapshot-0", f"{directory}/snapshot-1")
+
+    @property
+    def group(self) -> GroupID:
+        """The group with which the directory's name begins; -1 if it has another name."""
+        number = self.directory.rpartition("/")[2].partition("-")[0]
+        return int(number) if number.isdecimal() else -1
 
     def segment(self, generation: int, base: Position) -> str:
         return f"{self.directory}/{generation:08d}-{base.term:010d}-{base.offset:020d}.log"

@@ -33,7 +33,7 @@ from nebula.records.batch import Header
 from nebula.records.control import TransactionEnd
 from nebula.records.entries import Entry, Run, StartRecord
 from nebula.storage.background import Background, ImmediateBackground, LogJobs
-from nebula.storage.chain import Chain, LogReader
+from nebula.storage.chain import Chain, ChainJournal, LogReader
 from nebula.storage.checkpoint_writer import CheckpointWriter
 from nebula.storage.creation import create_log
 from nebula.storage.cut_off_segments import CutOffSegments
@@ -67,6 +67,7 @@ class NebulaLog(Outlined):
         background: Background,
         mark: SyncMark | None,
         level: FinalizedLevel,
+        journal: ChainJournal | None,
     ) -> None:
         """Open what recovery has found."""
         self.quarantine = found.quarantine
@@ -78,6 +79,7 @@ class NebulaLog(Outlined):
         self._jobs = LogJobs(background)
         self._mark = mark
         self._level = level
+        self._journal = journal
         self._join(
             files, found.outline(), segment_bytes, found.segments, found.active, found.checkpointed, found.read_bytes
         )
@@ -97,7 +99,7 @@ class NebulaLog(Outlined):
     ) -> None:
         """Put the parts together, when the log is opened and when it starts over in new files."""
         sealed = Sealed(files, self._jobs)
-        chain = Chain(files, sealed, outline, segment_bytes, rows, active, self.report_corruption)
+        chain = Chain(files, sealed, outline, segment_bytes, rows, active, self.report_corruption, self._journal)
         self._files, self.outline, self._chain = files, outline, chain
         self._reader = LogReader(chain, outline)
         safe = self._durability = Durability(outline.start.position, chain.end, self._mark)
@@ -119,6 +121,7 @@ class NebulaLog(Outlined):
         background: Background | None = None,
         mark: SyncMark | None = None,
         level: FinalizedLevel | None = None,
+        journal: ChainJournal | None = None,
     ) -> NebulaLog:
         """Open a log and recover it.
 
@@ -126,6 +129,7 @@ class NebulaLog(Outlined):
         :param background: does slow work elsewhere. Without it that is done in place.
         :param mark: says how far the log was synced. Without it rot behind the checkpoint looks like a torn tail.
         :param level: says which releases must be able to read the files. Without it, only this one.
+        :param journal: the node's journal, if it may hold this log's writes. It must have been replayed.
         :raises DecodeError: the start file is damaged. Nothing is deleted because of that.
         """
         layout = LogLayout(path)
@@ -134,7 +138,9 @@ class NebulaLog(Outlined):
         marked = mark.begin(generation) if mark is not None else None
         found = Recovery(files, start, verify=verify, marked=marked, had=mark.had if mark is not None else START)
         found.run()
-        return cls(files, found, segment_bytes, background or ImmediateBackground(), mark, level or FinalizedLevel())
+        return cls(
+            files, found, segment_bytes, background or ImmediateBackground(), mark, level or FinalizedLevel(), journal
+        )
 
     def close(self, save: bool = True) -> None:
         """Close all files. The last writes are not synced here, but by the group commit.
@@ -422,8 +428,9 @@ class Compaction:
     # ── a pass ──────────────────────────────────────────────────────────────────────────────────────────────────────
 
     def candidates(self, commit: Position) -> list[Segment]:
-        """The segments that may be compacted, oldest first: sealed, committed, durable, and covered by the checkpoint."""
+        """The segments that may be compacted, oldest first: sealed, committed, durable, checkpointed, and out of the journal."""
         limit = min(commit, self._durability.persisted, self._checkpoints.written)
+        limit = min(limit, self._chain.replayed_from)
         return [segment for segment in self._chain.rows[:-1] if segment.end <= limit]
 
     def awaits_checkpoint(self) -> bool:

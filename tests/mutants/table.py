@@ -227,7 +227,7 @@ DISK = (
            SteadyState.follow, "drain.check_later(replica)", "replica.raft.persisted(entry.end); self.counted()",
            (Seeds("plain"), Test(f"{SCENES}.DurabilityTests.test_slow_disks"))),
     Mutant("a sync round leaves the segments out",
-           Drain._sync_writes, "files = [file for replica in writes for file in replica.log.dirty_files()]", "files = []",
+           Drain._request_sync, "in chain.hand_out()]", "in ()]",
            (Seeds("plain"),)),
     Mutant("a sync round leaves the names of new segments out",
            Chain._begin, "self._unsynced.named()", "pass",

@@ -309,6 +309,13 @@ class SimulatedDisk:
             raise OSError(errno.EIO, "the simulated disk fails")
         self._durable = dict(self._seen)
 
+    def sync_files(self, paths: Sequence[str]) -> None:
+        for path in paths:
+            if path in self._seen:
+                self.open(path).sync()
+            else:
+                self.sync_dir(path.rpartition("/")[0])
+
     def read_file(self, path: str) -> bytes:
         if path not in self._seen:
             raise FileNotFoundError(path)

@@ -83,6 +83,7 @@ class ClusterMembership(ReplicaListener):
         self._stopped = False
         replicas = host.replicas
         self.view = ClusterView(identity.me, replicas, host.presence, links, clock)
+        host.level.now = self.view.state.level
         self.formation = ClusterFormation(identity, members(settings), links.hellos, rng)
         self.assignment = AssignedReplicas(identity.node, replicas, self._opened, self._later, clock.seconds)
         self.registration = Registration(

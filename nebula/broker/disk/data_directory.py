@@ -55,7 +55,8 @@ class DataDirectory:
             ) from error
         self.path = path
         self._lock = lock_directory(path, system)
-        self.disk = RealDisk(Descriptors(chosen(open_files, system.allowed()), system), system)
+        descriptors = Descriptors(chosen(open_files, system.allowed()), system)
+        self.disk = RealDisk(descriptors, system, system.syncfs_from_now(path))
         self.disk.descriptors.fill_reserve()
         self.space = Space(self.disk, path)
         try:

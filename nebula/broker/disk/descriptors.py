@@ -4,8 +4,8 @@ Five thousand partitions on three nodes are five thousand active segments on eac
 
 1. A file is closed only by name and by force of need: at the cap, when another is to be opened. The one that was not used
    for longest goes, nearly: who was used since the last look is passed over once.
-2. A file with writes that no sync was asked for is passed over too. Where all those looked at have such writes, one is
-   synced, in place, and then closed: what was written is never left to a descriptor that nobody has any more.
+2. A file with unsynced writes, even journaled ones, is passed over too. If all candidates have such writes, one is synced in place and
+   then closed: the kernel may forget a failed write-back of a file that nobody has open.
 3. A sync round has a duplicate of its own of each descriptor (`commit.py`), so closing takes nothing away from it.
 4. A closed file is opened again by its path, and only if it is the same file: its device and inode are remembered.
 5. All of this happens on the reactor's thread. Files that other threads use are not kept here.
@@ -142,15 +142,18 @@ class Descriptors:
         self._open.pop(file, None)
 
     def _park_one(self) -> None:
+        idle = None
         for _ in range(min(LOOKED_AT, len(self._open))):
             file = next(iter(self._open))
             del self._open[file]
-            if file.clean and not file.used:
-                file.park()
-                return
+            if not file.used:
+                if file.clean:
+                    file.park()
+                    return
+                idle = idle or file
             file.used = False
             self._open[file] = None
-        file = next(iter(self._open))
+        file = idle or next(iter(self._open))
         if not file.clean:
             file.sync()
         del self._open[file]

@@ -8,12 +8,12 @@ from __future__ import annotations
 
 import errno
 import os
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from typing import ParamSpec, TypeVar
 
 from nebula.broker.disk.descriptors import KEPT_BACK, Descriptors, derived
-from nebula.broker.disk.system import SYSTEM, FileCalls, System
+from nebula.broker.disk.system import SYSTEM, FileCalls, SyncFileSystem, System
 from nebula.model import Buffer, StartRefused
 from nebula.storage.disk import NONE_LEFT, PARKED
 from nebula.storage.layout import NodeLayout
@@ -25,6 +25,9 @@ IOV_MAX = 1024
 
 TRIES, PAUSE_S = 500, 0.02
 """For a descriptor, where the process has no more: ten seconds on a thread that may wait."""
+
+SYNCFS_FROM_FILES = 32
+"""From this many files on, one syncfs is used where it is trusted. It also waits for the dirty pages of other programs."""
 
 LEAST_FILES = 100
 """Files that a disk must still take to count as one with room: a few partitions' worth. It is full of files, too, with none."""
@@ -131,8 +134,13 @@ class RealFile:
         """Wait until all written is on disk. Blocks: for rare paths only, the rest goes through GroupCommit."""
         if self._fd == PARKED:
             return  # it was clean then
-        if not self._disk.put_off_sync():
-            self._files.fdatasync(self._fd)
+        try:
+            if not self._disk.put_off_sync():
+                self._files.fdatasync(self._fd)
+        except OSError as error:
+            if self._identity is not None:
+                self._disk.sync_error = error
+            raise
         self.clean = True
 
     def prepare(self, size: int) -> None:
@@ -168,8 +176,16 @@ def _rest(buffers: Sequence[Buffer], done: int) -> list[Buffer]:
 class RealDisk:
     """The file system. Names last only after sync_dir of the directory they stand in."""
 
-    def __init__(self, descriptors: Descriptors | None = None, system: System = SYSTEM) -> None:
-        """`descriptors` has those of the files that are kept; by itself, half of what this process may have."""
+    def __init__(
+        self, descriptors: Descriptors | None = None, system: System = SYSTEM, syncfs: SyncFileSystem | None = None
+    ) -> None:
+        """
+        :param descriptors: holds those of the files that are kept open. The default allows half of what this process may have.
+        :param syncfs: syncs the whole file system and reports every failure since it was made (`System.syncfs_from_now`).
+        """
+        self._syncfs = syncfs
+        self.sync_error: OSError | None = None
+        """The error of a failed sync of a log's file. Another sync of that file could succeed and would prove nothing."""
         self.system = system
         self.descriptors = descriptors if descriptors is not None else Descriptors(derived(system.allowed()), system)
         self._home = self.system.get_ident()
@@ -300,6 +316,57 @@ class RealDisk:
             self.system.files.fsync(fd)
         finally:
             self.system.files.close(fd)
+
+    def sync_files(self, paths: Sequence[str]) -> None:
+        """See `nebula.storage.disk.Disk`. Only one descriptor is open at a time."""
+        try:
+            if len(paths) > 1:
+                self._for_each(paths, self.system.hurry)  # one large flush would stall the journal's syncs for longer
+            if len(paths) < SYNCFS_FROM_FILES or not self._sync_file_system(paths):
+                self._sync_deletions(self._for_each(paths, self.system.files.fdatasync))
+        except OSError as error:
+            if error.errno not in NONE_LEFT:
+                self.sync_error = error
+            raise
+        if self.sync_error is not None:
+            raise self.sync_error
+
+    def _for_each(self, paths: Iterable[str], call: Callable[[int], object]) -> list[str]:
+        """Call `call` with a descriptor of each file, and return the paths of those that do not exist."""
+        missing = []
+        for path in paths:
+            try:
+                fd = self._open(path, os.O_RDWR)
+            except FileNotFoundError:
+                missing.append(path)
+                continue
+            try:
+                call(fd)
+            finally:
+                self.system.files.close(fd)
+        return missing
+
+    def _sync_file_system(self, paths: Sequence[str]) -> bool:
+        """Try syncfs. Its failure may be another program's, so then each file's own fdatasync decides, now and in future."""
+        syncfs = self._syncfs
+        if syncfs is None:
+            return False
+        devices = {}
+        for path in paths:
+            with suppress(FileNotFoundError):
+                devices[self.system.files.stat(path).st_dev] = path
+        try:
+            return bool(devices) and not self._for_each(devices.values(), syncfs)
+        except OSError:
+            self._syncfs = None
+            return False
+
+    def _sync_deletions(self, paths: Iterable[str]) -> None:
+        """Make sure that no crash brings back these files, which were deleted alone or with their directories."""
+        directories = {os.path.dirname(path) for path in paths}
+        for directory in sorted(directories | {os.path.dirname(each) for each in directories}):
+            with suppress(FileNotFoundError):
+                self.sync_dir(directory)
 
     def read_file(self, path: str) -> bytes:
         """The whole of a small file."""

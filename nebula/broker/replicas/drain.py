@@ -5,8 +5,12 @@ The order is the contract of `RaftNode.ready()` (durability rule 2):
 1. messages to peers are collected; a leader's appends may leave before our own disk is done;
 2. ballots go to the ballot journal, entries to the partitions' segments, by one write each;
 3. everything collected for one peer leaves in one burst;
-4. one sync round covers all files written this turn; only when it is done do the partitions hear `persisted`, and only
-   then do Raft's replies, votes and acknowledgements exist at all. A topic with write.caching hears it at once.
+4. one sync round covers all that was written this turn: by one frame of the node's journal (`storage/journal.py`), or by the
+   segments themselves. Only when it is done do the partitions hear `persisted`, and only then do Raft's replies, votes and
+   acknowledgements exist at all.
+
+A topic with write.caching hears `persisted` at once, and is synced within a second. A power cut of a majority loses what was acknowledged
+in between, which is reported (acknowledgement rule 4). Its rounds share the queue of all others, so the config may change at any time.
 
 Nearly all that happens to a partition under load goes a shorter way in the same order (`SteadyState`).
 
@@ -24,12 +28,21 @@ from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any, Protocol
 
 from nebula.broker.disk.space import with_room
-from nebula.broker.replicas.environment import CONTROLLER, ReplicaEnvironment, Syncer
+from nebula.broker.replicas.environment import CONTROLLER, ReplicaEnvironment
 from nebula.model import GroupID, InvariantBroken, NebulaError, Position, Voter
 from nebula.storage import DamagedLog
+from nebula.storage.journal import Journal
+from nebula.storage.journal_replay import replay_journal
+from nebula.storage.layout import NodeLayout
 
 if TYPE_CHECKING:
     from nebula.broker.replicas.replica import Replica
+
+MAX_CACHED_BYTES = 4 << 20
+"""Unsynced bytes of topics with write.caching that begin a sync round at once. A larger round would delay the acknowledgements of other
+topics by many milliseconds."""
+Writes = dict["Replica", tuple[Position, int, int]]
+"""For each replica: up to where it has written, how many bytes, and after how many cuts of its log."""
 
 
 class Ballots(Protocol):
@@ -47,6 +60,8 @@ class FastPathHooks(Protocol):
     def commit_changed(self, replica: Replica) -> None: ...
     def leadership_lost(self, replica: Replica) -> None: ...
     def stop(self) -> None: ...
+    def report_progress(self) -> None:
+        """Report all frames and logs that were written outside Python to the journal, which is about to begin a checkpoint."""
 
 
 class Drain:
@@ -61,7 +76,7 @@ class Drain:
         step_down_after_pause: Callable[[], object],
     ) -> None:
         """`step_down_after_pause` is called before a turn's work: a process that was paused must notice it before any message leaves
-        (see `Replicas`)."""
+        (see `Replicas`). The journal is replayed here, so no log may be open yet."""
         self._peers = environment.peers
         self._log_syncs = environment.log_syncs
         self._ballots = ballots
@@ -80,10 +95,26 @@ class Drain:
         self.space = environment.space
         self.level = environment.level
         self._votes: list[tuple[Replica, Any]] = []
-        self._writes: dict[Replica, tuple[Position, int, int]] = {}
-        """What the turn has written to a log: up to where, how many bytes, and after how many cuts."""
+        self._writes: Writes = {}
+        """Writes that wait for a sync round: those of this turn, and of earlier ones while a frame of the journal is in flight."""
+        self._cached: Writes = {}
+        """Writes of topics with write.caching, which are acknowledged already."""
+        self._cached_bytes = 0
+        self._cached_due = False
         self.lanes: FastPathHooks | None = None
-        self.write_caching = WriteCaching(environment.log_syncs, self.guard, self.disk_failed)
+        layout = NodeLayout(environment.directory)
+        self.journal = Journal(
+            environment.disk,
+            layout,
+            self.with_room(replay_journal, environment.disk, layout),
+            settings=environment.journal,
+            background=environment.background,
+            level=environment.level,
+            clock=environment.clock,
+            rng=environment.rng,
+            before_checkpoint=lambda: self.lanes.report_progress() if self.lanes is not None else None,
+            after_syncs=lambda done: self._log_syncs.request((), 0, done),
+        )
 
     def mark(self, replica: Replica) -> None:
         """Look at `replica` at the end of this turn: it may have something to do. A follower that sleeps is not to wake alone."""
@@ -114,8 +145,17 @@ class Drain:
         """Carry out nothing from now on (the node is stopping or its disk is dead)."""
         self.stopped = True
         self.dirty.clear()
+        self.journal.stop()
         if self.lanes is not None:
             self.lanes.stop()
+
+    def tick(self) -> None:
+        """Sync the topics with write.caching, and let the journal do its background work. Called about once a second."""
+        try:
+            self.journal.tick(urgent=self.space.full)
+        except OSError as error:
+            self.disk_failed(error)
+        self.sync_cached()
 
     def ballot(self, replica: Replica, ballot: Any) -> None:
         """`replica` has a new ballot; it goes to the journal this turn."""
@@ -125,6 +165,25 @@ class Drain:
         """`replica` wrote up to `end`; a sync round covers it this turn."""
         before = self._writes[replica][1] if replica in self._writes else 0
         self._writes[replica] = end, before + nbytes, replica.raft.cuts
+
+    def cached(self, replica: Replica, end: Position, nbytes: int) -> None:
+        """Record that a replica with write.caching wrote up to `end`. Nobody waits for its sync."""
+        self._cached[replica] = end, nbytes, replica.raft.cuts
+        self._cached_bytes += nbytes
+        if self._cached_bytes >= MAX_CACHED_BYTES:
+            self.sync_cached()
+
+    def sync_cached(self) -> None:
+        """Make the writes of topics with write.caching durable: now, or after the frame that is in flight."""
+        self._cached_due = self.journal.in_flight and not self.stopped
+        if self._cached and not self._cached_due:
+            cached, self._cached = self._cached, {}
+            nbytes, self._cached_bytes = self._cached_bytes, 0
+            self._request_sync(cached, nbytes, self._cache_synced)
+
+    def _cache_synced(self, replica: Replica, end: Position, cuts: int) -> None:
+        if cuts == replica.raft.cuts:  # see `Replica.persisted`
+            replica.log.synced(end, replica.raft.commit)
 
     def guard(self, replica: Replica, call: Callable[..., Any], *args: Any) -> Any:
         """Make a call into `replica`: what it returns, or None if it failed.
@@ -220,75 +279,54 @@ class Drain:
         self._ballot_syncs.request([self._ballots.file], 64 * len(votes), done)
 
     def _sync_writes(self) -> None:
-        writes, self._writes = self._writes, {}
-        for replica in [replica for replica in writes if replica.caching]:
-            end, nbytes, _cuts = writes.pop(replica)
-            self.write_caching.wrote(replica, end, nbytes)
-            self.guard(replica, replica.cached, end)
-            self._peers.flush()
-        if not writes:
-            return
-        files = [file for replica in writes for file in replica.log.dirty_files()]
+        for replica in [replica for replica in self._writes if replica.caching]:
+            end, nbytes, cuts = self._writes.pop(replica, (None, 0, 0))
+            if end is not None and cuts == replica.raft.cuts:
+                self.cached(replica, end, nbytes)
+                self.guard(replica, replica.cached, end)
+                self._peers.flush()
+        if self._writes and not self.journal.in_flight:
+            writes, self._writes = self._writes, {}
+            self._request_sync(writes, sum([row[1] for row in writes.values()]), _persisted)
+
+    def _request_sync(self, writes: Writes, nbytes: int, synced: Callable[[Replica, Position, int], None]) -> None:
+        """Make `writes` durable by one frame of the journal, or else by their segments, and call `synced` for each."""
+        chains = [(replica.group, replica.log.chain) for replica in writes if not replica.stopped]
+        try:
+            frame = self.journal.write(chains)
+        except OSError as error:
+            return self.disk_failed(error)
+        files = frame or [file for _group, chain in chains for file in chain.hand_out()]
 
         def done(error: BaseException | None) -> None:
             if error is not None:
                 return self.disk_failed(error)
             for replica, (end, _nbytes, cuts) in writes.items():
-                self.guard(replica, replica.persisted, end, cuts)
+                self.guard(replica, synced, replica, end, cuts)
             self._peers.flush()
+            if frame:
+                self._frame_synced()
 
-        self._log_syncs.request(files, sum(row[1] for row in writes.values()), done)
+        self._log_syncs.request(files, nbytes, done)
+
+    def _frame_synced(self) -> None:
+        """Go on with the writes that have waited for the frame. Cached ones come first, or steady traffic would starve them."""
+        try:
+            self.journal.synced()
+        except OSError as error:
+            return self.disk_failed(error)
+        if self._cached_due:
+            self.sync_cached()
+        if self._writes:
+            self.soon()
 
     def disk_failed(self, error: BaseException) -> None:
         """Stop for good: a write or fsync failed, and nothing may be acknowledged after it (durability rule 3)."""
+        self.journal.fail()
         if not self.stopped:
             self.stop()
             self._failed(error)
 
 
-ROUND_BYTES = 4 << 20
-"""After so many bytes the next round begins at once; with less it begins within a second. Syncing more together would delay the
-acknowledgements of other topics by many milliseconds."""
-
-
-class WriteCaching:
-    """Topics with ``write.caching=true``: acknowledged from a majority's page caches, made durable a little later.
-
-    What the process alone loses is nothing; what a power cut of a majority loses is what was acknowledged since the last
-    round here. A replica that comes back with less than it had said is fed again, or what it lost is given up, below the
-    high watermark too: that is reported, never silent (acknowledgement rule 4).
-
-    Its rounds go through the same group commit as all others, so that a topic may change its mind at any time: a round
-    never ends before an earlier one.
-    """
-
-    def __init__(self, commits: Syncer, guard: Callable[..., Any], failed: Callable[[BaseException], None]) -> None:
-        self._commits = commits
-        self._guard = guard
-        self._failed = failed
-        self._ends: dict[GroupID, tuple[Replica, Position, int]] = {}
-        self._nbytes = 0
-
-    def wrote(self, replica: Replica, end: Position, nbytes: int) -> None:
-        """Remember that `replica` wrote up to `end`."""
-        self._ends[replica.group] = replica, end, replica.raft.cuts
-        self._nbytes += nbytes
-        if self._nbytes >= ROUND_BYTES:
-            self.sync()
-
-    def sync(self) -> None:
-        """Make all that was written durable. Called about once a second, and before a stop."""
-        rows = [row for row in self._ends.values() if not row[0].stopped]
-        nbytes, self._nbytes = self._nbytes, 0
-        self._ends.clear()
-        if not rows:
-            return
-
-        def done(error: BaseException | None) -> None:
-            if error is not None:
-                return self._failed(error)
-            for replica, end, cuts in rows:
-                if not replica.stopped and cuts == replica.raft.cuts:  # see `Replica.persisted`
-                    self._guard(replica, replica.log.synced, end, replica.raft.commit)
-
-        self._commits.request([file for replica, *_ in rows for file in replica.log.dirty_files()], nbytes, done)
+def _persisted(replica: Replica, end: Position, cuts: int) -> None:
+    replica.persisted(end, cuts)

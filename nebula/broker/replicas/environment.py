@@ -15,6 +15,7 @@ from nebula.model import GroupID, NodeName, Position, Voter
 from nebula.records.entries import StartRecord
 from nebula.storage.background import Background, ImmediateBackground
 from nebula.storage.disk import Disk
+from nebula.storage.journal import JournalSettings
 
 CONTROLLER: GroupID = 0
 """The group whose log is the cluster's state."""
@@ -105,6 +106,7 @@ class ReplicaEnvironment:
     space: DiskSpace = field(default_factory=Unlimited)
     background: Background = field(default_factory=ImmediateBackground)
     """For files that nobody waits for."""
+    journal: JournalSettings = field(default_factory=JournalSettings)
     level: FinalizedLevel = field(default_factory=FinalizedLevel)
     """What all nodes of the cluster can read."""
     verify: bool = False

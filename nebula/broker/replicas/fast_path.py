@@ -171,6 +171,9 @@ class FastPath:
             loan.file.recall = None
             self._c.recall(self._all, replica.group)
 
+    def report_progress(self) -> None:
+        """Nothing is left to report: `_note` has done that after the last wait."""
+
     def detach_all(self) -> None:
         for loan in list(self.loans.values()):
             self.recall(loan.replica)
@@ -512,7 +515,7 @@ class FastPath:
         if row.commit > raft.commit.offset:
             raise InvariantBroken(f"{replica.name}: its lane has committed {row.commit}, and Raft only {raft.commit}")
         if row.nbytes and replica.caching:
-            drain.write_caching.wrote(replica, replica.log.end(), row.nbytes)
+            drain.cached(replica, replica.log.end(), row.nbytes)
         if row.errno:
             error = OSError(row.errno, os.strerror(row.errno), loan.file.path)
             if not is_full(error):

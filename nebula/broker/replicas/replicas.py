@@ -30,6 +30,7 @@ from nebula.records.entries import StartRecord
 from nebula.storage import BallotJournal, DamagedLog, NebulaLog, SyncMarks
 from nebula.storage.creation import is_half_made, log_exists, remove_log
 from nebula.storage.disk import is_full
+from nebula.storage.journal import Journal
 from nebula.storage.layout import NodeLayout, is_cut, name_file
 from nebula.storage.log import SEGMENT_BYTES
 
@@ -84,7 +85,7 @@ class Replicas(ReplicaListener):
     ) -> None:
         """`confirmed_asleep`: see `SleepingReads.confirmed`; `doubt`: see `DoubtedLeaders.doubt`."""
         self.me = me
-        self._files = ReplicaFiles(environment)
+        self._files = ReplicaFiles(environment, drain.journal)
         self._ballots = ballots
         self._removal = FileRemoval(self._files, ballots, environment.clock)
         self._drain = drain
@@ -517,6 +518,7 @@ class Replicas(ReplicaListener):
         self.groups.pop(replica.group, None)
         self.active.pop(replica.group, None)
         self._unname(replica)
+        self._drain.with_room(replica.log.chain.fence)  # a repair may cut the log
         replica.close()
         if repairs is not None:
             group = replica.group
@@ -684,8 +686,9 @@ class HalfMade(Exception):
 class ReplicaFiles:
     """The files of all replicas in a node's data directory. They are created, opened and removed here."""
 
-    def __init__(self, environment: ReplicaEnvironment) -> None:
+    def __init__(self, environment: ReplicaEnvironment, journal: Journal) -> None:
         self._environment = environment
+        self._journal = journal
         self._disk = environment.disk
         self._layout = NodeLayout(environment.directory)
         self._disk.rmtree(self._layout.spares)
@@ -726,7 +729,7 @@ class ReplicaFiles:
         environment = self._environment
         return with_room(environment.space, lambda: NebulaLog.open(
             self._disk, path, segment_bytes=segment_bytes, background=environment.background,
-            verify=environment.verify, mark=self._marks.of(group), level=environment.level,
+            verify=environment.verify, mark=self._marks.of(group), level=environment.level, journal=self._journal.of(group),
         ))  # fmt: skip
 
     def _create(self, path: str, group: GroupID, name: str, voters: tuple[Voter, ...]) -> None:
@@ -741,8 +744,9 @@ class ReplicaFiles:
         if is_cut(path):  # before the start file, which makes a log of the directory
             self._disk.makedirs(path)
             with_room(self._environment.space, self._disk.replace_file, name_file(path), name.encode())
+        generation = self._journal.next_generation(group)
         start = StartRecord(START, (), voters, (), b"", b"")
-        with_room(self._environment.space, NebulaLog.create, self._disk, path, start, had)
+        with_room(self._environment.space, NebulaLog.create, self._disk, path, start, had, generation)
         self._marks.of(group).clear()
 
     def remove(self, groups: Collection[GroupID]) -> None:
@@ -770,4 +774,5 @@ class ReplicaFiles:
         self._marks.sync_soon(self._environment.background)
 
     def close(self) -> None:
+        self._journal.close()
         self._marks.close()

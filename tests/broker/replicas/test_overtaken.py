@@ -64,7 +64,6 @@ class LateWordTests(SynchronousTestCase):
         self.node = Three()
         self.rounds = SyncsWhenTold()
         self.patch(self.node.drain, "_log_syncs", self.rounds)
-        self.patch(self.node.drain.write_caching, "_commits", self.rounds)
 
     def append(self, leader: Voter, term: int, chunks: list[bytearray], end: Position) -> None:
         run = Run(tuple(chunks), end, sum(map(len, chunks)))
@@ -75,7 +74,7 @@ class LateWordTests(SynchronousTestCase):
         """n2 leads, then n3, which lacks what n2 wrote, then n2 again."""
         old = [control.marker(1, 0, 0), data(1, 0)]
         self.append(N2, 1, old, Position(1, 1))
-        self.node.drain.write_caching.sync()
+        self.node.drain.sync_cached()
         self.append(N3, 2, [control.marker(2, 0, 0)], Position(2, 0))
         self.append(N2, 3, [*old, control.marker(3, 1, 0)], Position(3, 1))
 
@@ -98,6 +97,6 @@ class LateWordTests(SynchronousTestCase):
         self.twice()
         self.rounds.end_first()
         self.assertEqual(replica.log.persisted, START)
-        self.node.drain.write_caching.sync()
+        self.node.drain.sync_cached()
         self.rounds.end_first()
         self.assertEqual(replica.log.persisted, Position(3, 1))

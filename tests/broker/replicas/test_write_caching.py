@@ -46,10 +46,10 @@ class WriteCachingTests(SynchronousTestCase):
         """Broken: it is on disk only when the kernel likes, or counts as durable when it is not."""
         for _ in range(30):
             self.publish()
-        self.node.drain.write_caching.sync()
+        self.node.drain.sync_cached()
         self.assertEqual(self.replica.log.persisted, self.replica.log.end())
         end, before = self.replica.log.end(), self.syncs()
-        self.node.drain.write_caching.sync()
+        self.node.drain.sync_cached()
         self.assertEqual(self.syncs(), before)  # nothing to do
         self.publish()
         for seed in range(5):
@@ -58,7 +58,7 @@ class WriteCachingTests(SynchronousTestCase):
 
     def test_much_is_not_left_for_later(self) -> None:
         """Broken: at 100 MB/s a second's worth is synced at once, and everybody's acknowledgement waits behind it."""
-        self.patch(drain, "ROUND_BYTES", 500)
+        self.patch(drain, "MAX_CACHED_BYTES", 500)
         before = self.syncs()
         for _ in range(10):
             self.publish(100)
@@ -69,7 +69,7 @@ class WriteCachingTests(SynchronousTestCase):
         self.publish()
         error = OSError(errno.EIO, "by this test")
         self.node.drain._log_syncs.request = lambda files, nbytes, done: done(error)
-        self.assertRaises(OSError, self.node.drain.write_caching.sync)
+        self.assertRaises(OSError, self.node.drain.sync_cached)
         self.assertEqual(len(self.node.failures), 1)
 
     def test_switched_off(self) -> None:
@@ -85,7 +85,7 @@ class WriteCachingTests(SynchronousTestCase):
         """Broken: the round after a topic's end meets closed files and ends the node."""
         self.publish()
         self.replica.close()
-        self.node.drain.write_caching.sync()
+        self.node.drain.sync_cached()
         self.assertEqual(self.node.failures, [])
 
     def test_never_for_internal_topics(self) -> None:

@@ -32,7 +32,7 @@ from nebula.broker.settings import NodeSettings
 from nebula.client.deferred import ReactorHost
 from nebula.cluster.state import ClusterState
 from nebula.model import GroupID, InvariantBroken, Offset
-from nebula.storage.layout import NodeLayout
+from nebula.storage.layout import LogLayout, NodeLayout
 from nebula.testing.history.recorder import History
 from nebula.testing.storm.timeline import Timeline
 from nebula.testing.storm.topics import OperatedTopic, OperatedTopics
@@ -43,6 +43,7 @@ from tests.simulator.cluster.network import SimulatedNetwork
 from tests.simulator.cluster.settled import differing, unsettled
 from tests.simulator.cluster.users import LastReader
 from tests.simulator.invariants import ClusterInvariants, SimulationFailed
+from tests.simulator.journal import is_journaled
 
 PORT = 5001
 REMEMBERED = 60
@@ -280,7 +281,12 @@ class SimulatedCluster:
 
     def _has(self, name: str, incarnation: str, folder: str, value: bytes) -> bool:
         disk = self.members[name].disks.get(incarnation)
-        return disk is not None and any(value in image for image in disk.durable(folder))
+        if disk is None:
+            return False
+        if any(value in image for image in disk.durable(folder)):
+            return True
+        journal = disk.root.durable[DATA.strip("/")].durable.get("journal")
+        return journal is not None and is_journaled(journal.durable, value, LogLayout(folder).group)
 
     def leader(self, topic: str, partition: int = 0) -> Replica | None:
         """The replica that leads now, by the highest term."""

@@ -41,6 +41,7 @@ class SimulatedNode:
         self.voter = Voter(name, f"disk-{name}")
         self.disk = SimulatedDisk()
         self.path = NodeLayout(f"/{name}").log(GROUP, "p")
+        self.journal_path = NodeLayout(f"/{name}").journal
         self.up = False
         self.boot = 0
         self.replica: Replica | None = None
@@ -72,7 +73,7 @@ class SimulatedNode:
             ballot_syncs=SimulatedSyncer(world.rng, self.later),
             at_turn_end=self._at_turn_end, clock=lambda: world.clock.now, rng=random.Random(world.rng.random()),
             space=self._space, background=SimulatedBackground(world.clock, world.rng.random(), self._guarded),
-            verify=world.rot,
+            journal=world.journal, verify=world.rot,
         )  # fmt: skip
         self.host = ReplicaHost(self.voter, environment, world.settings, self._failed, self._broken)
         if world.cleaning is not None:
@@ -128,7 +129,7 @@ class SimulatedNode:
                 self.host.replicas.resume()
             self.host.replicas.checkpoint(CHECKPOINT_BYTES)
             self.replica.configure(segment_bytes=self.world.segment_bytes, min_durable=1, caching=self.world.caching)
-            self.host.drain.write_caching.sync()
+            self.host.drain.tick()
             self.rotten = self.rotten and self.replica.log.quarantine is not None
             self.world.clock.later(TICK, lambda: self._tick(boot))
 

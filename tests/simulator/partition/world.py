@@ -20,6 +20,7 @@ from nebula.records.batch import read_header, walk
 from nebula.records.record import build_batch
 from tests.simulator.clock import SimulatedClock
 from tests.simulator.invariants import ClusterInvariants, SimulationFailed, batches_from
+from tests.simulator.journal import is_journaled, tiny_journal
 from tests.simulator.partition.cleaning import Cleaning
 from tests.simulator.partition.fullness import Fullness
 from tests.simulator.partition.node import SimulatedNode
@@ -51,7 +52,7 @@ class World:
         size = self.rng.choice([1, 3, 3, 3, 3, 5])
         self.voters = tuple(Voter(f"n{i}", f"disk-n{i}") for i in range(1, size + 1))
         self.segment_bytes = self.rng.choice([2048, 8192, 1 << 20])
-        self.spare_bytes = self.rng.choice([0, 2048, 1 << 20])
+        self.journal = tiny_journal(self.rng)
         self.loss, self.repeat = self.rng.choice([0.0, 0.0, 0.02, 0.1]), self.rng.choice([0.0, 0.05])
         self.delay = self.rng.choice([0.0005, 0.003, 0.02])
         self.crash_every = self.rng.choice([0.0, 2.0, 5.0])
@@ -198,7 +199,9 @@ class World:
         self.failure = self.failure or f"seed {self.seed} at {self.clock.now:.3f} s: {text}"
 
     def _durable(self, node: SimulatedNode, batch: bytes) -> bool:
-        return node.rotten or node.rotting or node.disk.has(node.path, batch, durable=not self.caching)
+        if node.rotten or node.rotting or node.disk.has(node.path, batch, durable=not self.caching):
+            return True
+        return any(is_journaled(image.durable, batch) for image in node.disk.durable_files(node.journal_path, ""))
 
     # ── run and check ───────────────────────────────────────────────────────────────────────────────────────────────
 

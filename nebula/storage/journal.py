@@ -1,0 +1,502 @@
+"""The node's write-ahead journal: one sync makes a reactor turn's writes durable, however many logs they went to.
+
+Batches are written to their segments as always, but the segments are not synced. The same bytes are appended as one *frame* to a ring file
+of preallocated zeros, and only that file is synced. A *checkpoint* syncs the segments in the background and frees the ring. After a crash a
+*replay* writes the ring's entries into their segments again (`journal_replay.py`). So a batch in a synced frame is as durable as one in a
+synced segment, and reads and recovery know nothing of the journal. `journal_format.py` has the bytes.
+
+Rules:
+
+1. A batch is acknowledged when it is in a synced frame, or synced in its segment. Large writes *bypass* the journal and have their segments
+   synced, and so do all writes while the ring has no room. Frames and bypasses share one queue of sync rounds, so no frame counts before
+   an earlier bypass. The name of a new segment is synced in the round of its first frame.
+2. A checkpoint notes the ring's head, syncs the segments, waits for the sync rounds in flight, and only then moves the ring's start.
+   Compaction leaves a segment alone while a replay could write to it.
+3. A start writes the entries into their segments even if these look intact, syncs them, closes the journal, and only then opens logs.
+4. One frame is in flight at a time, and it shares no block with another. So only the last frame can be torn. The checksum covers a frame's
+   number and a salt that is drawn at each start, so old frames need not be erased.
+5. An intact frame behind a bad one proves corruption (durability rule 4). Each frame repeats the entry table of the one before, and a log
+   that stays shorter than that table says is quarantined. Two bad frames in a row stop the start.
+6. Before a log is truncated or repaired, its segments are synced and it gets a *fence*: a replay skips its earlier entries. A log that
+   starts over, or is deleted and created again, has a new generation, so the old entries name files that are not its own.
+7. A failed sync is final (durability rule 3). The ring's start stays, so the next replay writes the bytes again. A segment's descriptor
+   is not closed before the segment is synced, because the kernel may forget a failed write-back of a file that nobody has open.
+8. The segment is written first, so a write that finds no disk space is taken back and never journaled. A replay without space fails, and
+   keeps the journal.
+9. Batches of topics with write.caching are journaled too, only later. A frame takes all of a log's unsynced bytes, so a change of that
+   config leaves no hole.
+10. An older release would ignore the journal and lose records, so it is not used before cluster level 5. A clean stop leaves it empty.
+
+The ring is created in the background and grows with the load, so it neither slows a start nor fills a small disk.
+"""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import closing, suppress
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from nebula.levels import JOURNAL, FinalizedLevel
+from nebula.model import GroupID, Position
+from nebula.storage.background import Background, ErrorCallback, LogJobs
+from nebula.storage.chain import Chain
+from nebula.storage.disk import Disk, File, Syncable, has_none_left, is_full
+from nebula.storage.journal_format import (
+    CLOSED,
+    ENTRY,
+    FRAME,
+    RING_START,
+    JournalHeader,
+    encode_fence,
+    encode_frame,
+    padded,
+    write_journal_header,
+)
+from nebula.storage.layout import NodeLayout, SegmentFiles
+
+GROWTH_FACTOR = 4
+"""The ring grows by this factor when it is half full before a checkpoint is due by age."""
+GROWTH_STEP_BYTES, ZEROS_PER_SYNC = 1 << 20, 256 << 10
+"""Bytes of zeros that one background job writes, and that it writes between two syncs. A frame's sync may have to wait for the latter."""
+FREE_SPACE_FACTOR = 16
+"""The ring grows only while the disk has this many times its size free."""
+MIN_LEASE_BYTES = 64 << 10
+"""A foreign writer begins at the ring's start again if less than this is left at its end."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class JournalSettings:
+    """Sizes and times of the journal. Only tests change them."""
+
+    initial_bytes: int = 1 << 20
+    max_bytes: int = 64 << 20
+    """A frame takes at least one block, so half of this lasts for 8,192 turns."""
+    bypass_bytes: int = 256 << 10
+    bypass_bytes_per_log: int = 32 << 10
+    """From both sizes on, syncing the segments is cheaper than writing a turn's bytes twice."""
+    min_age_s: float = 1.0
+    age_per_log_s: float = 0.1
+    max_age_s: float = 30.0
+    """A checkpoint is due when the oldest frame is `age_per_log_s` old for each log to sync, within these bounds."""
+
+
+class JournalLease(NamedTuple):
+    """All that a foreign writer needs to append frames. It is valid until Python next uses the journal."""
+
+    fd: int
+    position: int
+    """Where the next frame begins in the file."""
+    room: int
+    """Bytes that may be written from there on, padding included."""
+    number: int
+    """The number of the next frame."""
+    salt: int
+    repeated: bytes
+    """The entry table of the previous frame, which the next one must repeat."""
+    bypass_bytes: int
+    bypass_bytes_per_log: int
+
+
+class Ring:
+    """Space accounting of the ring. Positions are those in the file; a frame never wraps around."""
+
+    def __init__(self) -> None:
+        self.end = RING_START
+        """The end of the space that is filled with zeros."""
+        self.head = RING_START
+        """Where the last frame ends."""
+        self.used = 0
+        self._tail = RING_START
+        """Where the space that is in use begins."""
+
+    @property
+    def size(self) -> int:
+        return self.end - RING_START
+
+    def free_extent(self, wanted: int) -> tuple[int, int]:
+        """Return the position and the size of the free space for the next frame. It may be smaller than `wanted`."""
+        if self.used and self.head <= self._tail:
+            return self.head, self._tail - self.head
+        at_end = self.end - self.head
+        at_start = self._tail - RING_START
+        return (self.head, at_end) if at_end >= min(wanted, at_start) else (RING_START, at_start)
+
+    def take(self, at: int, size: int) -> None:
+        self.head = at + size
+        self.used += size
+
+    def release(self, head: int, used: int) -> None:
+        """Free the space that was in use when the ring had this `head` and `used`."""
+        self._tail = head
+        self.used -= used
+        if not self.used:
+            self.head = self._tail = RING_START
+
+
+class UnsyncedSegments:
+    """The segments that some frames write to, and that a checkpoint must sync before it frees these frames."""
+
+    def __init__(self) -> None:
+        self.groups: dict[GroupID, dict[Position, SegmentFiles]] = {}
+        """The bases of each log's segments."""
+        self.sealed: list[File] = []
+        """Files of sealed segments, which stay open until then (rule 7)."""
+
+    def paths(self, groups: Iterable[GroupID]) -> list[str]:
+        return [files.segment(base) for group in groups for base, files in self.groups.get(group, {}).items()]
+
+    def close(self) -> None:
+        while self.sealed:
+            self.sealed.pop().close()
+
+
+class Journal:
+    """The writing side. It is used on the reactor's thread, and gives its slow work to the `Background`."""
+
+    def __init__(
+        self,
+        disk: Disk,
+        layout: NodeLayout,
+        number: int,
+        *,
+        settings: JournalSettings,
+        background: Background,
+        level: FinalizedLevel,
+        clock: Callable[[], float],
+        rng: random.Random,
+        before_checkpoint: Callable[[], None],
+        after_syncs: Callable[[ErrorCallback], None],
+    ) -> None:
+        """
+        :param number: of the first frame, as `replay_journal` returns it.
+        :param before_checkpoint: makes a foreign writer report its frames and their logs (`appended`, `Chain.journaled`).
+        :param after_syncs: calls back when all sync rounds that were requested so far are over.
+        """
+        self._disk = disk
+        self._layout = layout
+        self._settings = settings
+        self._jobs = LogJobs(background)
+        self._level = level
+        self._clock = clock
+        self._before_checkpoint = before_checkpoint
+        self._after_syncs = after_syncs
+        self._salt = rng.getrandbits(63) + 1
+        self._number = number
+        self._repeated = b""
+        self._file: File | None = None
+        self.ring = Ring()
+        self._wanted_bytes = settings.initial_bytes
+        self._growing = False
+        self._unsynced = UnsyncedSegments()
+        self._syncing: UnsyncedSegments | None = None
+        """The segments of the checkpoint that is in progress, or that has to be tried again."""
+        self._checkpointing = False
+        self._oldest_at = 0.0
+        """When the first frame was written that no checkpoint has noted."""
+        self._stopped = False
+        self.failed = False
+        """A write or sync on this disk has failed, so the ring's start must not move any more (rule 7)."""
+        self.in_flight = False
+        """A frame is written and not yet synced."""
+        self.frames = 0
+        self.written_bytes = 0
+        self.bypasses = 0
+        self.checkpoints = 0
+
+    def of(self, group: GroupID) -> LogJournal:
+        return LogJournal(self, group)
+
+    # ── frames ──────────────────────────────────────────────────────────────────────────────────────────────────────
+
+    def write(self, chains: Sequence[tuple[GroupID, Chain]]) -> list[Syncable] | None:
+        """Write the unsynced bytes of these logs as one frame, and return what the caller must have synced before it calls `synced`.
+
+        Return None if the caller has to bypass the journal.
+        """
+        file = self._file
+        if file is None or self._stopped:
+            return None
+        assert not self.in_flight
+        ranges = [(group, chain, *each) for group, chain in chains for each in chain.unsynced_ranges()]
+        if not ranges:
+            return None
+        nbytes = sum([row.size - start for _group, _chain, _file, row, start in ranges])
+        size = padded(FRAME.size + len(ranges) * ENTRY.size + len(self._repeated) + nbytes)
+        at, room = self.ring.free_extent(size)
+        if size > room or self._is_large(nbytes, len(chains)):
+            self.bypasses += 1
+            return None
+        table = b"".join(
+            [
+                ENTRY.pack(group, chain.files.generation, row.size - start, *row.base, start, *row.end)
+                for group, chain, _file, row, start in ranges
+            ]
+        )
+        try:
+            data = [segment.pread(row.size - start, start) for _group, _chain, segment, row, start in ranges]
+            file.pwritev(encode_frame(self._salt, self._number, table, self._repeated, data), at)
+        except OSError as error:
+            if not is_full(error):  # a copy-on-write file system needs space even to overwrite
+                raise
+            self.bypasses += 1
+            return None
+        for group, chain, _file, row, _start in ranges:
+            self.track(group, chain.files, row.base)
+        self._advance(at, size, 1, table)
+        self.in_flight = True
+        return [file, *[names for _group, chain in chains for names in chain.hand_out_names()]]
+
+    def _is_large(self, nbytes: int, logs: int) -> bool:
+        return nbytes >= self._settings.bypass_bytes and nbytes >= logs * self._settings.bypass_bytes_per_log
+
+    def synced(self) -> None:
+        """Record that the frame in flight is durable."""
+        self.in_flight = False
+        self._checkpoint_if_half_full()
+
+    def lease(self) -> JournalLease | None:
+        """Let a foreign writer append frames until it calls `appended`. Return None if it may not write now.
+
+        The writer must keep rule 1: it may append only while no sync round is in flight (`GroupCommit.in_place`), only for logs whose
+        chain `is_handed_out`, and it syncs each frame before it writes the next.
+        """
+        if self._file is None or self.in_flight or self._stopped:
+            return None
+        settings = self._settings
+        at, room = self.ring.free_extent(MIN_LEASE_BYTES)
+        return JournalLease(
+            self._file.fileno(),
+            at,
+            room,
+            self._number,
+            self._salt,
+            self._repeated,
+            settings.bypass_bytes,
+            settings.bypass_bytes_per_log,
+        )
+
+    def appended(self, lease: JournalLease, nbytes: int, frames: int, table: bytes) -> None:
+        """Record the frames that a foreign writer has written and synced: `nbytes` with padding, and the entry `table` of the last one.
+
+        Each log in these frames must be reported by `Chain.journaled` before Python changes it, and at the latest in `before_checkpoint`.
+        This method calls nobody; `tick` or `synced` begins the checkpoint that may be due now.
+        """
+        if frames:
+            self._advance(lease.position, nbytes, frames, table)
+
+    def _advance(self, at: int, nbytes: int, frames: int, table: bytes) -> None:
+        if not self.ring.used:
+            self._oldest_at = self._clock()
+        self.ring.take(at, nbytes)
+        self._number += frames
+        self._repeated = table
+        self.frames += frames
+        self.written_bytes += nbytes
+
+    # ── logs ────────────────────────────────────────────────────────────────────────────────────────────────────────
+
+    def track(self, group: GroupID, files: SegmentFiles, base: Position) -> None:
+        """Record that a frame has an entry for this segment."""
+        bases = self._unsynced.groups.get(group)
+        if bases is None:
+            bases = self._unsynced.groups[group] = {}
+        bases[base] = files
+
+    def live_segments(self, group: GroupID) -> dict[Position, SegmentFiles]:
+        """Return the segments of a group that a replay could write to, by their bases."""
+        older = self._syncing.groups.get(group, {}) if self._syncing is not None else {}
+        return older | self._unsynced.groups.get(group, {})
+
+    def next_generation(self, group: GroupID) -> int:
+        """Return a generation for a new log of `group` that no live entry has (rule 6)."""
+        return max((files.generation for files in self.live_segments(group).values()), default=0) + 1
+
+    def fence(self, group: GroupID, path: str) -> None:
+        """Make a replay skip the entries that the group has so far (rule 6). This is durable when it returns."""
+        segments = self.live_segments(group)
+        if segments:
+            self._disk.sync_files([files.segment(base) for base, files in segments.items()])
+            self._disk.replace_file(path, encode_fence(self._salt, self._number))
+
+    def close_sealed(self, group: GroupID, file: File) -> None:
+        """Close the file of a sealed segment, but not before its journaled bytes are synced (rule 7)."""
+        if self.live_segments(group):
+            self._unsynced.sealed.append(file)
+        else:
+            file.close()
+
+    # ── checkpoints ─────────────────────────────────────────────────────────────────────────────────────────────────
+
+    def tick(self, *, urgent: bool = False) -> None:
+        """Begin the background work that is due. `urgent`: the disk is full, so deleted segments must not stay open."""
+        if self._stopped or self._level.now < JOURNAL:
+            return
+        self._grow()
+        self._checkpoint_if_half_full()
+        if not self.ring.used:
+            self._unsynced.close()
+            return
+        settings = self._settings
+        age_s = min(max(settings.min_age_s, settings.age_per_log_s * len(self._unsynced.groups)), settings.max_age_s)
+        if urgent or self._clock() - self._oldest_at >= age_s:
+            self.checkpoint()
+
+    def _checkpoint_if_half_full(self) -> None:
+        if 2 * self.ring.used >= self.ring.size > 0 and not self._checkpointing:
+            self._wanted_bytes = max(self._wanted_bytes, min(GROWTH_FACTOR * self.ring.size, self._settings.max_bytes))
+            self.checkpoint()
+            self._grow()
+
+    def checkpoint(self) -> None:
+        """Begin a checkpoint, unless one is in progress (rule 2). Its work on the reactor does not depend on the number of logs."""
+        if self._checkpointing or self._stopped or self._file is None:
+            return
+        self._checkpointing = True
+        self._before_checkpoint()
+        segments = self._take_unsynced()
+        header = JournalHeader(self._salt, self._number)
+        head, used = self.ring.head, self.ring.used
+        self._oldest_at = self._clock()
+
+        def segments_synced(error: BaseException | None) -> None:
+            if self._goes_on(error, has_none_left(error)):
+                self._after_syncs(rounds_over)
+
+        def rounds_over(error: BaseException | None) -> None:
+            if error is None and not self._stopped:
+                self._submit(lambda: self._write_header(header), start_moved)
+
+        def start_moved(error: BaseException | None) -> None:
+            if self._goes_on(error, error is not None and is_full(error)):
+                self.ring.release(head, used)
+                self._syncing = None
+                self._checkpointing = False
+                self.checkpoints += 1
+                segments.close()
+
+        self._submit(lambda: self._sync_segments(segments), segments_synced)
+
+    def _take_unsynced(self) -> UnsyncedSegments:
+        """Move all unsynced segments to the next checkpoint, together with those of one that was given up."""
+        taken, self._unsynced = self._unsynced, UnsyncedSegments()
+        if self._syncing is not None:
+            taken.sealed += self._syncing.sealed
+            for group, bases in self._syncing.groups.items():
+                taken.groups[group] = bases | taken.groups.get(group, {})
+        self._syncing = taken
+        return taken
+
+    def _goes_on(self, error: BaseException | None, is_temporary: bool) -> bool:
+        """Decide whether a checkpoint goes on after a step. After a temporary error a later one tries again; any other is raised."""
+        if error is None:
+            return not self._stopped
+        if not is_temporary:
+            self.fail()
+            raise error
+        self._checkpointing = False
+        return False
+
+    def _submit(self, work: Callable[[], object], done: ErrorCallback) -> None:
+        self._jobs.submit(work, done, lambda: None)
+
+    def _sync_segments(self, segments: UnsyncedSegments) -> None:
+        self._disk.sync_files(segments.paths(segments.groups))
+
+    def _write_header(self, header: JournalHeader) -> None:
+        """Move the ring's start, by a descriptor of its own: a failed write-back must be reported to the frames' descriptor too."""
+        self._disk.sync_files(())  # raises if a sync by another thread has consumed an error of the segments meanwhile
+        with closing(self._disk.open(self._layout.journal)) as file:
+            write_journal_header(file, header)
+
+    # ── the ring's file ─────────────────────────────────────────────────────────────────────────────────────────────
+
+    def _grow(self) -> None:
+        """Take the next step toward the wanted size in the background. The first one opens the journal."""
+        if self._growing or self._stopped or self.ring.size >= self._wanted_bytes:
+            return
+        self._growing = True
+        header = JournalHeader(self._salt, self._number) if self._file is None else None
+        end = self.ring.end
+        goal = min(end + GROWTH_STEP_BYTES, RING_START + self._wanted_bytes)
+
+        def work() -> None:
+            nonlocal end
+            end = self._extend(end, goal, header)
+
+        def done(error: BaseException | None) -> None:
+            self._growing = False
+            try:
+                if error is not None:
+                    raise error
+                if end > self.ring.end and not self._stopped:
+                    self._file = self._file or self._disk.open(self._layout.journal)
+                    self.ring.end = end
+                    self._grow()
+            except OSError as failure:
+                if not is_full(failure):
+                    self.fail()
+                    raise
+
+        self._submit(work, done)
+
+    def _extend(self, end: int, goal: int, header: JournalHeader | None) -> int:
+        """Fill the file with zeros up to `goal` if the disk can spare that, and return the ring's new end. Runs in the background."""
+        if self._disk.free(self._layout.root) < FREE_SPACE_FACTOR * goal:
+            return end
+        with closing(self._disk.open(self._layout.journal, create=True)) as file:
+            if header is not None:
+                write_journal_header(file, header)
+                self._disk.sync_dir(self._layout.root)
+            existing = file.size()
+            for at in range(max(end, padded(existing)), goal, ZEROS_PER_SYNC):
+                file.pwritev([bytes(min(ZEROS_PER_SYNC, goal - at))], at)
+                file.sync()
+        return max(goal, min(padded(existing), RING_START + self._settings.max_bytes))
+
+    # ── stopping ────────────────────────────────────────────────────────────────────────────────────────────────────
+
+    def stop(self) -> None:
+        """Write no more frames, and begin no more background work."""
+        self._stopped = True
+
+    def fail(self) -> None:
+        """Keep all frames for the next start, because a write or sync has failed."""
+        self.failed = True
+        self.stop()
+
+    def close(self) -> None:
+        """Sync the segments in place and leave the journal empty (rule 10). All sync rounds must be over."""
+        self.stop()
+        self._jobs.settle()
+        segments = self._take_unsynced()
+        file, self._file = self._file, None
+        if file is None:
+            return
+        with closing(segments), closing(file), suppress(OSError):  # after an error the next start replays the journal
+            if not self.failed:
+                self._sync_segments(segments)
+                self._write_header(JournalHeader(CLOSED, self._number))
+
+
+class LogJournal:
+    """The journal as one log sees it."""
+
+    __slots__ = ("_group", "_journal")
+
+    def __init__(self, journal: Journal, group: GroupID) -> None:
+        self._journal = journal
+        self._group = group
+
+    def track(self, files: SegmentFiles, base: Position) -> None:
+        self._journal.track(self._group, files, base)
+
+    def oldest_segment(self) -> Position | None:
+        return min(self._journal.live_segments(self._group), default=None)
+
+    def fence(self, path: str) -> None:
+        self._journal.fence(self._group, path)
+
+    def close_sealed(self, file: File) -> None:
+        self._journal.close_sealed(self._group, file)
