@@ -228,7 +228,7 @@ class Chain:
         self.appended += nbytes
 
     def journaled(self, size: int) -> None:
-        """Record that a foreign writer's frames hold the last segment up to byte `size` (`Journal.lease`). Call this after `grew`."""
+        """Record that a foreign writer's frames hold the last segment up to byte `size` (`NodeJournal.lease`). Call this after `grew`."""
         assert self._journal is not None
         self._journal.track(self.files, self.rows[-1].base)
         self._unsynced.covered(self.active.file, size)

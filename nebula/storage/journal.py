@@ -152,7 +152,7 @@ class UnsyncedSegments:
             self.sealed.pop().close()
 
 
-class Journal:
+class NodeJournal:
     """The writing side. It is used on the reactor's thread, and gives its slow work to the `Background`."""
 
     def __init__(
@@ -485,7 +485,7 @@ class LogJournal:
 
     __slots__ = ("_group", "_journal")
 
-    def __init__(self, journal: Journal, group: GroupID) -> None:
+    def __init__(self, journal: NodeJournal, group: GroupID) -> None:
         self._journal = journal
         self._group = group
 

@@ -1,6 +1,6 @@
 """Replay: when a node starts, the journal's entries are written into their segments again, before any log is opened.
 
-The rule numbers are those of `journal.py`. A replay only overwrites bytes with the bytes that belong there, so it can be interrupted and
+`journal.py` has the rules. A replay only overwrites bytes with the bytes that belong there, so it can be interrupted and
 repeated at any point.
 """
 
@@ -53,7 +53,7 @@ class JournalContents:
 
     @classmethod
     def read(cls, file: File) -> JournalContents:
-        """Scan the ring. A frame that is missing before an intact one was synced once, so it is corrupt, not torn (rules 4 and 5).
+        """Scan the ring. A frame that is missing before an intact one was synced once, so it is corrupt, not torn.
 
         :raises DecodeError: the header is corrupt.
         """
@@ -70,7 +70,7 @@ class JournalContents:
         return contents
 
     def entries(self, group: GroupID, layout: LogLayout, read_file: Callable[[str], bytes]) -> LogEntries:
-        """Return the entries of one log that lie behind its fence (rule 6). With a corrupt fence, all of them count as lost."""
+        """Return the entries of one log that lie behind its fence. With a corrupt fence, all of them count as lost."""
         found = LogEntries()
         rows = self.groups.get(group)
         if not rows:
@@ -93,10 +93,10 @@ class JournalContents:
 
 
 def replay_journal(disk: Disk, layout: NodeLayout) -> int:
-    """Bring the segments up to date and close the journal (rule 3). Return the number for the next frame.
+    """Bring the segments up to date and close the journal. Return the number for the next frame.
 
     :raises StartRefused: the journal is so corrupt that nobody can tell which logs have lost records.
-    :raises OSError: the disk is full or fails. The journal is kept (rule 8).
+    :raises OSError: the disk is full or fails. The journal is kept.
     """
     if not disk.exists(layout.journal):
         return 0

@@ -342,7 +342,7 @@ PRODUCERS = (
            FastPath.prepare, "self.take_clients_back()", "pass",
            (Test(f"{SOCKETS}.test_rights_and_quotas"),)),
     Mutant("nobody syncs what a lane has left to Python",
-           Chain.grew, "self._unsynced.wrote(file)", "pass",
+           Chain.grew, "self._unsynced.wrote(file, segment, segment.size - nbytes)", "pass",
            (Test("simulation.test_fast_path.LaneTests.test_slow_disks"),)),
     Mutant("producers are remembered by batches that were cut off",
            Replica.carry_out, "if ready.truncate is not None or lost:", "if False:",

@@ -31,7 +31,7 @@ from nebula.broker.disk.space import with_room
 from nebula.broker.replicas.environment import CONTROLLER, ReplicaEnvironment
 from nebula.model import GroupID, InvariantBroken, NebulaError, Position, Voter
 from nebula.storage import DamagedLog
-from nebula.storage.journal import Journal
+from nebula.storage.journal import NodeJournal
 from nebula.storage.journal_replay import replay_journal
 from nebula.storage.layout import NodeLayout
 
@@ -103,7 +103,7 @@ class Drain:
         self._cached_due = False
         self.lanes: FastPathHooks | None = None
         layout = NodeLayout(environment.directory)
-        self.journal = Journal(
+        self.journal = NodeJournal(
             environment.disk,
             layout,
             self.with_room(replay_journal, environment.disk, layout),

@@ -30,7 +30,7 @@ from nebula.records.entries import StartRecord
 from nebula.storage import BallotJournal, DamagedLog, NebulaLog, SyncMarks
 from nebula.storage.creation import is_half_made, log_exists, remove_log
 from nebula.storage.disk import is_full
-from nebula.storage.journal import Journal
+from nebula.storage.journal import NodeJournal
 from nebula.storage.layout import NodeLayout, is_cut, name_file
 from nebula.storage.log import SEGMENT_BYTES
 
@@ -686,7 +686,7 @@ class HalfMade(Exception):
 class ReplicaFiles:
     """The files of all replicas in a node's data directory. They are created, opened and removed here."""
 
-    def __init__(self, environment: ReplicaEnvironment, journal: Journal) -> None:
+    def __init__(self, environment: ReplicaEnvironment, journal: NodeJournal) -> None:
         self._environment = environment
         self._journal = journal
         self._disk = environment.disk
