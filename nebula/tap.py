@@ -230,6 +230,7 @@ def http_server(node: Any, reactor: Any) -> Any:
     from twisted.internet.threads import deferToThreadPool
 
     from nebula.broker.http.server import HttpServer
+    from nebula.broker.settings import allowed_origins
 
     def listen(factory: Any) -> Any:
         if node.listeners.trust is not None:
@@ -241,7 +242,8 @@ def http_server(node: Any, reactor: Any) -> Any:
         console=(lambda: node.console) if node.settings.console != "off" else None, has_tls=lambda: listener.tls is not None,
         check=lambda said, host, whole: node.console.admit(said, host, whole),
         prove=lambda said, host: node.console.prove(said, host), metrics_by=node.settings.metrics_by,
-        rest=lambda call: node.rest.answer(call),
+        rest=lambda call: node.rest.answer(call), max_connections=node.settings.http_connections,
+        origins=allowed_origins(node.settings.http_origins),
     )  # fmt: skip
 
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import codecs
 import os
+import re
 import stat
 from collections.abc import Iterable, Iterator
 from itertools import chain
@@ -24,6 +25,14 @@ MARKS = (
 )
 """Byte-order marks and what they stand for. The mark of UTF-32 begins with that of UTF-16, so it comes first."""
 SAVE = "Save the file as UTF-8"
+FORMULA_START = r"^[=+\-@\t\r]"
+PLAIN_NUMBER = r"^[+-][0-9]+(\.[0-9]+)?([eE][+-]?[0-9]+)?$"
+"""A spreadsheet runs a CSV cell that starts like a formula, unless it is a plain number. Both patterns are also valid for RE2."""
+
+
+def escape_formula(cell: str) -> str:
+    """A CSV cell that a spreadsheet shows as text instead of running it."""
+    return f"'{cell}" if re.match(FORMULA_START, cell) and not re.fullmatch(PLAIN_NUMBER, cell) else cell
 
 
 class UnclearText(ValueError):

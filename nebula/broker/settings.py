@@ -43,6 +43,7 @@ NUMBERS: Mapping[str, tuple[type[int] | type[float], float, float]] = {
     "retention_check": (float, 0.1, 86_400),
     "client_idle": (float, 1, 86_400),
     "connections": (int, 0, 1_000_000),
+    "http_connections": (int, 1, 100_000),
     "connections_each": (int, 0, 1_000_000),
     "open_files": (int, 0, 1_000_000),
     "election_timeout": (float, 0.05, 60),
@@ -93,6 +94,11 @@ class NodeSettings:
     http_data: str = "auto"
     """Whether the HTTP port serves records and the schema registry: on, off or auto. auto is on, except in an open cluster where
     `listen_http` is set, `console` is off or `console_values` is false."""
+    http_origins: str = ""
+    """Origins of web pages that may use records and the schema registry over HTTP (CORS), separated by commas or spaces, such as
+    https://app.example.org. Empty: none."""
+    http_connections: int = 256
+    """Maximum number of connections to the HTTP port. Idle ones are closed to admit new ones; if all are busy, requests get 503."""
     metrics_by: str = "partition"
     """Whether metrics have a value for each partition, or only one for each topic: with thousands of partitions a scrape is a megabyte."""
     log_format: str = "auto"
@@ -269,6 +275,18 @@ def principals(text: str) -> tuple[str, ...]:
     return tuple(found)
 
 
+def allowed_origins(text: str) -> frozenset[str]:
+    """The setting `http_origins`, spelled as browsers send origins. :raises StartRefused: an entry is not an origin."""
+    origins = set()
+    for entry in text.replace(",", " ").split():
+        found = re.fullmatch(r"(https?)://([a-z0-9._-]+|\[[0-9a-f:.]+\])(:[0-9]{1,5})?/?", entry.lower())
+        if found is None:
+            raise StartRefused(f"NEB-1206 http_origins: {entry!r} is not an origin such as https://app.example.org")
+        default_port = ":443" if found[1] == "https" else ":80"
+        origins.add(f"{found[1]}://{found[2]}{'' if found[3] in (None, default_port) else found[3]}")
+    return frozenset(origins)
+
+
 def load_settings(flags: Mapping[str, Any], environ: Mapping[str, str]) -> NodeSettings:
     """Merge flags, variables, the TOML file and defaults. Flags that are None were not given.
 
@@ -331,6 +349,7 @@ def _settings(merged: dict[str, Any]) -> NodeSettings:
         raise StartRefused(f"NEB-1206 console: {merged['console']!r} is not read, write or off")
     if merged.setdefault("http_data", "auto") not in ("auto", "on", "off"):
         raise StartRefused(f"NEB-1206 http_data: {merged['http_data']!r} is not auto, on or off")
+    allowed_origins(merged["http_origins"])
     if merged.setdefault("metrics_by", "partition") not in ("partition", "topic"):
         raise StartRefused(f"NEB-1206 metrics_by: {merged['metrics_by']!r} is not partition or topic")
     if merged.setdefault("login", "auto") not in ("auto", "on", "off"):

@@ -23,9 +23,9 @@ from nebula.broker.disk.offline import (
 from nebula.cli.cluster import brokers_option, connect
 from nebula.cli.command_groups import LazyGroup
 from nebula.cli.output import counted, output_option, printable, progress, show
-from nebula.cli.record_lines import as_text
 from nebula.cli.running import UNHEALTHY
 from nebula.model import InvalidBatch
+from nebula.records.lines import as_text
 
 if TYPE_CHECKING:
     pass

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import base64
-import binascii
 import csv
 import json
 import os
@@ -11,7 +9,6 @@ import re
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
-from datetime import datetime
 from itertools import chain, repeat
 from typing import TYPE_CHECKING, Any, BinaryIO, NamedTuple
 
@@ -19,6 +16,7 @@ import click
 
 from nebula.cli.output import counted, printable
 from nebula.platforms import input_is_ready
+from nebula.records.lines import FIELDS, LineHeaders, RecordLine, parse_line
 from nebula.text_files import SAVE, UnclearText, lines_as_utf8
 
 if TYPE_CHECKING:
@@ -26,29 +24,11 @@ if TYPE_CHECKING:
 
 BATCH, BATCH_BYTES = 5000, 4 << 20
 """Most lines that are published together, and the size at which no more follow: each batch waits for its acknowledgement."""
-BYTES = "base64:"
-"""Stands before bytes that are no text."""
-LONG_NUMBER = re.compile(r"[0-9]{9}")
-"""Begins a text that is a number of milliseconds. Python finds dates of the year 1701 in some."""
-NAMES = {"key", "value", "headers", "timestamp", "partition", "topic", "offset"}
-"""What `consume -J` prints of a record."""
-Headers = list[tuple[str, bytes | None]]
 
 
 def typed(text: str) -> bytes:
     """The bytes of an argument, also where they are not UTF-8: they are published as those of a file are."""
     return text.encode("utf-8", "surrogateescape")
-
-
-def as_text(value: bytes | None) -> str | None:
-    """The text of UTF-8; other bytes as `base64:…`, and so is text that begins like this mark: no value reads as another one."""
-    if value is None:
-        return None
-    try:
-        text = bytes(value).decode()
-    except UnicodeDecodeError:
-        text = BYTES
-    return BYTES + base64.b64encode(value).decode() if text.startswith(BYTES) else text
 
 
 def batches(
@@ -170,7 +150,7 @@ class TextForm(NamedTuple):
     """The key of lines without a delimiter."""
     null: bool
     """Empty values are null."""
-    headers: Headers | list[tuple[str, bytes]]
+    headers: LineHeaders | list[tuple[str, bytes]]
 
 
 class TextPublisher(LinePublisher):
@@ -197,18 +177,6 @@ class TextPublisher(LinePublisher):
             return error.results or [error] * len(rows)
 
 
-class JsonRecord(NamedTuple):
-    """A record as a line of JSON describes it."""
-
-    key: bytes | None
-    value: bytes | None
-    headers: Headers
-    partition: int | None
-    """None: the key chooses it."""
-    timestamp_ms: int | None
-    """None: now."""
-
-
 class JsonPublisher(LinePublisher):
     """Publishes lines of JSON. Records keep the time and the partition that their lines name."""
 
@@ -222,7 +190,7 @@ class JsonPublisher(LinePublisher):
         self.strange: set[str] = set()
         """Names in the lines that no record has. What stands there is not published."""
 
-    def _row(self, line: bytes) -> JsonRecord | None:
+    def _row(self, line: bytes) -> RecordLine | None:
         record = parsed(line, self.strange)
         if record is None:
             return None
@@ -235,7 +203,7 @@ class JsonPublisher(LinePublisher):
             )
         return record
 
-    def _send(self, rows: Sequence[JsonRecord]) -> list[Any]:
+    def _send(self, rows: Sequence[RecordLine]) -> list[Any]:
         from nebula.errors.client import ClientError
 
         if self._named and self._new:
@@ -274,90 +242,24 @@ class JsonPublisher(LinePublisher):
             self._count = partitions
 
 
-def parsed(line: bytes, strange: set[str] | None = None) -> JsonRecord | None:
-    """The record of a line of JSON; None for an empty line. A value that is no text is published as JSON.
+def parsed(line: bytes, unknown: set[str] | None = None) -> RecordLine | None:
+    """The record in a line of JSON, ready for the client; None for a blank line.
 
-    :param strange: gets the names that no record has.
-    :raises ValueError: the line is no record.
+    :param unknown: receives the field names that are not part of a record.
+    :raises ValueError: the line is not a record.
     """
-    if not line.strip():
-        return None
+    from nebula.client.core.values import KeptTime
+
     try:
-        row = json.loads(_text(line))
-        if not isinstance(row, dict) or "value" not in row:
-            raise ValueError("it has no value")
-        if strange is not None:
-            strange |= row.keys() - NAMES
-        headers = _headers(row.get("headers") or {})
-        return JsonRecord(_bytes(row.get("key")), _bytes(row["value"]), headers, _partition(row), _time(row))
-    except (ValueError, RecursionError) as wrong:
+        record = parse_line(line)
+    except ValueError as error:
         shown = printable(line.rstrip()[:60])
-        raise ValueError(f'{shown}: not a record like {{"key": "k", "value": "v"}}: {wrong}') from wrong
-
-
-def _text(line: bytes) -> str:
-    if b"\0" in line:
-        raise ValueError("it has zero bytes, as UTF-16 without a byte-order mark does; save the file as UTF-8")
-    try:
-        return line.decode("utf-8-sig")
-    except UnicodeDecodeError:
-        raise ValueError("it is not UTF-8, and may be in a legacy code page; save the file as UTF-8") from None
-
-
-def _number(given: Any) -> Any:
-    """A whole number also where a table has made 3.0 or "3" of it: pandas does so in columns with gaps. Anything else stays as it is."""
-    if isinstance(given, float) and given.is_integer():
-        return int(given)
-    return int(given.split(".")[0]) if isinstance(given, str) and re.fullmatch(r"[0-9]{1,19}(\.0+)?", given) else given
-
-
-def _partition(row: dict[str, Any]) -> int | None:
-    given = _number(row.get("partition"))
-    if given is not None and (type(given) is not int or not 0 <= given < 1 << 31):
-        raise ValueError(f"its partition is {given!r}, and no number")
-    return given
-
-
-def _time(row: dict[str, Any]) -> int | None:
-    """The record's time, in milliseconds or as a date. -1 stands for none. A line with an offset is a copy, and keeps its time."""
-    from nebula.client.core.values import RECENT_SECONDS, KeptTime
-
-    given = row.get("timestamp")
-    if isinstance(given, str) and not LONG_NUMBER.match(given):
-        with suppress(ValueError, OverflowError):
-            return int(datetime.fromisoformat(given).timestamp() * 1000)
-    given = _number(given)
-    if given in (None, -1, "-1"):
+        raise ValueError(f'{shown}: not a record like {{"key": "k", "value": "v"}}: {printable(error)}') from error
+    if record is None:
         return None
-    if type(given) is not int or not 0 <= given < 1 << 62:
-        raise ValueError(f"its timestamp is {given!r}, and neither a number of milliseconds nor a date")
-    if given in RECENT_SECONDS:
-        if "offset" not in row:
-            raise ValueError(f"its timestamp is {given}, in seconds; give milliseconds ({given}000) or a date")
-        return KeptTime(given)
-    return given
-
-
-def _headers(given: Any) -> Headers:
-    """Headers from an object, or from a list of pairs, where a name may be repeated. :raises ValueError: they are neither."""
-    if given == "[]":  # what a table in CSV has of an empty list
-        return []
-    try:
-        pairs = [(str(name), value) for name, value in (given.items() if isinstance(given, dict) else given)]
-    except (TypeError, ValueError):
-        raise ValueError("its headers are no names with values") from None
-    return [(name, _bytes(value)) for name, value in pairs]
-
-
-def _bytes(value: Any) -> bytes | None:
-    if value is None:
-        return None
-    if not isinstance(value, str):
-        return json.dumps(value).encode()
-    if value.startswith(BYTES):
-        with suppress(binascii.Error, ValueError):  # older files have text there that only begins like the mark
-            return base64.b64decode(value[len(BYTES) :].replace("\r", "").replace("\n", ""), validate=True)
-    return value.encode()
+    if unknown is not None:
+        unknown |= record.fields - FIELDS
+    return record if record.timestamp_ms is None else record._replace(timestamp_ms=KeptTime(record.timestamp_ms))
 
 
 # Tables that `nebula topic produce --csv` publishes: CSV files whose first line names the columns.
@@ -374,11 +276,12 @@ MAX_CELL_LENGTH = 64 << 20
 """Characters. No record can have more bytes."""
 
 
-def lines_of_table(lines: Iterable[bytes], null: bool = False) -> Iterator[bytes]:
+def lines_of_table(lines: Iterable[bytes], null: bool = False, whole_rows: bool = False) -> Iterator[bytes]:
     """The rows of a table as JSON, for `JsonPublisher`. As many lines come as the table has, so that an error names the right one.
 
     With a column `value` the columns mean what they mean in a line of JSON. Without one, each row is published as a JSON object.
 
+    :param whole_rows: publish each row as a JSON object even if there is a column `value`.
     :param null: an empty value is null. :raises UnclearText: the rest is no table. The rows before have been given.
     """
     texts = _decoded(lines)
@@ -394,12 +297,14 @@ def lines_of_table(lines: Iterable[bytes], null: bool = False) -> Iterator[bytes
         for cells in rows:
             bare = [cell.strip().lstrip("\ufeff") for cell in cells]
             if not names:
-                head, names = bare, _names(bare)
+                head = bare
+                names = _names(bare, whole_rows)
                 yield b"\n"
             elif not cells or (len(names) > 1 and (not any(bare) or bare == head)):  # joined files repeat their names
                 yield b"\n"
             else:
-                yield json.dumps(_record(_row(names, cells, read + 1), null)).encode() + b"\n"
+                record = _record(_row(names, cells, read + 1), null, whole_rows)
+                yield json.dumps(record, ensure_ascii=False).encode() + b"\n"
             yield from repeat(b"\n", above + rows.line_num - read - 1)
             read = above + rows.line_num
     except csv.Error as wrong:
@@ -423,7 +328,7 @@ def _beginning(texts: Iterator[str]) -> tuple[int, list[str], str]:
             above += 1
             continue
         ahead.append(text)
-        if "value" in cells and (len(ahead) == 1 or len(NAMES.intersection(cells)) > 1):
+        if "value" in cells and (len(ahead) == 1 or len(FIELDS.intersection(cells)) > 1):
             if len(ahead) > 1:
                 click.echo(f"the table begins in line {above + len(ahead)}; what stands above is left out", err=True)
             return above + len(ahead) - 1, [text], told or _separator(text)
@@ -455,15 +360,23 @@ def _decoded(lines: Iterable[bytes]) -> Iterator[str]:
         yield from LINE.findall(text.removesuffix("\x1a"))  # with which DOS ends a file
 
 
-def _names(names: list[str]) -> list[str]:
+def _names(names: list[str], whole_rows: bool) -> list[str]:
     """The columns' names. In a table that has only parts of records they may be in any letters."""
-    if NAMES.issuperset(name.lower() for name in names if name) and "value" in map(str.lower, names):
+    if (
+        not whole_rows
+        and FIELDS.issuperset(name.lower() for name in names if name)
+        and "value" in map(str.lower, names)
+    ):
         names = [name.lower() for name in names]
     twice = sorted(name for name, count in Counter(names).items() if name and count > 1)
     if twice:
         raise UnclearText(f"the first line names {twice[0]!r} twice")
+    if whole_rows:
+        return names
     if "value" not in names:
         click.echo("no column is called value, so each row is published as JSON", err=True)
+    elif not FIELDS.issuperset(filter(None, names)):
+        click.echo("the column value is each record's value; --whole-rows publishes all columns as JSON", err=True)
     return names
 
 
@@ -484,13 +397,10 @@ def _row(names: list[str], cells: list[str], line: int) -> dict[str, str]:
     return {name: cell for name, cell in zip(names, cells, strict=False) if name}
 
 
-def _record(row: dict[str, str], null: bool) -> dict[str, Any]:
+def _record(row: dict[str, str], null: bool, whole_rows: bool) -> dict[str, Any]:
     """What a line of JSON would say of the same record. Empty cells say nothing."""
-    if "value" not in row:
+    if whole_rows or "value" not in row:
         return {"key": row.get("key", row.get("Key", row.get("KEY"))) or None, "value": row}
     found: dict[str, Any] = {name: cell.strip() for name, cell in row.items() if cell.strip()}
     found["key"], found["value"] = row.get("key") or None, row["value"] or (None if null else "")
-    if "headers" in found:
-        with suppress(ValueError):  # then the publisher says what is wrong with them
-            found["headers"] = json.loads(found["headers"])
     return found

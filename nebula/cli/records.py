@@ -5,7 +5,6 @@ from __future__ import annotations
 import difflib
 import heapq
 import io
-import json
 import os
 import re
 import shlex
@@ -15,7 +14,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack
 from datetime import datetime
 from functools import partial
-from itertools import chain
+from itertools import chain, tee
 from typing import TYPE_CHECKING, Any, BinaryIO
 
 import click
@@ -28,13 +27,13 @@ from nebula.cli.record_lines import (
     LinePublisher,
     TextForm,
     TextPublisher,
-    as_text,
     batches,
     lines_of_table,
     read_of,
     size_of,
     typed,
 )
+from nebula.records.lines import format_line
 from nebula.text_files import UnclearText
 
 if TYPE_CHECKING:
@@ -71,6 +70,9 @@ class RecordsFile(click.File):
     help="FILE is a table whose first line names the columns: value, and as in -J key, headers, timestamp, partition. Without the "
          "column value each row is published as JSON.",
 )  # fmt: skip
+@click.option(
+    "--whole-rows", is_flag=True, help="With --csv: publish each row as JSON even if a column is called value."
+)
 @click.option("-K", "--key-delimiter", help="Separates key and value in each line; without it records have no keys.")
 @click.option("-k", "--key", help="The key of every record.")
 @click.option(
@@ -91,6 +93,7 @@ def produce(
     messages: tuple[str, ...],
     as_json: bool,
     as_table: bool,
+    whole_rows: bool,
     key_delimiter: str | None,
     key: str | None,
     partition: int | None,
@@ -108,6 +111,8 @@ def produce(
         raise click.UsageError("with --csv the columns say what a record has: leave out -J, -K, -k and -H")
     if as_json and (key_delimiter or key is not None or headers or null):
         raise click.UsageError("with -J each line says what its record has: leave out -K, -k, -H and -Z")
+    if whole_rows and not as_table:
+        raise click.UsageError("--whole-rows applies to CSV files: add --csv")
     pairs = [_header(text) for text in headers]
     delimiter = typed(unescape(key_delimiter)) if key_delimiter else None
     if messages:
@@ -125,7 +130,8 @@ def produce(
             publisher = TextPublisher(client, topic, partition, TextForm(delimiter, every, null, pairs))
         try:
             read = read_of(file)
-            for lines in batches(file, not messages, partial(lines_of_table, null=null) if as_table else iter):
+            table_lines = partial(lines_of_table, null=null, whole_rows=whole_rows)
+            for lines in batches(file, not messages, table_lines if as_table else iter):
                 publisher.publish(lines)
                 before, read = read, read_of(file)
                 done(read - before)
@@ -174,7 +180,8 @@ def _header(text: str) -> tuple[str, bytes]:
 @click.option("-J", "--json", "as_json", is_flag=True, help="Print each record as a line of JSON.")
 @click.option("-r", "--raw", is_flag=True, help="Print control characters to a terminal as they are, too.")
 @click.option("--decode/--no-decode", default=None,
-              help="Print keys and values that name a registered schema as JSON. That is usual, but not with -J or -r.")  # fmt: skip
+              help="Print keys and values that name a registered schema as JSON. That is the default, except with -J or -r; in a "
+                   "pipe, only for schemas that Nebula's registry has registered.")  # fmt: skip
 @brokers_option
 def consume(
     topics: tuple[str, ...],
@@ -229,13 +236,35 @@ def consume(
                     records.seek(place.topic, place.partition, offset)
                 found = chain(before, records)
             if decode or (decode is None and not as_json and not raw):
-                from nebula.cli.schemas import decoded_records
-
-                found = decoded_records(client, found)
+                found = _decoded(client, found, own_schemas_only=not decode and not sys.stdout.isatty())
             done = stack.enter_context(progress("consuming", min(goal, count or goal)))
             _print(limited(found, wanted, count), pieces, raw, done)
             if group:
                 records.commit()  # closing does not commit the last record
+
+
+class DecodedBytes(bytes):
+    """The JSON text that is printed in place of a key or value."""
+
+    stored_size: int
+
+
+def _decoded(client: Any, records: Iterator[Message], own_schemas_only: bool) -> Iterator[Message]:
+    """Records whose keys and values are decoded by their schemas, and remember their stored sizes."""
+    from nebula.cli.schemas import decoded_records
+
+    def sized(data: bytes | None, stored: bytes | None) -> bytes | None:
+        if data is None or stored is None:
+            return data
+        result = DecodedBytes(data)
+        result.stored_size = len(stored)
+        return result
+
+    originals, copies = tee(records)
+    for stored, record in zip(originals, decoded_records(client, copies, own_schemas_only), strict=True):
+        if record is not stored:
+            record = record._replace(key=sized(record.key, stored.key), value=sized(record.value, stored.value))
+        yield record
 
 
 def _goal(client: Any, topics: Iterable[str], partitions: list[int] | None) -> int:
@@ -270,15 +299,13 @@ def _print(
 
 def parse_start(text: str, option: str = "--from") -> Any:
     """A place in a topic, as the client takes it. :raises click.UsageError: neither an offset, a word nor a time."""
-    from nebula.client.core.starts import start_of
+    from nebula.client.core.starts import TEXT_FORMS, start_of
     from nebula.errors.client import InvalidArgument
 
     try:
         return start_of(option, text, int(time.time() * 1000))
     except InvalidArgument:
-        raise click.UsageError(
-            f"{option} {text!r}: earliest, latest, an offset, 10m (or s, h, d, w), @SECONDS, @MILLISECONDS or a date"
-        ) from None
+        raise click.UsageError(f"{option} {text!r}: {TEXT_FORMS}") from None
 
 
 def parse_format(text: str) -> list[tuple[str, bytes]]:
@@ -310,11 +337,9 @@ def _value(letter: str, record: Message) -> bytes:
         return (record.value if letter == "s" else record.key) or b""
     if letter in "SK":
         data = record.value if letter == "S" else record.key
-        return str(-1 if data is None else len(data)).encode()
+        return str(-1 if data is None else getattr(data, "stored_size", len(data))).encode()
     if letter == "h":
-        return ",".join(
-            f"{name}={(value or b'').decode('utf-8', 'replace')}" for name, value in record.headers
-        ).encode()
+        return b",".join(name.encode() + b"=" + (value or b"") for name, value in record.headers)
     if letter == "D":
         try:
             return datetime.fromtimestamp(record.timestamp / 1000).isoformat(" ", "milliseconds").encode()
@@ -324,11 +349,10 @@ def _value(letter: str, record: Message) -> bytes:
 
 
 def _json(record: Message) -> bytes:
-    row = {
-        "topic": record.topic, "partition": record.partition, "offset": record.offset, "timestamp": record.timestamp,
-        "key": as_text(record.key), "value": as_text(record.value), "headers": [[k, as_text(v)] for k, v in record.headers],
-    }  # fmt: skip
-    return json.dumps(row).encode() + b"\n"
+    line = format_line(
+        record.topic, record.partition, record.offset, record.timestamp, record.key, record.value, record.headers
+    )
+    return line.encode() + b"\n"
 
 
 # What people want to see of a topic: the newest records, those since ten minutes ago, and those that contain something.

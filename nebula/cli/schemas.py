@@ -237,8 +237,13 @@ def delete(ask: AskRegistry, subject: str, version: int | None, permanent: bool)
     click.echo(f"deleted of {subject}: version {', '.join(map(str, [gone] if version else gone))}", err=True)
 
 
-def decoded_records(client: NebulaClient, records: Iterable[Message]) -> Iterator[Message]:
-    """Records whose keys and values are JSON where they name a registered schema. What cannot be decoded stays, and is told of once."""
+def decoded_records(
+    client: NebulaClient, records: Iterable[Message], own_schemas_only: bool = False
+) -> Iterator[Message]:
+    """Records whose keys and values are JSON where they name a registered schema. What cannot be decoded stays, and is told of once.
+
+    :param own_schemas_only: ignore schemas without a GUID. Nebula's registry always writes one, so those come from another registry.
+    """
     from nebula.errors import ClientError
 
     told: set[str] = set()
@@ -247,7 +252,10 @@ def decoded_records(client: NebulaClient, records: Iterable[Message]) -> Iterato
     def read(offset: int) -> Iterator[Message]:
         if SCHEMAS_TOPIC in client.topics(internal=True):
             with client.consume(SCHEMAS_TOPIC, 0, offset or "earliest", until_end=True) as schemas:
-                yield from schemas
+                for each in schemas:
+                    is_foreign = b'"SCHEMA"' in (each.key or b"") and each.value and b'"guid":' not in each.value
+                    if not (own_schemas_only and is_foreign):
+                        yield each
         else:
             told.add("unseen")
 

@@ -16,6 +16,7 @@ from nebula.cli.output import cell, counted, printable
 from nebula.cli.records import parse_start
 from nebula.errors.client import OddRecord
 from nebula.tables import FORMATS, need
+from nebula.text_files import UnclearText, decoded
 
 if TYPE_CHECKING:
     from nebula.client import NebulaClient
@@ -28,7 +29,6 @@ ENDINGS = {
     ".arrow": "arrow",
     ".feather": "arrow",
 }
-UNKNOWN_TABLE = re.compile(r'Table with name "?(.+?)"? does not exist')
 SHOWN, WIDEST = 1000, 80
 """Most rows of a table for people, and the letters of a cell."""
 ROWS = 100_000
@@ -57,12 +57,16 @@ ROWS = 100_000
     help="What the values are. text and bytes give the one column _value.",
 )  # fmt: skip
 @click.option(
-    "--odd", type=click.Choice(["error", "skip", "keep"]), default="error", show_default=True,
-    help="What becomes of a record that does not fit. keep: it has the columns _value and _error.",
+    "--on-invalid", "--odd", "odd", type=click.Choice(["error", "skip", "keep"]), default="error", show_default=True,
+    help="How to handle a record that does not fit the columns. keep: it gets the columns _value and _error.",
 )  # fmt: skip
 @click.option(
     "--thorough", is_flag=True, help="Find fields and types in all records first, not in the first and last ones."
 )
+@click.option(
+    "--escape-formulas/--no-escape-formulas", default=True, show_default=True,
+    help="In CSV, put ' before text that a spreadsheet would run as a formula. Turn it off for programs.",
+)  # fmt: skip
 @click.option("--yes", is_flag=True, help="Write over a file that is there.")
 @brokers_option
 def sql(
@@ -74,6 +78,7 @@ def sql(
     values: str,
     odd: str,
     thorough: bool,
+    escape_formulas: bool,
     yes: bool,
     brokers: Any,
 ) -> None:
@@ -98,9 +103,11 @@ def sql(
         "types": dict(each.rsplit("=", 1) for each in types) or None,
     }  # fmt: skip
     need("duckdb")
-    text = sys.stdin.read().lstrip("\ufeff") if query == "-" else query
+    text = _read_query() if query == "-" else query
+    if re.search("[\udc80-\udcff\0]", text):
+        raise click.UsageError("the query is not UTF-8 text")
     with connect(brokers) as client:
-        question = SqlQuery(client, text, form, path)
+        question = SqlQuery(client, text, form, path, escape_formulas)
         try:
             question.answer(**how, thorough=thorough)
         except OddRecord:  # perhaps only the sample was too small
@@ -109,84 +116,104 @@ def sql(
             question.answer(**how, thorough=True)
 
 
-class SqlQuery:
-    """One query, and where its answer goes."""
+def _read_query() -> str:
+    try:
+        return decoded(sys.stdin.buffer.read())
+    except UnclearText as unclear:
+        raise click.UsageError(f"the query cannot be read: {unclear}") from None
 
-    def __init__(self, client: NebulaClient, text: str, form: str, path: str | None) -> None:
-        self._client, self._text, self._form, self._path = client, text, form, path
-        self._topics: dict[str, Any] = {}
+
+class SqlQuery:
+    """One query, and where its result goes."""
+
+    def __init__(
+        self, client: NebulaClient, text: str, form: str, path: str | None, escape_formulas: bool = True
+    ) -> None:
+        self._client = client
+        self._text = text
+        self._form = form
+        self._path = path
+        self._escape_formulas = escape_formulas
+        self._notices: set[str] = set()
         self.printed = False
-        """Some of the answer is on standard output."""
+        """Part of the result is on standard output."""
 
     def answer(self, **how: Any) -> None:
-        """Run each statement, and write what the last one gives. `how` is for `table_batches`."""
+        """Run each statement, and write the result of the last one. `how` is for `table_batches`."""
         import duckdb
         import pyarrow
 
-        self._topics = {}
-        try:
-            with duckdb.connect() as database:
-                database.execute("set enable_progress_bar = false")
+        from nebula.cli.sql_topics import CONFIG, TopicCatalog, exportable
+
+        with duckdb.connect(config=CONFIG) as database:
+            catalog = TopicCatalog(self._client, database, self._text, how, self._notify)
+            try:
+                catalog.prepare()
                 statements = database.extract_statements(self._text)
                 if not statements:
                     raise click.UsageError('the query is empty; try "select * from TOPIC limit 10"')
                 for statement in statements:
-                    result = self._bound(database, statement, how)
+                    result = catalog.run(statement)
                 if result is not None:
-                    self._write(result.to_arrow_reader(ROWS))
-        except (duckdb.Error, pyarrow.ArrowException, OSError, RuntimeError) as wrong:
-            for batches in self._topics.values():
-                if batches.failure is not None:
-                    raise batches.failure from None
-            if isinstance(wrong.__cause__, KeyboardInterrupt) or "KeyboardInterrupt" in str(wrong):
-                raise KeyboardInterrupt from None
-            if getattr(wrong, "errno", None):
-                raise
-            rare = "not found in FROM clause" in str(wrong) and not how["thorough"]
-            raise click.ClickException(
-                str(wrong).split("\n\n")[0] + " --thorough finds rare fields too." * rare
-            ) from wrong
-
-    def _bound(self, database: Any, statement: Any, how: dict[str, Any]) -> Any:
-        """Run a statement. Each table that DuckDB misses is looked for among the topics."""
-        import duckdb
-
-        while True:
-            try:
-                return database.sql(statement)
-            except duckdb.CatalogException as missing:
-                named = UNKNOWN_TABLE.search(str(missing))
-                if named is None or named[1] in self._topics:
+                    self._write(exportable(result, self._form).to_arrow_reader(ROWS))
+            except (duckdb.Error, pyarrow.ArrowException, OSError, RuntimeError) as error:
+                for batches in catalog.opened.values():
+                    if batches.failure is not None:
+                        raise batches.failure from None
+                if isinstance(error.__cause__, KeyboardInterrupt) or "KeyboardInterrupt" in str(error):
+                    raise KeyboardInterrupt from None
+                if getattr(error, "errno", None):
                     raise
-                self._topics[named[1]] = self._client.table_batches(self._topic(named[1]), **how)
-                database.register(named[1], self._topics[named[1]])
+                # DuckDB quotes values of records, which must not control the terminal.
+                message = "\n".join(map(printable, str(error).split("\n\n")[0].split("\n")))
+                if "not found in FROM clause" in message:
+                    message += "" if how["thorough"] else " --thorough finds rare fields too."
+                elif not catalog.opened or isinstance(error, duckdb.ParserException):
+                    message += catalog.quoting_hint(self._text)
+                raise click.ClickException(message) from error
 
-    def _topic(self, name: str) -> str:
-        """The topic that a table's name means. SQL takes names in any letters."""
-        from difflib import get_close_matches
+    def _notify(self, notice: str) -> None:
+        """Print a notice to standard error, once."""
+        if notice not in self._notices:
+            self._notices.add(notice)
+            click.echo(printable(notice), err=True)
 
-        known = self._client.topics(internal=True)
-        fitting = [name] if name in known else [each for each in known if each.lower() == name.lower()]
-        if len(fitting) != 1:
-            near = fitting or [each for each in known if each.endswith(f".{name}")] or get_close_matches(name, known, 1)
-            raise click.ClickException(f"there is no topic {name!r}." + (f' Did you mean "{near[0]}"?' if near else ""))
-        return fitting[0]
+    def _with_unique_names(self, reader: Any) -> Any:
+        import pyarrow
+
+        from nebula.tables.writing import unique_names
+
+        names = unique_names(reader.schema.names)
+        if names == reader.schema.names:
+            return reader
+        changes = [f"{old} is {new}" for old, new in zip(reader.schema.names, names, strict=True) if old != new]
+        self._notify(f"repeated column names are made unique: {', '.join(changes)}")
+        schema = pyarrow.schema(zip(names, reader.schema.types, strict=True))
+        return pyarrow.RecordBatchReader.from_batches(schema, (batch.rename_columns(names) for batch in reader))
 
     def _write(self, reader: Any) -> None:
         import pyarrow
 
         from nebula.tables.writing import TableWriter
 
+        reader = self._with_unique_names(reader)
         if self._form == "table":
             return _show(reader)
-        count, listed = 0, self._form == "json"
-        writer = TableWriter("ndjson" if listed else self._form, reader.schema, seekable=self._path is not None)
+        count = 0
+        listed = self._form == "json"
+        form = "ndjson" if listed else self._form
+        writer = TableWriter(
+            form, reader.schema, seekable=self._path is not None, escape_formulas=self._escape_formulas
+        )
         with self._output() as write:
             for batch in filter(len, reader):
                 data = writer.write(pyarrow.Table.from_batches([batch]))
                 write((b"," if count else b"[") + data[:-1].replace(b"\n", b",") if listed else data)
                 count += len(batch)
             write((b"]\n" if count else b"[]\n") if listed else writer.close())
+        if writer.escaped:
+            cells = counted(writer.escaped, "cell")
+            self._notify(f"' was put before {cells} that a spreadsheet would run; --no-escape-formulas keeps the text")
         if self._path is not None:
             click.echo(f"{counted(count, 'row')} written to {self._path}", err=True)
 

@@ -44,6 +44,7 @@ class TableBatches:
         self._host, self._topic, self._timeout = host, topic, timeout
         self._shape = Shape(topic, **shape)
         self._spans: Spans = {}
+        self._reported: set[str] = set()
         self.failure: ClientError | None = None
         """What has ended the last loop. A library that reads the batches raises an error of its own in its place."""
 
@@ -51,6 +52,12 @@ class TableBatches:
     def schema(self) -> pa.Schema:
         """The columns and their types."""
         return self._shape.schema
+
+    def _new_notices(self) -> list[str]:
+        """The notices about the columns that have not been returned before."""
+        notices = [each for each in self._shape.notices() if each not in self._reported]
+        self._reported.update(notices)
+        return [f"{self._topic}: {each}" for each in notices]
 
     async def _open(self, since: Start, until: Start, partitions: Sequence[int] | None) -> None:
         """Fix the range, and find the types in a sample. An empty range has the columns of the topic's newest records."""
@@ -172,11 +179,13 @@ class TableBatches:
         tables = await self._look_at_all(keep=True)
         if tables is None:
             return pa.Table.from_batches([batch async for batch in self], self.schema)
+        self._log_notices()
         self._tell_skipped()
         return pa.concat_tables(tables) if tables else self.schema.empty_table()
 
     async def __aiter__(self) -> AsyncIterator[pa.RecordBatch]:
         self._shape.skipped, self.failure = 0, None
+        self._log_notices()
         try:
             async for raw in self._raw(self._spans):
                 table = await self._host.work(partial(self._shape.rows, raw))
@@ -187,9 +196,13 @@ class TableBatches:
             raise
         self._tell_skipped()
 
+    def _log_notices(self) -> None:
+        for notice in self._new_notices():
+            log.warning(notice)
+
     def _tell_skipped(self) -> None:
         if self._shape.skipped:
-            log.warning(f"{counted(self._shape.skipped, 'odd record')} of {self._topic} left out")
+            log.warning(f"{counted(self._shape.skipped, 'invalid record')} of {self._topic} left out")
 
     def __iter__(self) -> Iterator[pa.RecordBatch]:
         if not self._host.blocks:

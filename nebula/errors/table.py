@@ -374,7 +374,7 @@ NEB-3501 TablesMissing
   do: Install Nebula with the extra for them: pip install 'nebula[tables]'
 NEB-3502 OddRecord
   what: A record does not fit the columns of its table.
-  do: Leave such records out (odd="skip", --odd skip), keep them as they are (keep), or state the field's type (types=, --type).
+  do: Leave such records out (odd="skip", --on-invalid skip), keep them as they are (keep), or state the field's type (types=, --type).
 NEB-9001 ClusterFailed
   what: A cluster that a test or the demo started did not get ready or answer in time.
   do: Read the node's log that the message quotes.

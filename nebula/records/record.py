@@ -13,6 +13,9 @@ from nebula.records.compression import compress, decompress
 
 HeaderPair = tuple[str, bytes | None]
 MAX_RECORDS_BYTES = 64 << 20
+RECENT_SECONDS = range(10**9 + 1, (1 << 31) - 1)
+"""Timestamps that were meant as seconds, from the years 2001 to 2038: as milliseconds they would be in January 1970. The round numbers at
+both ends are excluded, because programs use them for other purposes."""
 
 
 class Record(NamedTuple):

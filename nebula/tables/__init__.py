@@ -2,9 +2,10 @@
 
 - `batches`: record batches become columns of bytes.
 - `shapes`: these get their types, and values become a column for each field.
+- `json_reading`: values as JSON. `conversion`: decoded values as cells of a given type.
 - `writing`: tables as Arrow's stream, Parquet, CSV or lines of JSON.
 
-These three need the extra `tables`. `need` says so before they are imported.
+These modules need the extra `tables`. `need` says so before they are imported.
 """
 
 from __future__ import annotations

@@ -1,30 +1,31 @@
 """Columns of bytes get their types, and values become a column for each field.
 
-pyarrow's reader of JSON is told the types, and does nearly all the work. Where it refuses some rows, they are cut into parts until few are
-left, and Python reads those: it finds wider types, or names the odd record. Values with a schema are always read by Python.
+JSON is read a batch at a time (`json_reading`). A batch that cannot be read that way is split until the parts are small, and those are read
+record by record, which finds wider types or identifies the invalid record. Values with a schema are always read record by record.
 """
 
 from __future__ import annotations
 
-import json
 import re
 from collections import Counter
-from collections.abc import Callable, Container, Iterable, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from datetime import UTC, date, datetime, time, timedelta
+from datetime import date, datetime, time, timedelta
 from decimal import Decimal
+from enum import Enum
 from functools import reduce
 from typing import Any
 
 import pyarrow as pa
 import pyarrow.compute as pc
-import pyarrow.json
 
 from nebula.errors.client import InvalidArgument, OddRecord
-from nebula.schemas import ParsedSchema, UndecodableValue
+from nebula.records.json_text import JsonNumber, fits_double
+from nebula.schemas import KINDS, ParsedSchema, UndecodableValue
 from nebula.schemas.values import decoded, framing
-from nebula.tables.batches import json_lines
-from nebula.tables.writing import json_text
+from nebula.tables.conversion import MAX_COLUMNS, MAX_EXACT_INT, as_cell_text, nanoseconds, row_converter
+from nebula.tables.json_reading import leaves, read_batch, read_object, read_value
+from nebula.tables.writing import NANOSECONDS
 
 Registered = Callable[[int | str | None, str], ParsedSchema | None]
 """Finds the schema of an id or guid, or without one the newest. It also gets the subject."""
@@ -45,7 +46,7 @@ FOUND = {
 NAMED = {"text": TEXT, "bytes": BYTES, "int": WHOLE, "float": REAL, "timestamp": TIME, "date": pa.date32()}
 """Names of types beside Arrow's own."""
 OWN = ("_partition", "_offset", "_time", "_key", "_headers", "_value", "_error")
-MAX_COLUMNS, MAX_FIELDS, MAX_DEPTH = 1000, 200, 16
+MAX_FIELDS, MAX_DEPTH = 200, 16
 """An object within a value that has more names in all records together, or lies deeper, is text: it would take rows times names."""
 MAX_DECLARED_TYPES = 20_000
 """Types that are taken from one schema; the rest is text. A short schema that uses each of its types twice spells out millions."""
@@ -67,6 +68,14 @@ FEW, PARTS = 128, 16
 UNREADABLE = (ValueError, TypeError, ArithmeticError, RecursionError, pa.ArrowException)
 
 
+class NumberKind(Enum):
+    """Kinds of numbers that a float64 would round."""
+
+    LARGE_INT = WHOLE
+    LONG = TEXT
+    """No number type holds all their digits."""
+
+
 class Shape:
     """The columns of one topic's table. `find` looks at a sample; then `schema` holds, and `rows` gives tables that have it."""
 
@@ -82,12 +91,18 @@ class Shape:
         threads: bool = True,
     ) -> None:
         """`NebulaClient.table` explains the arguments. :param threads: JSON is read on all cores. :raises InvalidArgument: one is wrong."""
-        for name, given, known in (("values", "auto" if callable(values) else values, VALUES), ("odd", odd, ODD)):
-            if given not in known:
-                raise InvalidArgument(f"{name} is {given!r}; it should be one of {', '.join(known)}")
+        for name, chosen, known in (("values", "auto" if callable(values) else values, VALUES), ("odd", odd, ODD)):
+            if chosen not in known:
+                raise InvalidArgument(f"{name} is {chosen!r}; it should be one of {', '.join(known)}")
         if types is not None and columns is not None:
             raise InvalidArgument("columns states all fields with their types, and types some of them: leave out one")
         self._stated = _stated("types" if columns is None else "columns", types if columns is None else columns)
+        given = types if columns is None else columns
+        self._any_unit = [
+            name for name in self._stated if isinstance(given, Mapping) and str(given[name]).lower() == "timestamp"
+        ]
+        """Fields stated as "timestamp" without a unit. They get the coarsest unit that holds their values."""
+        self._max_decimal_digits = 76
         if self._stated and values in ("text", "bytes"):
             raise InvalidArgument(f"with values={values!r} there are no fields: leave out their types")
         self._topic, self._odd, self.registered, self._threads = topic, odd, registered, threads
@@ -139,7 +154,7 @@ class Shape:
     def _kind(self, data: bytes, part: str, headers: Sequence[tuple[str, bytes | None]]) -> str:
         try:
             if data.lstrip()[:1] == b"{":
-                _json_object(data)
+                read_object(data)
                 return "json"
             if self.registered is not None:
                 self._by_schema(data, part, headers)
@@ -158,6 +173,8 @@ class Shape:
         schema = self.registered(framed[0], f"{self._topic}-{part}")
         if schema is None:
             raise ValueError(f"schema {framed[0]} is unknown")
+        if _is_kind(schema, "JSON"):
+            return read_value(framed[1]), ()
         try:
             return decoded(schema, framed[1]), self._declare(schema, framed[1]) if widen else ()
         except UndecodableValue as wrong:
@@ -167,17 +184,18 @@ class Shape:
         """Note the types that a schema states, once, and return their fields. JSON Schema leaves too much open to state any."""
         message = schema.message_type(payload)[0] if hasattr(schema, "message_type") else None
         if (message or schema) not in self._declared:
-            kinds = DeclaredKinds().fields(getattr(schema, "definition", None), message)
+            kinds = DeclaredKinds().fields(schema.definition if _is_kind(schema, "AVRO") else None, message)
             self._make_room(kinds)
             for name, kind in kinds.items():
                 self._found[name] = None if name in self._stated else _wider(self._found.get(name), kind)
-            self._declared[message or schema] = {name for name, kind in kinds.items() if kind is not None}
+            # A union of long and double is float64 only as long as that rounds no value.
+            self._declared[message or schema] = {name for name, kind in kinds.items() if kind not in (None, REAL)}
         return self._declared[message or schema]
 
     def _settle(self) -> None:
         """Make the schema of what is known."""
         self._fielded = self._values not in ("auto", "text", "bytes")
-        found = {name: _type_of(kind) for name, kind in self._found.items()}
+        found = {name: _type_of(kind, self._max_decimal_digits) for name, kind in self._found.items()}
         self._fields = pa.schema({**found, **self._stated} if self._fielded else {})
         pair = pa.struct([("name", TEXT), ("value", self._plain["header"])])
         own = dict(zip(OWN, (pa.int32(), WHOLE, TIME, self._plain["key"], pa.list_(pair)), strict=False))
@@ -194,6 +212,35 @@ class Shape:
             own |= {"_value": own.get("_value", BYTES), "_error": TEXT}
         self.schema = pa.schema(own)
 
+    def limit_decimals(self, digits: int) -> None:
+        """Give no inferred decimal more digits than this. A record whose value needs more is then invalid."""
+        self._max_decimal_digits = digits
+        self._settle()
+
+    def miscased(self) -> dict[str, str]:
+        """The stated names that no record has, each with a field of the records that differs from it only by case."""
+        fields = {name.lower(): name for name in self._found if name not in self._stated}
+        return {
+            name: fields[name.lower()] for name in self._stated if name not in self._found and name.lower() in fields
+        }
+
+    def notices(self) -> list[str]:
+        """What the user should know about the columns."""
+        if not self._fielded:
+            return []
+        notices = [
+            f"no record has the field {name!r}; did you mean {near!r}?" for name, near in self.miscased().items()
+        ]
+        for (name, kind), column in zip(self._found.items(), self.schema.names[5:], strict=False):
+            if name != column:
+                notices.append(f"the field {name!r} is the column {column!r}, because its name is reserved")
+            if _has_long_numbers(kind):
+                notices.append(
+                    f"numbers in the field {name!r} are text, because int64 and float64 would lose digits; "
+                    "to calculate with them, state a type such as decimal(38,18) or float"
+                )
+        return notices
+
     def widened(self, raw: pa.RecordBatch) -> pa.Table | None:
         """Like `rows`, but types that were found grow with these records. None if they did, or if one is odd that may not be."""
         before = self.schema
@@ -206,7 +253,7 @@ class Shape:
                 self._plain[part] = BYTES
                 self._settle()
         odd: dict[int, str] = {}
-        parts = self._parts(raw, 0, odd, self._finds) if self._fielded else []
+        parts = self._parts(raw, 0, odd, True) if self._fielded else []
         if self.schema != before:
             return None
         try:
@@ -226,7 +273,10 @@ class Shape:
         if not len(raw):
             return []
         if self._values == "json":
-            if (table := self._read_by_arrow(raw["value"])) is not None:
+            table = read_batch(raw["value"], self._fields, self._stated, not self._finds, self._threads)
+            if table is not None:
+                if widen and self._finds:
+                    self._note_large_ints(table)
                 return [table]
             if len(raw) > FEW:
                 step = max(FEW, -(-len(raw) // PARTS))
@@ -236,32 +286,32 @@ class Shape:
                 ]
         return [self._read_by_python(raw, at, odd, widen)]
 
-    def _read_by_arrow(self, values: pa.Array) -> pa.Table | None:
-        lines, others, longest = json_lines(values)
-        if others > values.null_count or not self._fields:
-            return None
-        reading = pyarrow.json.ReadOptions(use_threads=self._threads, block_size=(1 << 20) + 2 * longest)
-        parsing = pyarrow.json.ParseOptions(
-            self._fields, unexpected_field_behavior="error" if self._finds else "ignore"
-        )
-        try:
-            table = pyarrow.json.read_json(pa.BufferReader(lines), reading, parsing)
-            table.validate(full=True)  # the reader lets through what is no UTF-8
-        except pa.ArrowException:
-            return None
-        return table if len(table) == len(values) else None
+    def _note_large_ints(self, table: pa.Table) -> None:
+        """Remember the fields that could not become float64 if a later record has a fraction."""
+        for name, kind in self._found.items():
+            if name not in self._stated:
+                self._found[name] = _with_large_ints(kind, leaves(table[name]))
+
+    def _refine_time_units(self, objects: list[dict[str, Any]]) -> None:
+        for name in self._any_unit:
+            for found in objects:
+                with suppress(*UNREADABLE):
+                    unit = self._stated[name].unit
+                    if name in found and (moment := nanoseconds(found[name])) % NANOSECONDS[unit]:
+                        self._stated[name] = pa.timestamp("ns" if moment % NANOSECONDS["us"] else "us", "UTC")
 
     def _read_by_python(self, raw: pa.RecordBatch, at: int, odd: dict[int, str], widen: bool) -> pa.Table:
         objects: list[dict[str, Any]] = []
         for row, (value, headers) in enumerate(zip(raw["value"].to_pylist(), _headers(raw), strict=True), at):
             try:
-                found = {} if value is None else self._decoded(value, headers, widen)
+                found = {} if value is None else self._decoded(value, headers, widen and self._finds)
             except UNREADABLE as wrong:
                 found, odd[row] = {}, _why(wrong)
             objects.append(found)
         if widen:
+            self._refine_time_units(objects)
             self._settle()
-        fit = _fitter(pa.struct(self._fields), "", self._stated if self._finds else None)
+        fit = row_converter(self._fields, self._stated, ignore_unknown=not self._finds)
         for row, found in enumerate(objects):
             try:
                 objects[row] = fit(found)
@@ -279,7 +329,7 @@ class Shape:
         elif value[:1] == b"\0" or (headers and any(name == "__value_schema_id" for name, _said in headers)):
             found, declared = self._by_schema(value, "value", headers, widen)
         else:
-            found = _json_object(value)
+            found = read_object(value)
         fields = found if isinstance(found, dict) else {"value": found}
         if widen:
             self._learn({name: each for name, each in fields.items() if name not in declared} if declared else fields)
@@ -288,7 +338,7 @@ class Shape:
     def _make_room(self, found: dict[str, Any]) -> None:
         if len(self._found) + len(found) > MAX_COLUMNS and len(self._found.keys() | found.keys()) > MAX_COLUMNS:
             raise ValueError(
-                f"with its fields the table would have more than {MAX_COLUMNS} columns; state those that you need"
+                f"with its fields the table would have more than {MAX_COLUMNS} columns; state those you need"
             )
 
     def _learn(self, found: dict[str, Any]) -> None:
@@ -334,7 +384,7 @@ class Shape:
         keys: list[str | None] = []
         for row, (key, headers) in enumerate(zip(raw["key"].to_pylist(), _headers(raw), strict=True)):
             try:
-                keys.append(None if key is None else _text(self._by_schema(key, "key", headers)[0]))
+                keys.append(None if key is None else as_cell_text(self._by_schema(key, "key", headers)[0]))
             except UNREADABLE as wrong:
                 keys.append(None)
                 odd[row] = _why(wrong)
@@ -382,14 +432,9 @@ def _array(objects: list[Any], kind: pa.DataType, at: int, odd: dict[int, str], 
     )
 
 
-def _json_object(value: bytes) -> dict[str, Any]:
-    try:
-        found = json.loads(value.decode("utf-8-sig"))
-    except ValueError as wrong:
-        raise ValueError(f"its value {value[:40]!r} is no JSON: {wrong}") from None
-    if not isinstance(found, dict):
-        raise ValueError(f"its value {value[:40]!r} is no object of JSON")
-    return found
+def _is_kind(schema: object, kind: str) -> bool:
+    """Whether a schema is of one of the registry's `KINDS`. Importing its class would need the extra `schemas`."""
+    return type(schema).__module__.endswith(KINDS[kind])
 
 
 def _why(wrong: Exception) -> str:
@@ -446,8 +491,10 @@ def _merged(kind: Any, value: Any, depth: int) -> Any:
             item = _merged(item, each, depth - 1)
         return [item]
     own = FOUND.get(type(value), TEXT)
-    if own is WHOLE and not -(1 << 63) <= value < 1 << 63:
-        return TEXT
+    if own is WHOLE and abs(value) > MAX_EXACT_INT:
+        own = NumberKind.LARGE_INT if -(1 << 63) <= value < 1 << 63 else NumberKind.LONG
+    elif isinstance(value, JsonNumber):
+        own = REAL if fits_double(value.text) else NumberKind.LONG
     if isinstance(value, Decimal) and value.is_finite():
         scale = max(-int(value.as_tuple().exponent), getattr(kind, "scale", 0))
         fits = (kind is None or hasattr(kind, "scale")) and scale + max(value.adjusted(), 0) < 38
@@ -465,6 +512,8 @@ def _wider(one: Any, other: Any) -> Any:
         return [_wider(one[0], other[0])]
     if isinstance(one, tuple) and isinstance(other, tuple) and one[0] == other[0]:
         return one[0], _wider(one[1], other[1])
+    if isinstance(one, NumberKind) or isinstance(other, NumberKind):
+        return _wider_number(one, other) if isinstance(one, NumberKind) else _wider_number(other, one)
     if not (isinstance(one, pa.DataType) and isinstance(other, pa.DataType)):
         return TEXT
     if one == other:
@@ -482,6 +531,31 @@ def _wider(one: Any, other: Any) -> Any:
     if both(is_.is_time) or (both(is_.is_timestamp) and one.tz == other.tz):
         return max(one, other, key=lambda each: ("ms", "us", "ns").index(each.unit))
     return REAL if both(is_.is_integer, is_.is_floating) else TEXT
+
+
+def _wider_number(one: NumberKind, other: Any) -> Any:
+    if isinstance(other, NumberKind):
+        return one if one is other else NumberKind.LONG
+    if isinstance(other, pa.DataType) and pa.types.is_integer(other) and other != pa.uint64():
+        return one
+    return NumberKind.LONG if other in (REAL, pa.float32(), pa.uint64()) else TEXT
+
+
+def _with_large_ints(kind: Any, columns: Iterator[pa.ChunkedArray]) -> Any:
+    """The kind with LARGE_INT wherever its column has one. `columns` yields the scalar columns of this kind in order."""
+    if isinstance(kind, list):
+        return [_with_large_ints(kind[0], columns)]
+    if isinstance(kind, dict) and kind:
+        return {name: _with_large_ints(each, columns) for name, each in kind.items()}
+    column = next(columns)
+    if kind is WHOLE and any(abs(each or 0) > MAX_EXACT_INT for each in pc.min_max(column).as_py().values()):
+        return NumberKind.LARGE_INT
+    return kind
+
+
+def _has_long_numbers(kind: Any) -> bool:
+    inner = kind.values() if isinstance(kind, dict) else kind if isinstance(kind, list) else ()
+    return kind is NumberKind.LONG or any(map(_has_long_numbers, inner))
 
 
 def _decimal(digits: Any, scale: Any) -> pa.DataType:
@@ -557,100 +631,16 @@ class DeclaredKinds:
         return found
 
 
-def _type_of(kind: Any) -> pa.DataType:
-    """Arrow's type of a kind. What has only been null or empty is text: Parquet has no objects without fields."""
+def _type_of(kind: Any, max_decimal_digits: int) -> pa.DataType:
+    """The Arrow type of a kind. A field that has only been null or empty is text, because Parquet has no objects without fields."""
     if isinstance(kind, list):
-        return pa.list_(_type_of(kind[0]))
+        return pa.list_(_type_of(kind[0], max_decimal_digits))
     if isinstance(kind, tuple):
-        return pa.map_(kind[0], _type_of(kind[1]))
+        return pa.map_(kind[0], _type_of(kind[1], max_decimal_digits))
     if isinstance(kind, dict):
-        return pa.struct({name: _type_of(each) for name, each in kind.items()}) if kind else TEXT
+        return pa.struct({name: _type_of(each, max_decimal_digits) for name, each in kind.items()}) if kind else TEXT
+    if isinstance(kind, NumberKind):
+        return kind.value
+    if kind is not None and pa.types.is_decimal(kind) and kind.precision > max_decimal_digits:
+        return _decimal(max_decimal_digits, kind.scale)
     return TEXT if kind is None else kind
-
-
-def _text(value: Any) -> str:
-    """Text as it is, and anything else as JSON."""
-    if isinstance(value, str):
-        return value
-    text = json_text(value)
-    return json.loads(text) if text.startswith('"') else text
-
-
-def _fitter(kind: pa.DataType, path: str, stated: Mapping[str, Any] | None) -> Callable[[Any], Any]:
-    """A function that makes of a value what Arrow takes for this type, or raises ValueError. Arrow itself would cut 1.5 to 1.
-
-    :param stated: the fields whose objects may have names that their types lack; None: all.
-    """
-    convert = _converter(kind, path, stated)
-
-    def fit(value: Any) -> Any:
-        found = None if value is None else convert(value)
-        if found is NotImplemented:
-            raise ValueError(f"its field {path[1:]!r} is {_text(value)[:40]!r}, and the column has the type {kind}")
-        return found
-
-    return fit
-
-
-def _converter(kind: pa.DataType, path: str, stated: Mapping[str, Any] | None) -> Callable[[Any], Any]:
-    """The same for a value that is not None. It returns NotImplemented for one of another type."""
-    is_ = pa.types
-    if is_.is_struct(kind):
-        inner = {
-            each.name: _fitter(each.type, f"{path}.{each.name}", None if stated is None or each.name in stated else {})
-            for each in kind
-        }
-
-        def fields(value: Any) -> Any:
-            if not isinstance(value, dict):
-                return NotImplemented
-            if stated is not None and not value.keys() <= inner.keys():
-                new = next(name for name in value if name not in inner)
-                full = f"and a table has at most {MAX_COLUMNS} columns" if len(inner) >= MAX_COLUMNS else ""
-                raise ValueError(
-                    f"it has a field {f'{path}.{new}'[1:]!r}, {full or 'unlike the records that were looked at'}"
-                )
-            return {name: inner[name](each) for name, each in value.items() if name in inner}
-
-        return fields
-    if is_.is_map(kind):
-        item = _fitter(kind.item_type, path, stated)
-        return lambda value: (
-            [(name, item(each)) for name, each in value.items()] if isinstance(value, dict) else NotImplemented
-        )
-    if is_.is_list(kind) or is_.is_large_list(kind):
-        item = _fitter(kind.value_type, path, stated)
-        return lambda value: [item(each) for each in value] if isinstance(value, list | tuple) else NotImplemented
-    if is_.is_string(kind) or is_.is_large_string(kind):
-        return _text
-    if is_.is_integer(kind):
-        return lambda value: (
-            int(value) if type(value) is int or (type(value) is float and value.is_integer()) else NotImplemented
-        )
-    if is_.is_floating(kind):
-        return lambda value: float(value) if type(value) in (int, float, Decimal) else NotImplemented
-    if is_.is_boolean(kind):
-        return lambda value: value if type(value) is bool else NotImplemented
-    if is_.is_decimal(kind):
-        return _parser(lambda value: Decimal(str(value)), str, int, float, Decimal)
-    if is_.is_timestamp(kind):
-        return _parser(_moment, str, int, datetime)
-    if is_.is_date(kind):
-        return _parser(lambda value: date.fromisoformat(value) if isinstance(value, str) else value, str, int, date)
-    return lambda value: value
-
-
-def _parser(parse: Callable[[Any], Any], *takes: type) -> Callable[[Any], Any]:
-    def convert(value: Any) -> Any:
-        try:
-            return parse(value) if type(value) in takes else NotImplemented
-        except (ValueError, ArithmeticError):
-            return NotImplemented
-
-    return convert
-
-
-def _moment(value: str | int | datetime) -> int | datetime:
-    """A number counts the column's units since 1970. A time without a zone is in UTC, as it is for Arrow's reader."""
-    found = datetime.fromisoformat(value) if isinstance(value, str) else value
-    return found.replace(tzinfo=UTC) if isinstance(found, datetime) and found.tzinfo is None else found

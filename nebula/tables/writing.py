@@ -6,53 +6,139 @@ import base64
 import io
 import json
 import math
-from datetime import date, time
+from collections import Counter
+from collections.abc import Callable, Sequence
+from datetime import date, datetime, time, timedelta
+from decimal import Decimal
+from functools import partial
+from itertools import count, islice
 from typing import Any
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
 from nebula.errors.client import InvalidArgument
+from nebula.records.json_text import dumps
 from nebula.tables import FORMATS
+from nebula.text_files import FORMULA_START, PLAIN_NUMBER, escape_formula
 
 ROW_GROUP = 32 << 20
 """Bytes of small tables that are gathered for Parquet, whose readers are slow with many small groups of rows."""
+NANOSECONDS = {"s": 10**9, "ms": 10**6, "us": 1000, "ns": 1}
+"""The length of each of Arrow's time units."""
+CALENDAR_S = range(-62_135_596_800, 253_402_300_800)
+"""The years 1 to 9999 in seconds since 1970. Python, and Arrow's CSV writer, can format no others."""
+DAYS_IN_400_YEARS = 146_097
 
 
 def plain(value: Any) -> Any:
-    """A cell as JSON can hold it. Bytes are `base64:…`, times as in ISO 8601, decimals and endless numbers are text."""
+    """A scalar as JSON can hold it. Bytes are `base64:…`, times are ISO 8601, and decimals and non-finite floats are text."""
     if value is None or isinstance(value, str | int) or (isinstance(value, float) and math.isfinite(value)):
         return value
-    if isinstance(value, dict):
-        return {str(name): plain(each) for name, each in value.items()}
-    if isinstance(value, list | tuple):
-        return [plain(each) for each in value]
     if isinstance(value, bytes):
         return "base64:" + base64.b64encode(value).decode()
+    if isinstance(value, Decimal) and value.is_finite() and abs(value.adjusted()) < 100:
+        return f"{value:f}"
     return value.isoformat() if isinstance(value, date | time) else str(value)
 
 
 def json_text(value: Any) -> str:
     """A cell or row as JSON."""
-    return json.dumps(plain(value), ensure_ascii=False, separators=(",", ":"))
+    return dumps(value, convert=plain)
 
 
 def plain_cells(column: pa.Array | pa.ChunkedArray) -> list[Any]:
-    """The cells of a column as JSON can hold them."""
-    try:
-        maps = {"maps_as_pydicts": "lossy"} if "map<" in str(column.type) else {}
-        return [plain(each) for each in column.to_pylist(**maps)]
-    except (OverflowError, ValueError):  # a time beyond the year 9999, as when somebody published microseconds
-        return [_plain_scalar(each) for each in column]
+    """The cells of a column as JSON can hold them. Times are formatted from their counts, because Python's types hold less than Arrow's."""
+    kind = column.type
+    is_ = pa.types
+    if isinstance(column, pa.ChunkedArray):
+        return [cell for chunk in column.chunks for cell in plain_cells(chunk)]
+    if is_.is_integer(kind) or is_.is_string(kind) or is_.is_boolean(kind):
+        return list(column.to_pylist())
+    if is_.is_nested(kind):
+        return _nested_cells(column)
+    if is_.is_dictionary(kind):
+        return plain_cells(column.dictionary_decode())
+    if is_.is_temporal(kind) and not is_.is_interval(kind):
+        counts = column.view(pa.int32() if kind.bit_width == 32 else pa.int64()).to_pylist()
+        format_count = _time_format(kind)
+        return [None if each is None else format_count(each) for each in counts]
+    if is_.is_float32(kind):  # as a double, 0.1 would get digits that nobody wrote
+        column = column.cast(pa.string()).cast(pa.float64())
+    convert = int if is_.is_decimal(kind) and kind.scale == 0 else plain
+    return [None if each is None else convert(each) for each in column.to_pylist()]
 
 
-def _plain_scalar(cell: pa.Scalar) -> Any:
-    try:
-        return plain(cell.as_py())
-    except (OverflowError, ValueError):
-        if pa.types.is_struct(cell.type):
-            return {name: _plain_scalar(each) for name, each in cell.items()}
-        return [_plain_scalar(each) for each in cell.values] if pa.types.is_nested(cell.type) else str(cell.value)
+def _nested_cells(column: pa.Array) -> list[Any]:
+    kind = column.type
+    if pa.types.is_union(kind):
+        return [plain_cells(pa.repeat(each.value, 1))[0] if each.is_valid else None for each in column]
+    if pa.types.is_struct(kind):
+        names = [each.name for each in kind]
+        rows = zip(column.is_valid().to_pylist(), *map(plain_cells, column.flatten()), strict=True)
+        return [dict(zip(names, row, strict=True)) if valid else None for valid, *row in rows]
+    if pa.types.is_map(kind):
+        entries = plain_cells(column.cast(pa.list_(pa.struct([kind.key_field, kind.item_field]))))
+        return [None if each is None else {str(k): v for k, v in map(dict.values, each)} for each in entries]
+    items = iter(plain_cells(column.flatten()))
+    return [None if size is None else list(islice(items, size)) for size in pc.list_value_length(column).to_pylist()]
+
+
+def _time_format(kind: pa.DataType) -> Callable[[int], str]:
+    """A function that formats a count of this type's units."""
+    if pa.types.is_date(kind):
+        return _date if pa.types.is_date32(kind) else lambda count: _date(count // 86_400_000)
+    unit_ns = NANOSECONDS[kind.unit]
+    if pa.types.is_timestamp(kind):
+        return partial(_timestamp, unit_ns, "+00:00" if kind.tz else "")
+    return lambda count: _clock(count * unit_ns)
+
+
+def _fraction(ns: int) -> str:
+    return f".{ns:09}" if ns % 1000 else f".{ns // 1000:06}" if ns else ""
+
+
+def _clock(ns: int) -> str:
+    seconds, rest = divmod(abs(ns), 10**9)
+    return f"{'-' * (ns < 0)}{seconds // 3600:02}:{seconds // 60 % 60:02}:{seconds % 60:02}{_fraction(rest)}"
+
+
+def _date(days: int) -> str:
+    if abs(days) == (1 << 31) - 1:  # DuckDB's representation
+        return "infinity" if days > 0 else "-infinity"
+    cycles, rest = divmod(days, DAYS_IN_400_YEARS)
+    day = date(1970, 1, 1) + timedelta(rest)
+    year = day.year + 400 * cycles
+    return f"{year:04}-{day:%m-%d}" if 0 <= year <= 9999 else f"{year:+07}-{day:%m-%d}"
+
+
+def _timestamp(unit_ns: int, zone: str, count: int) -> str:
+    """ISO 8601 in UTC. A time outside the years 1 to 9999 is written as milliseconds since 1970, which a stated type reads back."""
+    seconds, rest = divmod(count * unit_ns, 10**9)
+    if seconds in CALENDAR_S:
+        return (datetime(1970, 1, 1) + timedelta(seconds=seconds)).isoformat() + _fraction(rest) + zone
+    if abs(count) == (1 << 63) - 1 and unit_ns == NANOSECONDS["us"]:  # DuckDB's representation
+        return "infinity" if count > 0 else "-infinity"
+    return f"{Decimal(f'{count * unit_ns}e-6'):f}".rstrip("0").rstrip(".")
+
+
+def unique_names(names: Sequence[str], renamed: Callable[[str, int], bool] = lambda _name, seen: seen > 0) -> list[str]:
+    """Names that differ even if case is ignored. Of those that collide, some get the suffix `_1`, `_2` and so on.
+
+    :param renamed: selects them, given a name and how many colliding ones come before it.
+    """
+    counts = Counter(name.lower() for name in names)
+    taken = set(counts)
+    seen = Counter[str]()
+    result = []
+    for name in names:
+        folded = name.lower()
+        if counts[folded] > 1 and renamed(name, seen[folded]):
+            name = next(new for number in count(1) if (new := f"{name}_{number}").lower() not in taken)
+            taken.add(name.lower())
+        seen[folded] += 1
+        result.append(name)
+    return result
 
 
 class _Gathered(io.RawIOBase):
@@ -72,11 +158,17 @@ class _Gathered(io.RawIOBase):
 class TableWriter:
     """Makes the bytes of one file from tables of one schema: those that `write` returns each time, and then those of `close`."""
 
-    def __init__(self, form: str, schema: pa.Schema, *, seekable: bool = False) -> None:
-        """:param seekable: Arrow's format for files, in place of that for streams. :raises InvalidArgument: no such form."""
+    def __init__(self, form: str, schema: pa.Schema, *, seekable: bool = False, escape_formulas: bool = True) -> None:
+        """:param seekable: use Arrow's file format instead of its stream format.
+        :param escape_formulas: in CSV, put `'` before text that a spreadsheet would run.
+        :raises InvalidArgument: there is no such format.
+        """
         if form not in FORMATS:
             raise InvalidArgument(f"the format is {form!r}; it should be one of {', '.join(FORMATS)}")
         self._form, self._file = form, _Gathered()
+        self._escape_formulas = escape_formulas
+        self.escaped = 0
+        """Cells and column names that were escaped."""
         self._held: list[pa.Table] = []
         self._held_bytes = 0
         self._writer: Any = None
@@ -87,9 +179,9 @@ class TableWriter:
 
             self._writer = parquet.ParquetWriter(self._file, schema, compression="zstd")
         elif form == "csv":
-            from pyarrow import csv
-
-            self._writer = csv.CSVWriter(self._file, _flat(schema.empty_table()).schema)
+            names = [escape_formula(name) if escape_formulas else name for name in schema.names]
+            self.escaped = sum(new != old for new, old in zip(names, schema.names, strict=True))
+            self._write_csv(pa.table([pa.nulls(0)] * len(names), names), header=True)
 
     def write(self, table: pa.Table) -> bytes:
         """The next bytes. Some may come later."""
@@ -97,7 +189,10 @@ class TableWriter:
             rows = zip(*map(plain_cells, table.columns), strict=True)
             encode, names = json.JSONEncoder(ensure_ascii=False, separators=(",", ":")).encode, table.column_names
             return "".join(encode(dict(zip(names, row, strict=True))) + "\n" for row in rows).encode()
-        self._held.append(_flat(table) if self._form == "csv" else table)
+        if self._form == "csv":
+            self._write_csv(pa.table(list(map(self._csv_column, table.columns)), table.column_names), header=False)
+            return self._taken()
+        self._held.append(table)
         self._held_bytes += table.nbytes
         if self._form != "parquet" or self._held_bytes >= ROW_GROUP:
             self._pass_on()
@@ -110,6 +205,31 @@ class TableWriter:
             self._writer.close()
         return self._taken()
 
+    def _write_csv(self, table: pa.Table, header: bool) -> None:
+        from pyarrow import csv
+
+        buffer = pa.BufferOutputStream()
+        csv.write_csv(table, buffer, csv.WriteOptions(include_header=header))
+        self._file.write(buffer.getvalue())
+
+    def _csv_column(self, column: pa.ChunkedArray) -> pa.Array | pa.ChunkedArray:
+        """Lists and objects as JSON, and other cells that Arrow's writer cannot format as text."""
+        if _arrow_formats(column):
+            return column
+        if pa.types.is_list(column.type) and not column.null_count and not len(pc.list_flatten(column)):
+            return pa.repeat("[]", len(column))  # most records have no headers
+        if not pa.types.is_string(column.type):
+            cells = [each if each is None or isinstance(each, str) else json_text(each) for each in plain_cells(column)]
+            is_number = pa.types.is_temporal(column.type) or pa.types.is_decimal(column.type)
+            column = pa.array(cells, pa.string())
+            if is_number:
+                return column
+        if self._escape_formulas and pc.any(starts := pc.match_substring_regex(column, FORMULA_START)).as_py():
+            formulas = pc.and_not(starts, pc.match_substring_regex(column, PLAIN_NUMBER))
+            self.escaped += pc.sum(formulas).as_py()
+            return pc.if_else(formulas, pc.binary_join_element_wise("'", column, ""), column)
+        return column
+
     def _pass_on(self) -> None:
         if any(map(len, self._held)):
             self._writer.write_table(pa.concat_tables(self._held))
@@ -120,20 +240,18 @@ class TableWriter:
         return b"".join(pieces)
 
 
-def _flat(table: pa.Table) -> pa.Table:
-    """A table for CSV: lists and objects as JSON, and other cells that it has no form for as text."""
+def _arrow_formats(column: pa.ChunkedArray) -> bool:
+    """Whether Arrow's CSV writer formats all cells of a column correctly, and none can be a formula."""
+    kind = column.type
     is_ = pa.types
-    for number, field in enumerate(table.schema):
-        if not any(each(field.type) for each in (is_.is_primitive, is_.is_string, is_.is_decimal)) or is_.is_interval(
-            field.type
-        ):
-            if is_.is_list(field.type) and not table[number].null_count and not len(pc.list_flatten(table[number])):
-                # Most records have no headers.
-                table = table.set_column(number, field.name, pa.repeat("[]", len(table)))
-                continue
-            cells = [
-                each if each is None or isinstance(each, str) else json_text(each)
-                for each in plain_cells(table[number])
-            ]
-            table = table.set_column(number, field.name, pa.array(cells, pa.string()))
-    return table
+    if is_.is_decimal(kind):
+        return bool(kind.scale <= 6)  # beyond that it writes 0E-10
+    if not is_.is_temporal(kind):
+        return bool(is_.is_primitive(kind))
+    if is_.is_interval(kind):
+        return False
+    if is_.is_duration(kind) or column.null_count == len(column):
+        return True
+    unit_ns = 86_400 * 10**9 if is_.is_date32(kind) else NANOSECONDS[getattr(kind, "unit", "ms")]
+    extremes = pc.min_max(column.cast(pa.int32() if kind.bit_width == 32 else pa.int64())).as_py().values()
+    return all(each * unit_ns // 10**9 in (range(86_400) if is_.is_time(kind) else CALENDAR_S) for each in extremes)

@@ -11,9 +11,10 @@ from typing import Any
 import click
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.cli.record_lines import JsonPublisher, TextForm, TextPublisher, as_text, batches, lines_of_table, parsed
+from nebula.cli.record_lines import JsonPublisher, TextForm, TextPublisher, batches, lines_of_table, parsed
 from nebula.client.core.values import time_ms
 from nebula.errors.client import DeliveryTimeout, DeliveryUnknown
+from nebula.records.lines import as_text
 from nebula.text_files import UnclearText
 
 

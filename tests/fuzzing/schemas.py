@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from contextlib import suppress
 
-from nebula.broker.http.rest.records import posted_records
+from nebula.broker.http.rest.posted import posted_records
 from nebula.broker.http.source import HttpCall
 from nebula.schemas import SchemaText, parsed
 from nebula.schemas.__main__ import do
@@ -59,7 +59,7 @@ def value(data: bytes) -> None:
 
 
 def lines(data: bytes) -> None:
-    posted_records(HttpCall("POST", [], {"key": ["k"]}, {}, data, ("", "")), True, 0)
+    posted_records(HttpCall("POST", [], {"key": ["k"]}, {"content-type": "application/x-ndjson"}, data, ("", "")), 0)
 
 
 SCHEMAS = {

@@ -32,6 +32,7 @@ from nebula.cluster.placement import place
 from nebula.cluster.state import ClusterState
 from nebula.cluster.topics import COORDINATED, validate_name
 from nebula.model import NebulaError, NodeName
+from nebula.schemas.store import SCHEMAS_TOPIC
 from nebula.worker_names import machine_of
 
 MAX_CREATING = 100
@@ -148,6 +149,8 @@ class TopicCreation:
         try:
             if name in COORDINATED:
                 command = self.plan(name, self._settings.offsets_partitions, configs=COORDINATED_CONFIGS)
+            elif name == SCHEMAS_TOPIC:  # the registry cannot work with the defaults
+                command = self.plan(name, 1, configs={"cleanup.policy": "compact"})
             else:
                 command = self.plan(name)
         except NebulaError as refused:

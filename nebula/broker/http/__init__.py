@@ -1,7 +1,7 @@
 """The node's HTTP server, on loopback by default: /healthz, /readyz, /metrics and /events for tools, the web console with its /api, the
 REST API for records, and the schema registry.
 
-- `server`: connections, limits and routes. Begin here. `source`: the types of requests and responses.
+- `server`: routes and request checks. Begin here. `connections`: connection limits. `source`: the types of requests and responses.
 - `events`: server-sent events. `api`: the routes below /api. `downloads`: search results as files.
 - `decoders`: how keys and values are displayed.
 - `console`: the web console. `rest`: the REST API for records and the schema registry.

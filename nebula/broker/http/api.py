@@ -19,8 +19,8 @@ from nebula.broker.http.console.responses.changes import ActionResponse
 from nebula.broker.http.console.responses.paths import ApiPages
 from nebula.broker.http.console.responses.records import SearchLine
 from nebula.broker.http.downloads import encoded, form_of
-from nebula.broker.http.events import MAX_STREAMS, Stream, message
-from nebula.broker.http.source import Query, Tell
+from nebula.broker.http.events import MAX_STREAMS, Stream, message, stream_headers
+from nebula.broker.http.source import Query, Tell, parse_query
 from nebula.model import NebulaError
 
 CHALLENGE = b'Basic realm="Nebula", charset="UTF-8"'
@@ -120,6 +120,10 @@ class EventsLeaf(Leaf):
             begin = self.console().follow(queried(request), after, self.reader(request))
         except Exception as error:
             send(request, *self.failed(error, request))
+            return NOT_DONE_YET
+        if request.method == b"HEAD":
+            stream_headers(request)
+            request.finish()
             return NOT_DONE_YET
         stream = Stream(request, self._reactor, self.streams.discard)
         self.streams.add(stream)
@@ -317,7 +321,4 @@ def who(request: Request) -> tuple[str, str]:
 
 def queried(request: Request) -> dict[str, list[str]]:
     """The parameters in the URL."""
-    return {
-        name.decode("utf-8", "replace"): [value.decode("utf-8", "replace") for value in values]
-        for name, values in (request.args or {}).items()
-    }
+    return parse_query(request.uri)

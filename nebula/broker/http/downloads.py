@@ -2,25 +2,22 @@
 
 from __future__ import annotations
 
-import base64
 import csv
 import io
 import json
 from collections.abc import Callable, Iterator
 from datetime import UTC, datetime
-from decimal import Decimal
 
 from nebula.broker.http.console.responses.records import RecordPart, RecordRow, SearchLine
 from nebula.model import NebulaError
+from nebula.records.json_text import JsonNumber, dumps
+from nebula.records.lines import as_text
+from nebula.text_files import escape_formula
 
 LINES, TABLE = b"application/x-ndjson", b"text/csv; charset=utf-8"
 SAMPLE, SAMPLE_BYTES = 1000, 8 << 20
 """The columns of a table are those of so many first records, for its head has to be sent before the rest is found."""
 MAX_COLUMNS, MAX_DEPTH = 500, 8
-BYTES = "base64:"
-"""Marks what is no text, as in `nebula consume -J`."""
-FORMULA = ("=", "+", "-", "@", "\t", "\r")
-"""Spreadsheets run a cell that begins so."""
 
 
 class IncompleteDownload(NebulaError):
@@ -54,9 +51,8 @@ def form_of(download: str) -> tuple[str, bytes, Callable[[SearchLine], bytes]]:
 def _text(part: RecordPart | None) -> str | None:
     if part is None:
         return None
-    if part["kind"] == "hex":
-        return BYTES + base64.b64encode(bytes.fromhex(part["text"].partition(" ")[0])).decode()
-    return BYTES + base64.b64encode(part["text"].encode()).decode() if part["text"].startswith(BYTES) else part["text"]
+    is_hex = part["kind"] == "hex"
+    return as_text(bytes.fromhex(part["text"].partition(" ")[0]) if is_hex else part["text"].encode(errors="replace"))
 
 
 def _structure(part: RecordPart | None) -> object:
@@ -64,7 +60,7 @@ def _structure(part: RecordPart | None) -> object:
     if part is None or part["kind"] in ("text", "hex") or not part["text"].startswith(("{", "[")):
         return None
     try:
-        return json.loads(part["text"], parse_float=Decimal, parse_constant=int)  # NaN is no JSON, and int says so
+        return json.loads(part["text"], parse_float=JsonNumber, parse_constant=int)  # NaN is no JSON, and int says so
     except (ValueError, ArithmeticError, RecursionError):
         return None
 
@@ -94,8 +90,8 @@ def _fields(name: str, value: object, depth: int = 0) -> Iterator[tuple[str, obj
 
 def _cell(value: object) -> object:
     if isinstance(value, str):
-        return f"'{value}" if value.startswith(FORMULA) else value
-    return json.dumps(value, ensure_ascii=False, default=float) if isinstance(value, dict | list | bool) else value
+        return escape_formula(value)
+    return None if value is None else dumps(value, (", ", ": "))
 
 
 class RecordTable:

@@ -15,6 +15,7 @@ from twisted.web.resource import Resource
 from twisted.web.server import NOT_DONE_YET, Request
 from zope.interface import implementer
 
+from nebula.broker.http.source import EVENTS, parse_query, retry_stream
 from nebula.broker.monitoring.types import Event, NodeSource
 from nebula.model import NebulaError
 
@@ -34,6 +35,24 @@ def message(data: object, place: object = "", name: str = "") -> bytes:
     return f"{head}data: {json.dumps(data)}\n\n".encode()
 
 
+def stream_headers(request: Request) -> None:
+    """Set the response headers of an event stream."""
+    request.setHeader(b"content-type", EVENTS)
+    request.setHeader(b"cache-control", b"no-store")
+    request.setHeader(b"x-accel-buffering", b"no")  # nginx would hold events back until its buffer is full
+
+
+def unavailable(request: Request, reason: bytes) -> bytes:
+    """Prepare the response to a request that may succeed later, and return its body."""
+    request.setHeader(b"retry-after", b"1")
+    if request.method == b"GET" and EVENTS.encode() in (request.getHeader(b"accept") or b""):
+        stream_headers(request)
+        return retry_stream(1, reason)
+    request.setResponseCode(503)
+    request.setHeader(b"content-type", b"text/plain; charset=utf-8")
+    return reason + b"\n"
+
+
 @implementer(IPushProducer)
 class Stream:
     """One reader of server-sent events."""
@@ -50,8 +69,7 @@ class Stream:
         self.stop: Callable[[], object] = lambda: None
         """Called when the stream ends, by whoever feeds it."""
         self._timer = reactor.callLater(KEEP_ALIVE_S, self._keep_alive)
-        request.setHeader(b"content-type", b"text/event-stream")
-        request.setHeader(b"cache-control", b"no-store")
+        stream_headers(request)
         request.notifyFinish().addBoth(lambda _outcome: self._close())
         request.registerProducer(self, True)
 
@@ -115,12 +133,15 @@ class Events(Resource):
 
     def render_GET(self, request: Request) -> int | bytes:
         if len(self.streams) >= MAX_STREAMS:
-            request.setResponseCode(503)
-            return b"too many listen already\n"
+            return unavailable(request, b"This node has too many event streams. Close one, or retry later.")
+        if request.method == b"HEAD":
+            stream_headers(request)
+            request.finish()
+            return NOT_DONE_YET
         stream = Stream(request, self._reactor, self.streams.discard)
         self.streams.add(stream)
         stream.send(b": events of one node\n\n")
-        kinds = {kind.decode("latin-1") for kind in (request.args or {}).get(b"kind", [])}
+        kinds = set(parse_query(request.uri).get("kind", ()))
 
         def tell(event: Event) -> None:
             if stream.closed or (kinds and event["kind"] not in kinds):

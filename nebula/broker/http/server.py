@@ -10,38 +10,36 @@ from typing import IO, Any, cast
 
 from prometheus_client import CONTENT_TYPE_LATEST
 from twisted.internet.defer import Deferred, DeferredList, maybeDeferred
-from twisted.internet.interfaces import IAddress, IDelayedCall, IListeningPort, IProtocolFactory, IReactorTime
-from twisted.internet.protocol import connectionDone
+from twisted.internet.interfaces import IListeningPort, IProtocolFactory, IReactorTime
 from twisted.internet.task import deferLater
 from twisted.internet.threads import deferToThread
 from twisted.logger import Logger
-from twisted.protocols.policies import ProtocolWrapper, WrappingFactory
 from twisted.python.failure import Failure
 from twisted.web.resource import Resource
 from twisted.web.server import NOT_DONE_YET, Request, Site
 from twisted.web.static import Data
 
 from nebula.addresses import is_address, is_loopback
-from nebula.broker.http.api import CHALLENGE, Api, ConsoleSource, PacedSender, queried, send, who
+from nebula.broker.http.api import CHALLENGE, Api, ConsoleSource, PacedSender, send, who
+from nebula.broker.http.connections import MAX_CONNECTIONS, BoundedConnections
 from nebula.broker.http.console.static import mount
 from nebula.broker.http.downloads import encoded
-from nebula.broker.http.events import Events
-from nebula.broker.http.source import HttpCall, HttpHandler, HttpReply
+from nebula.broker.http.events import Events, stream_headers, unavailable
+from nebula.broker.http.source import (
+    EVENTS,
+    MAX_BODY_BYTES,
+    HttpCall,
+    HttpHandler,
+    HttpReply,
+    parse_query,
+    retry_stream,
+)
 from nebula.broker.monitoring.metrics import MetricsSnapshot, render
 from nebula.broker.monitoring.types import NodeSource
 from nebula.model import NebulaError
 
-MAX_CONNECTIONS = 128
-"""Scrapers, probes and consoles. For one more, another is closed: a probe of health must always get its answer."""
-HEADER_S = 5.0
-"""Seconds within which a client sends the whole header of its first request."""
 IDLE_S = 60.0
 """Seconds without a request, or for one to be sent, before a connection is closed."""
-MAX_PIPELINED_REQUESTS = 8
-"""Requests that one read may bring: clients wait for each answer. Thousands of tiny ones fit into a read, and would all be answered in one
-turn of the event loop."""
-MAX_BODY_BYTES = 4 << 20
-"""Bytes of one request's body: a record that is published from the console."""
 MAX_DISCARDED_BYTES = 128 << 20
 """A request that goes on beyond so many bytes loses its connection without an answer."""
 INDEX = b"""<!doctype html><title>Nebula</title><h1>Nebula</h1><ul><li><a href="healthz">healthz</a><li><a href="readyz">readyz</a>
@@ -98,7 +96,11 @@ class RefusalPage(Page):
 TEXT = b"text/plain; charset=utf-8"
 
 
-BAD_REQUEST = b"HTTP/1.1 400 Bad Request\r\nConnection: close\r\nContent-Length: 0\r\n\r\n"
+TOO_LARGE = encoded({
+    "error": {"code": "NEB-2401", "text": "The request is too large.", "todo": f"Send {MAX_BODY_BYTES >> 20} MiB at most."}
+})  # fmt: skip
+ABSOLUTE_FORM = re.compile(rb"https?://([^/?#]*)/?(.*)", re.IGNORECASE)
+"""A request target as it is sent to proxies. Servers must accept it too (RFC 9112, 3.2.2)."""
 
 
 class SmallRequest(Request):
@@ -106,18 +108,39 @@ class SmallRequest(Request):
 
     _taken = 0
 
+    def gotLength(self, length: int | None) -> None:
+        """Refuse a body that is too large before it is sent, if the client waits for "100 Continue"."""
+        super().gotLength(length)
+        if (length or 0) > MAX_BODY_BYTES and (self.getHeader(b"expect") or b"").lower() == b"100-continue":
+            self.requestHeaders.removeHeader(b"expect")
+            head = b"Connection: close\r\nContent-Type: application/json\r\nContent-Length: %d" % len(TOO_LARGE)
+            channel: Any = self.channel
+            channel.write(b"HTTP/1.1 413 Content Too Large\r\n%s\r\n\r\n%s" % (head, TOO_LARGE))
+            channel.loseConnection()
+
+    def requestReceived(self, command: bytes, path: bytes, version: bytes) -> None:
+        if absolute := ABSOLUTE_FORM.fullmatch(path):
+            self.requestHeaders.setRawHeaders(b"host", [absolute[1]])
+            path = b"/" + absolute[2]
+        super().requestReceived(command, path, version)
+
     def process(self) -> None:
-        """Answer it, once the password is checked that came with it."""
-        if not self.channel.transport.takes_one_more():  # type: ignore[union-attr,attr-defined]
+        """Apply the limits, verify the request's password if it has one, and then answer it."""
+        channel: Any = self.channel
+        if not channel.transport.begin_response(self):
             return
+        site: Any = channel.site
+        if site.allows_origin(self):
+            self.setHeader(b"access-control-allow-origin", self.getHeader(b"origin"))
+            self.setHeader(b"access-control-allow-credentials", b"true")
+            self.setHeader(b"access-control-expose-headers", b"retry-after, nebula-notice")
+            self.setHeader(b"vary", b"origin")
+            if self.method == b"OPTIONS":  # a preflight request, which never has credentials
+                return self._answer_preflight()
         if self._taken > MAX_BODY_BYTES:
-            text = {
-                "code": "NEB-2401",
-                "text": "The request is too large.",
-                "todo": f"Send {MAX_BODY_BYTES >> 20} MiB at most.",
-            }
-            return send(self, 413, encoded({"error": text}))
-        site: Any = self.channel.site  # type: ignore[union-attr,attr-defined]
+            return send(self, 413, TOO_LARGE)
+        if channel.transport.factory.overloaded and self.path not in OPEN:
+            return self._answer_overloaded()
         proof = site.prove(*who(self)) if self.path not in OPEN and not site.sends_on(self) else None
         if proof is None:
             super().process()
@@ -126,6 +149,19 @@ class SmallRequest(Request):
         self.notifyFinish().addErrback(gone.append)
         answer = super().process
         proof.addCallback(lambda _none: None if gone else answer())
+
+    def _answer_preflight(self) -> None:
+        self.setResponseCode(204)
+        self.setHeader(b"access-control-allow-methods", b"GET, HEAD, POST, PUT, DELETE")
+        self.setHeader(b"access-control-allow-headers", self.getHeader(b"access-control-request-headers") or b"")
+        self.setHeader(b"access-control-max-age", b"600")
+        self.finish()
+
+    def _answer_overloaded(self) -> None:
+        body = unavailable(self, b"All HTTP connections of this node are busy. Retry, or raise http_connections.")
+        self.setHeader(b"content-length", b"%d" % len(body))
+        self.write(body)
+        self.finish()
 
     def handleContentChunk(self, data: bytes) -> None:
         """Take a part of its body. One that is too long is read on without being kept, for most clients hear no answer before."""
@@ -146,6 +182,14 @@ class QuietSite(Site):
     """Fails if whoever says this, from this address, may not see the pages; or, if the last is true, those of WHOLE."""
     prove: Callable[[str, str], Deferred[None] | None] = staticmethod(lambda _said, _host: None)
     """Checks the password in what somebody says, before `check` and the console ask who that is."""
+
+    origins: frozenset[str] = frozenset()
+    """The setting `http_origins`."""
+
+    def allows_origin(self, request: Request) -> bool:
+        """Whether a page of an allowed origin asks for records or schemas. The console never answers other origins."""
+        origin = (request.getHeader(b"origin") or b"").decode("latin-1")
+        return origin in self.origins and request.path[1:].partition(b"/")[0] in PATHS
 
     def log(self, request: object) -> None:
         """Log nothing: there is a scrape every few seconds, and a path may contain anything."""
@@ -168,6 +212,10 @@ class QuietSite(Site):
         if self.sends_on(request):
             sent, said = sent_on(request)
             return RefusalPage(lambda: (sent, TEXT, said.encode()))
+        if request.path.startswith(b"/topics/") and EVENTS.encode() in (request.getHeader(b"accept") or b""):
+            return super().getResourceFor(
+                request
+            )  # `RestService` authenticates it, and knows when to ask for a retry instead
         try:
             self.admit(request)
         except NebulaError as refused:
@@ -199,75 +247,6 @@ def is_own(request: Request) -> bool:
     return name == "localhost" or name.endswith(".localhost") or name == gethostname().lower() or is_address(name)
 
 
-class PromptConnection(ProtocolWrapper):
-    """A connection that must say soon what it wants. If its client speaks another protocol, it is answered at once: otherwise each side
-    would wait for the other."""
-
-    factory: BoundedConnections
-    silent = True
-    """No whole header has come."""
-    _head = b""
-    _late: IDelayedCall | None = None
-    _at_once = 0
-    """Requests of the latest read."""
-
-    def makeConnection(self, transport: Any) -> None:
-        """Begin to wait for the header."""
-        self._late = self.factory.reactor.callLater(HEADER_S, transport.abortConnection)
-        super().makeConnection(transport)
-
-    def takes_one_more(self) -> bool:
-        """Is this request to be answered? Whoever sends too many at once loses the connection."""
-        self._at_once += 1
-        if self._at_once > MAX_PIPELINED_REQUESTS:
-            self.abortConnection()
-        return self._at_once <= MAX_PIPELINED_REQUESTS
-
-    def dataReceived(self, data: bytes) -> None:
-        self._at_once = 0
-        if self.silent:
-            if not self._head and not data[:1].isupper():
-                self.write(BAD_REQUEST)
-                self.loseConnection()
-                return
-            self._head = self._head[-3:] + data
-            if b"\r\n\r\n" in self._head:
-                self._heard()
-        super().dataReceived(data)
-
-    def connectionLost(self, reason: Failure = connectionDone) -> None:
-        self._heard()
-        super().connectionLost(reason)
-
-    def _heard(self) -> None:
-        self.silent, self._head = False, b""
-        if self._late is not None and self._late.active():
-            self._late.cancel()
-
-
-class BoundedConnections(WrappingFactory):
-    """Holds MAX_CONNECTIONS, and knows them, so that they can be closed."""
-
-    noisy = False
-    protocol = PromptConnection
-
-    def __init__(self, site: Site, reactor: IReactorTime) -> None:
-        super().__init__(site)
-        self.reactor = reactor
-
-    def buildProtocol(self, addr: IAddress | None) -> Any:
-        """Take every connection. If there are too many, the oldest that said nothing goes, or else the oldest of all."""
-        if len(self.protocols) >= MAX_CONNECTIONS:
-            oldest = next((each for each in self.protocols if each.silent), next(iter(self.protocols)))
-            del self.protocols[oldest]
-            oldest.transport.abortConnection()
-        return super().buildProtocol(addr)
-
-    def unregisterProtocol(self, p: ProtocolWrapper) -> None:
-        """Called at the end of a connection, also of one that had to go."""
-        self.protocols.pop(p, None)
-
-
 class HttpServer:
     """One node's site. Attached to a node: begin, ready, stopping, end."""
 
@@ -283,6 +262,8 @@ class HttpServer:
         metrics_by: str = "partition",
         has_tls: Callable[[], bool] = lambda: False,
         rest: HttpHandler | None = None,
+        max_connections: int = MAX_CONNECTIONS,
+        origins: frozenset[str] = frozenset(),
     ) -> None:
         """:param listen: begins to listen with a factory and gives the port, or raises StartRefused.
         :param console: gives the node's console once the node has begun. Without it there is none.
@@ -303,8 +284,9 @@ class HttpServer:
             RestLeaf(rest, reactor).mount(site.resource)
         site.check, site.prove = check or site.check, prove or site.prove
         site.has_tls = has_tls
+        site.origins = origins
         site.requestFactory = SmallRequest
-        self.connections = BoundedConnections(site, reactor)
+        self.connections = BoundedConnections(site, reactor, max_connections)
 
     def _root(self) -> Resource:
         root = Resource()
@@ -356,8 +338,7 @@ class HttpServer:
         if self.port is not None:
             waits.append(maybeDeferred(self.port.stopListening))
             self.port = None
-        for connection in list(self.connections.protocols):
-            connection.loseConnection()
+        self.connections.close()
         return DeferredList(waits)
 
 
@@ -417,6 +398,10 @@ class PacedResponse(PacedSender):
             request.setResponseCode(reply.status)
             for name, value in {**usual, **reply.headers}.items():
                 request.setHeader(name, value)
+            if reply.kind == EVENTS:
+                stream_headers(request)
+            if reply.status == 415:
+                request.setHeader(b"accept-encoding", b"gzip")
             if reply.status == 401:
                 request.setHeader(b"www-authenticate", CHALLENGE)
             request.registerProducer(self, True)
@@ -471,13 +456,25 @@ class RestLeaf(Resource):
         )
 
     def render(self, request: Request) -> int:
-        path = [part.decode("utf-8", "replace") for part in (*(request.prepath or ()), *(request.postpath or ()))]
-        headers = {
-            name.decode("latin-1").lower(): values[-1].decode("latin-1")
+        path = [
+            part.decode("utf-8", "surrogateescape") for part in (*(request.prepath or ()), *(request.postpath or ()))
+        ]
+        raw_headers = [
+            (name.decode("latin-1").lower(), value)
             for name, values in request.requestHeaders.getAllRawHeaders()
-        }
-        method, body = request.method.decode().replace("HEAD", "GET"), cast(IO[bytes], request.content).read()
-        call = HttpCall(method, path if path[-1] else path[:-1], queried(request), headers, body, who(request))
+            for value in values
+        ]
+        site: Any = request.site
+        call = HttpCall(
+            request.method.decode().replace("HEAD", "GET"),
+            path if path[-1] else path[:-1],
+            parse_query(request.uri, "surrogateescape"),
+            {name: value.decode("latin-1") for name, value in raw_headers},
+            cast(IO[bytes], request.content).read(),
+            who(request),
+            raw_headers,
+            site.allows_origin(request),
+        )
         Deferred.fromCoroutine(self._reply(call, PacedResponse(request, self._reactor)))
         return NOT_DONE_YET
 
@@ -488,6 +485,9 @@ class RestLeaf(Resource):
             except Exception:
                 self.log.failure("{method} /{path} failed", method=call.method, path=call.path[0])
                 reply = HttpReply(500, "application/json", b'{"error_code": 50001, "message": "Read the node\'s log."}')
+            if call.accepts_events and reply.status in (429, 503) and isinstance(reply.body, bytes):
+                body = retry_stream(int(reply.headers.get("retry-after", 1)), reply.body)
+                reply = HttpReply(200, EVENTS, body, reply.headers)
             await answer.send(reply)
         except Exception as error:
             if not isinstance(error, NebulaError):

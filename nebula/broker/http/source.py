@@ -2,14 +2,57 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
-from typing import NamedTuple
-from urllib.parse import urlsplit
+import json
+import math
+import zlib
+from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
+from typing import Any, NamedTuple
+from urllib.parse import parse_qs, urlsplit
 
+from nebula.model import NebulaError
+
+MAX_BODY_BYTES = 4 << 20
+"""Size of a request body, both as sent and after decompression."""
+MAX_GZIP_MEMBERS = 128
+"""Concatenated gzip files in one body. The rest of the body is copied for each."""
+EVENTS = "text/event-stream"
 Query = Mapping[str, list[str]]
 """The parameters of a request, by name."""
 Tell = Callable[[str, str, Mapping[str, object]], object]
 """Takes a message of a stream: its name, its place in the events (or nothing), and its data."""
+
+
+class RecordRequestRefused(NebulaError):
+    """An HTTP request is refused with this status."""
+
+    code = "NEB-2503"
+
+    def __init__(self, status: int, text: str, seconds: float = 0.0, allow: str = "") -> None:
+        """:param seconds: when to retry. :param allow: the allowed methods, for status 405."""
+        super().__init__(text)
+        self.status = status
+        self.seconds = seconds
+        self.allow = allow
+
+    @staticmethod
+    def reply(error: NebulaError, **more: Any) -> HttpReply:
+        """Any error in the format of the console's API."""
+        status = getattr(error, "status", 503)
+        body = {"error": {"code": error.code, "text": str(error), "todo": getattr(error, "remedy", "") or None}, **more}
+        headers = {}
+        if status in (429, 503):
+            headers["retry-after"] = str(math.ceil(getattr(error, "seconds", 0)) or 1)
+        if status == 405:
+            headers["allow"] = getattr(error, "allow", "")
+        return json_reply(status, body)._replace(headers=headers)
+
+
+def parse_query(uri: bytes, errors: str = "replace") -> dict[str, list[str]]:
+    """The parameters of a URL. Only `&` separates them; Twisted's parser also splits at `;`.
+
+    :param errors: the codec error handler for bytes that are not UTF-8.
+    """
+    return parse_qs(uri.partition(b"?")[2].decode("latin-1"), keep_blank_values=True, errors=errors)
 
 
 class HttpCall(NamedTuple):
@@ -21,15 +64,52 @@ class HttpCall(NamedTuple):
     body: bytes
     who: tuple[str, str]
     """What the client says to log in, and its address."""
+    raw_headers: Sequence[tuple[str, bytes]] = ()
+    """All headers with their exact bytes, including repeated ones. Names are in lower case."""
+    origin_allowed: bool = False
+    """Its `Origin` is in the setting `http_origins`."""
+
+    @property
+    def accepts_events(self) -> bool:
+        """Whether it asks for server-sent events, as every `EventSource` does."""
+        return self.method == "GET" and EVENTS in self.headers.get("accept", "")
+
+    def content(self) -> bytes:
+        """The body after decompression. :raises RecordRequestRefused: its coding is unsupported, or it is corrupt or too large."""
+        codings = [each.strip() for each in self.headers.get("content-encoding", "").lower().split(",")]
+        codings = [each for each in codings if each not in ("", "identity")]
+        if not codings:
+            return self.body
+        if codings not in (["gzip"], ["x-gzip"]):
+            raise RecordRequestRefused(415, "This Content-Encoding is not supported. Use gzip, or none.")
+        return _gunzipped(self.body)
 
     @property
     def foreign(self) -> bool:
         """Has a page of another site sent it? Browsers say so with every request that could change something, or be read."""
-        origin = self.headers.get("origin")
+        origin = None if self.origin_allowed else self.headers.get("origin")
         try:
             return origin is not None and urlsplit(origin).netloc != self.headers.get("host")
         except ValueError:
             return True
+
+
+def _gunzipped(data: bytes) -> bytes:
+    content = bytearray()
+    for _ in range(MAX_GZIP_MEMBERS):
+        member = zlib.decompressobj(wbits=31)
+        try:
+            content += member.decompress(data, MAX_BODY_BYTES + 1 - len(content))
+        except zlib.error as error:
+            raise RecordRequestRefused(400, f"The body is not valid gzip: {error}.") from None
+        if len(content) > MAX_BODY_BYTES:
+            raise RecordRequestRefused(413, f"The body is larger than {MAX_BODY_BYTES >> 20} MiB after decompression.")
+        if not member.eof:
+            raise RecordRequestRefused(400, "The body is not valid gzip: it is truncated.")
+        data = member.unused_data
+        if not data:
+            return bytes(content)
+    raise RecordRequestRefused(400, f"The body has more than {MAX_GZIP_MEMBERS} gzip members. Compress it as one.")
 
 
 class HttpReply(NamedTuple):
@@ -38,6 +118,15 @@ class HttpReply(NamedTuple):
     body: bytes | AsyncGenerator[bytes, None]
     """If its pieces end with an error, the connection is cut: so the client knows that it has not got everything."""
     headers: Mapping[str, str] = {}
+
+
+def json_reply(status: int, body: object) -> HttpReply:
+    return HttpReply(status, "application/json", json.dumps(body).encode() + b"\n")
+
+
+def retry_stream(seconds: int, reason: bytes) -> bytes:
+    """An event stream that only tells its client to reconnect. An `EventSource` gives up for good after any status but 200."""
+    return b"retry: %d\n: %s\n\n" % (1000 * seconds, b" ".join(reason.split()))
 
 
 HttpHandler = Callable[[HttpCall], Awaitable[HttpReply]]

@@ -4,7 +4,8 @@ Nothing here reads a clock, draws randomness, opens a socket or starts a thread.
 blocking client, the reactor of the Twisted client, or a test. `network` defines what the core needs of its host.
 
 `loop` runs coroutines when the host says so. `connection` is one connection; `cluster` has all of them, with metadata and retries.
-`producer`, `batches` and `sender` publish. `consumer` reads. `group` is the member of a consumer group; in a `classic_group` one member
+`producer`, `batches` and `sender` publish. `consumer` reads, from positions that `starts` parses and `start_offsets` resolves.
+`group` is the member of a consumer group; in a `classic_group` one member
 assigns the partitions with `nebula.assignors`, in a `coordinated_group` the coordinator does, and in a `share_group` all read all.
 `admin`, `groups`, `acls` and `open_transactions` make the administrative calls.
 """

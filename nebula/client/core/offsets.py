@@ -2,27 +2,27 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
-from typing import Any, NamedTuple
+from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
+from typing import Any, NamedTuple, TypeVar
 
 from nebula.client.core.apis import FETCH, LIST_OFFSETS, by_topic
 from nebula.client.core.building import read
 from nebula.client.core.cluster import Cluster
 from nebula.client.core.connection import Connection
 from nebula.client.core.positions import whole
-from nebula.client.core.starts import Start, time_hint
-from nebula.errors.client import ClientError, InvalidArgument, OffsetOutOfRange, TimedOut, from_kafka
+from nebula.client.core.start_offsets import EARLIEST as EARLIEST
+from nebula.client.core.start_offsets import LATEST as LATEST
+from nebula.client.core.start_offsets import resolve_starts
+from nebula.client.core.starts import Start
+from nebula.errors.client import ClientError, OffsetOutOfRange, TimedOut, from_kafka
 from nebula.model import InvalidBatch, Offset, TopicPartition
 from nebula.records.batch import read_header
 
-LATEST, EARLIEST = -1, -2
-BY_NAME = {"earliest": EARLIEST, "latest": LATEST}
+T = TypeVar("T")
 GLANCE_S = 3.0
 """Seconds before checking again whether a partition still exists: a little longer than an election."""
 ANSWER = 1 << 20
 """Most bytes of one answer to a fetch."""
-SIDE_BY_SIDE = 16
-"""Partitions whose last records are counted at the same time."""
 OffsetAndTime = tuple[int, int]
 """An offset, and the timestamp of its record. Both are -1 if no record is that late."""
 
@@ -77,70 +77,44 @@ async def offsets_at(
 
     :raises InvalidArgument: an offset is a time by its looks, and no partition reaches so far. :raises ClientError: as `list_offsets` does.
     """
-    known: dict[TopicPartition, int] = {} if found is None else found
-    first: dict[TopicPartition, OffsetAndTime] = {}
-    try:
-        asked = {place: _timestamp(start) for place, start in wanted.items()}
-        await list_offsets(cluster, asked, deadline, isolation, first)
-    finally:
-        more = {place: EARLIEST for place in first if isinstance(wanted[place], int)}
-        for place, (offset, _time) in first.items():
-            if place in more:
-                continue
-            if offset >= 0:
-                known[place] = offset
-            else:
-                more[place] = LATEST  # no record is so young
-    _check_offsets(wanted.values(), max((offset for offset, _time in first.values()), default=0))
-    if more:
-        patience, counted = deadline - cluster.loop.now, []
-        for place, (offset, _time) in (await list_offsets(cluster, more, deadline, isolation)).items():
-            start, end = wanted[place], first[place][0]
-            if not isinstance(start, int):
-                known[place] = offset
-            elif start >= 0 or end + start <= offset:
-                known[place] = max(offset, min(end, start))
-            else:
-                counted.append((place, range(offset, end), -start))
-
-        async def count() -> None:
-            while counted:
-                place, held, records = counted.pop()
-                known[place] = await _before_the_last(cluster, place, held, records, isolation, patience)
-
-        for counting in [cluster.loop.spawn(count()) for _ in range(min(len(counted), SIDE_BY_SIDE))]:
-            await counting
-    return known
+    return await resolve_starts(ClusterLookup(cluster, deadline, isolation), wanted, found)
 
 
-async def _before_the_last(
-    cluster: Cluster, place: TopicPartition, held: range, count: int, isolation: int, patience: float
-) -> int:
-    """The offset from which `count` records can be read. Markers, aborted and compacted records take offsets too, so it looks.
+class ClusterLookup:
+    """The client's `OffsetLookup`."""
 
-    :param patience: seconds for each request.
-    """
-    size = cluster.settings.partition_fetch_bytes
-    end, step = held.stop, count
-    while end > held.start:
-        at = begin = max(held.start, end - step)
-        found: list[int] = []
-        while at < end:
-            try:
-                body = fetch_body({place: at}, size, size, isolation)
-                data, aborted = await _fetched(cluster, place, body, cluster.loop.now + patience)
-                length, after = whole(data)
-                records = read(data[:length], at, place, aborted)
-            except OffsetOutOfRange:  # deleted meanwhile
-                return (await list_offsets(cluster, {place: EARLIEST}, cluster.loop.now + patience))[place][0]
-            except InvalidBatch:  # whoever reads there hears of it
-                return begin
-            found += [record.offset for record in records if record.offset < end]
-            at = after if after > at else end
-        if len(found) >= count:
-            return found[-count]
-        count, end, step = count - len(found), begin, 2 * step
-    return held.start
+    def __init__(self, cluster: Cluster, deadline: float, isolation: int) -> None:
+        self._cluster = cluster
+        self._deadline = deadline
+        self._isolation = isolation
+        self._fetch_timeout_s = deadline - cluster.loop.now
+
+    async def list_offsets(self, wanted: Mapping[TopicPartition, int], found: dict[TopicPartition, int]) -> None:
+        listed: dict[TopicPartition, OffsetAndTime] = {}
+        try:
+            await list_offsets(self._cluster, wanted, self._deadline, self._isolation, listed)
+        finally:
+            found.update((place, offset) for place, (offset, _time) in listed.items())
+
+    async def fetch(self, place: TopicPartition, offset: Offset) -> Fetched | None:
+        cluster = self._cluster
+        size = cluster.settings.partition_fetch_bytes
+        body = fetch_body({place: offset}, size, size, self._isolation)
+        try:
+            return await _fetched(cluster, place, body, cluster.loop.now + self._fetch_timeout_s)
+        except OffsetOutOfRange:
+            return None
+
+    async def earliest(self, place: TopicPartition) -> Offset:
+        deadline = self._cluster.loop.now + self._fetch_timeout_s
+        return (await list_offsets(self._cluster, {place: EARLIEST}, deadline))[place][0]
+
+    async def compute(self, function: Callable[[], T]) -> T:
+        return function()
+
+    async def gather(self, tasks: Sequence[Callable[[], Coroutine[Any, Any, None]]]) -> None:
+        for running in [self._cluster.loop.spawn(task()) for task in tasks]:
+            await running
 
 
 def fetch_body(wanted: Mapping[TopicPartition, int], part: int, most: int, isolation: int = 0) -> dict[str, Any]:
@@ -150,18 +124,6 @@ def fetch_body(wanted: Mapping[TopicPartition, int], part: int, most: int, isola
         "max_wait_ms": 0, "min_bytes": 1, "max_bytes": most, "isolation_level": isolation, "session_epoch": -1, "rack_id": "",
         "topics": by_topic(rows, "topic"), "forgotten_topics_data": [],
     }  # fmt: skip
-
-
-def _check_offsets(starts: Iterable[Start], highest: int) -> None:
-    """:raises InvalidArgument: one is rather a time. It would be taken for the end, and a group would skip all that it has not read."""
-    for start in starts:
-        if isinstance(start, int) and start > highest and (hint := time_hint(start)):
-            raise InvalidArgument(f"no partition reaches offset {start}{hint}")
-
-
-def _timestamp(start: Start) -> int:
-    """The timestamp for ListOffsets. Offsets are compared with the end, and those below 0 are counted from there."""
-    return LATEST if isinstance(start, int) else int(start[1:]) if start.startswith("@") else BY_NAME[start]
 
 
 async def ends(cluster: Cluster, places: Iterable[TopicPartition], deadline: float) -> dict[TopicPartition, int]:

@@ -15,12 +15,14 @@ Where = int | str | datetime | date | timedelta
 """As callers say it: an offset, -10 for the last ten records, "earliest", "latest", a moment as datetime, as ISO text or as
 "@MILLISECONDS", or an age as timedelta or text: "30s", "10m", "2h", "3d", "1w"."""
 WANTED = "an offset, 'earliest', 'latest', a moment (a datetime or '2026-11-25T10:00:00') or an age ('10m')"
+TEXT_FORMS = "earliest, latest, an offset, -10, 10m (or s, h, d, w), @SECONDS, @MILLISECONDS or a date"
+"""The forms of a position on the command line and in a URL, for error messages."""
 NAMES = {
     "earliest": "earliest", "beginning": "earliest", "start": "earliest", "latest": "latest", "end": "latest",
     "now": "latest",
 }  # fmt: skip
 UNITS_MS = {"ms": 1, "s": 1000, "m": 60_000, "h": 3_600_000, "d": 86_400_000, "w": 604_800_000}
-AGE = re.compile(r"(\d+(?:\.\d+)?)\s*(ms|[smhdw])")
+AGE = re.compile(r"(\d{1,40}(?:\.\d+)?)\s*(ms|[smhdw])")
 SECONDS = range(10**8, 10**11)
 """An @number in this range is a time in seconds, as `date +%s` prints it: in milliseconds it would be in the years 1970 to 1973."""
 
@@ -43,6 +45,15 @@ def start_of(name: str, where: Any, now_ms: int) -> Start:
     return whole(name, where, -LONG, LONG - 1, WANTED)
 
 
+def offsets_by_partition(text: str) -> tuple[dict[int, int], str] | None:
+    """The offsets in a position such as "0:12,1:40", and the tag of its topic if it ends with "@TAG"; None for any other form."""
+    found = re.fullmatch(r"([0-9]{1,9}:[0-9]{1,18}(?:,[0-9]{1,9}:[0-9]{1,18})*)(?:@([0-9a-f]{8}))?", text.strip())
+    if found is None:
+        return None
+    pairs = (each.partition(":") for each in found[1].split(","))
+    return {int(partition): int(offset) for partition, _, offset in pairs}, found[2] or ""
+
+
 def time_hint(offset: int) -> str:
     """The end of a message about an offset that a partition does not hold: what to write if it is a time."""
     return f"; the time is written '@{offset}'" if offset in MILLISECONDS or offset in RECENT_SECONDS else ""
@@ -56,7 +67,7 @@ def _of_text(name: str, where: str, now_ms: int) -> Start:
     known = NAMES.get(where.lower())
     if known is not None:
         return known
-    if re.fullmatch(r"-?[0-9]+", where):
+    if re.fullmatch(r"-?[0-9]{1,40}", where):
         return whole(name, int(where), -LONG, LONG - 1)
     if re.fullmatch(r"@[0-9]{1,18}", where):
         number = int(where[1:])

@@ -16,6 +16,7 @@ from typing import Any
 from nebula.client.core.building import EPOCH
 from nebula.errors.client import InvalidArgument
 from nebula.model import TopicPartition
+from nebula.records.record import RECENT_SECONDS as RECENT_SECONDS
 
 MILLISECOND = timedelta(milliseconds=1)
 LAST_TIME = 1 << 62
@@ -25,9 +26,6 @@ INT = 1 << 31
 SECONDS_ALIKE = 1e8, 1e11
 """A fraction between these is not in milliseconds, which would be in the years 1970 to 1973: `time.time()` gives seconds."""
 IN_SECONDS = "this is in seconds, as time.time() gives them: multiply it by 1000"
-RECENT_SECONDS = range(10**9 + 1, (1 << 31) - 1)
-"""A whole number of these is a time in seconds, from the years 2001 to 2038: in milliseconds it would be in January 1970. The round numbers
-at both ends are left out, for programs use them for other things."""
 MAX_TIMEOUT_S = 315_360_000.0
 """Ten years, for timeouts without an end."""
 MAX_STRING_BYTES = 32_767

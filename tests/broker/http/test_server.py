@@ -14,8 +14,9 @@ from twisted.internet.defer import Deferred, succeed
 from twisted.internet.testing import MemoryReactorClock, StringTransportWithDisconnection
 from twisted.trial.unittest import SynchronousTestCase
 
+from nebula.broker.http.connections import GRACE_S, HEADER_S, MAX_CONNECTIONS, MAX_PIPELINED_REQUESTS, RESERVE
 from nebula.broker.http.events import KEEP_ALIVE_S, MAX_STREAMS, MAX_WAITING
-from nebula.broker.http.server import HEADER_S, MAX_CONNECTIONS, MAX_PIPELINED_REQUESTS, HttpServer
+from nebula.broker.http.server import HttpServer
 from nebula.broker.monitoring.metrics import METRICS, by_topic, exposed
 from nebula.broker.monitoring.metrics_reference import page
 from nebula.broker.monitoring.observer import EVENTS, EventLog
@@ -179,12 +180,48 @@ class PageTests(SiteCase):
         """Broken: silent connections make a healthy node look dead, or whoever reaches the port takes all of the node's descriptors."""
         stream = self.ask("/events")
         held = [self.connect()[1] for _ in range(MAX_CONNECTIONS - 1)]
+        self.clock.advance(GRACE_S)
         self.assertEqual(self.answer("/healthz"), (200, "alive\n"))
         self.assertEqual([each.aborted for each in (stream, *held[:2])], [False, True, False])
         for _ in held:
             self.ask("/events")
         self.assertEqual(self.answer("/healthz"), (200, "alive\n"))
         self.assertEqual(len(self.server.connections.protocols), MAX_CONNECTIONS)
+
+    def test_idle_connections_never_evict_working_ones(self) -> None:
+        """If this failed, connection pools would reset a stream, an upload, or a request that has not been read yet."""
+        self.server.connections.limit = 4
+        stream = self.ask("/events")
+        uploader, upload = self.connect()
+        uploader.dataReceived(b"POST /healthz HTTP/1.1\r\nHost: x\r\nContent-Length: 2\r\n\r\n1")
+        unread = self.connect()[1]
+        idle = [self.ask("/healthz") for _ in range(10)]
+        self.assertEqual([each.connected for each in (stream, upload, unread)], [True] * 3)
+        self.assertEqual([(each.connected, each.aborted) for each in idle], [(False, False)] * 9 + [(True, False)])
+
+    def test_all_connections_are_busy(self) -> None:
+        """If this failed, an overloaded node would look dead, end an EventSource for good, or take connections without limit."""
+        self.server.connections.limit = 3
+        streams = [self.ask("/events") for _ in range(3)]
+        self.assertEqual([self.answer(path)[0] for path in ("/", "/events", "/healthz")], [503, 503, 200])
+        browser = self.ask("/events", headers="Accept: text/event-stream\r\n").value()
+        self.assertRegex(browser, rb"(?s)^HTTP/1.1 200 .*text/event-stream.*retry: 1000\n: All HTTP connections")
+        for _ in range(2 * RESERVE):
+            self.connect()[0].dataReceived(b"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\n")
+        self.assertEqual(len(self.server.connections.protocols), 3 + RESERVE)
+        self.assertEqual(self.answer("/healthz")[0], 200)
+        self.assertEqual([each.connected for each in streams], [True] * 3)
+
+    def test_requirements_of_http(self) -> None:
+        """If this failed, HEAD of a stream would block its connection, a proxy's request get 404, or a huge body be invited."""
+        protocol, transport = self.connect()
+        protocol.dataReceived(
+            b"HEAD /events HTTP/1.1\r\nHost: x\r\n\r\nGET http://x:1/healthz HTTP/1.1\r\nHost: x\r\n\r\n"
+        )
+        self.assertRegex(transport.value(), rb"(?si)x-accel-buffering: no.*\r\n\r\nHTTP/1.1 200 .*alive\n$")
+        self.assertEqual(self.server.events.streams, set())
+        refused = self.ask("/", "POST", "Expect: 100-continue\r\nContent-Length: 900000000\r\n")
+        self.assertEqual((refused.value()[:12], refused.connected), (b"HTTP/1.1 413", False))
 
     def test_a_header_that_does_not_end(self) -> None:
         """Broken: a client that sends a byte now and then holds its connection for ever."""

@@ -7,14 +7,13 @@ nothing twice. Readers get what transactions have committed. Records are packed 
 from __future__ import annotations
 
 import base64
-import json
 import math
 import re
-from collections.abc import AsyncGenerator, Callable, Iterator, Sequence
-from contextlib import suppress
-from dataclasses import dataclass, field, replace
+from collections.abc import AsyncGenerator, Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
 from functools import partial
-from typing import Any, NamedTuple
+from hashlib import sha256
+from typing import Any
 
 from twisted.internet.defer import Deferred, DeferredList, DeferredQueue, TimeoutError, maybeDeferred
 
@@ -23,21 +22,33 @@ from nebula.broker.control.change_refusals import TooManyPartitions
 from nebula.broker.control.creation import TopicCreation
 from nebula.broker.control.links import Links
 from nebula.broker.control.view import ClusterView
+from nebula.broker.http.rest.posted import (
+    PooledProducer,
+    PostedRecord,
+    batches_of,
+    checked_partition,
+    has_lines,
+    posted_records,
+    whole_number,
+)
 from nebula.broker.http.rest.registry import Aside, SchemaRegistry, TaskProcess
-from nebula.broker.http.source import HttpCall, HttpReply
+from nebula.broker.http.source import EVENTS, HttpCall, HttpReply, json_reply
+from nebula.broker.http.source import RecordRequestRefused as RecordRequestRefused
 from nebula.broker.kafka.auth.authorizer import Authorizer
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.process.clock import DatedClock, pause, within
 from nebula.broker.replicas.environment import ServeCall
+from nebula.broker.settings import WORDS
 from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
-from nebula.cluster.configs import effective
 from nebula.cluster.topics import BadTopicName, Topic, validate_name
+from nebula.errors.client import InvalidArgument
 from nebula.errors.registry import BY_KAFKA
-from nebula.model import NebulaError, NodeName, Offset
-from nebula.records.batch import HEADER_SIZE, walk
-from nebula.records.partitioner import partition_of
-from nebula.records.record import HeaderPair, Record, build_batch, read_records
-from nebula.schemas import RegistryRefusal, read_json
+from nebula.levels import FIFTH
+from nebula.model import NebulaError, NodeName, Offset, TopicPartition
+from nebula.records.batch import walk
+from nebula.records.lines import format_line
+from nebula.records.record import Record, read_records
+from nebula.schemas import RegistryRefusal
 from nebula.tables import FORMATS
 from nebula.wire import errors
 
@@ -50,57 +61,30 @@ WAIT_MS, QUIET_S = 2000, 10.0
 """How long a stream's fetch waits for records, and after how many quiet seconds a comment tells proxies that it lives."""
 PIECE = 256 << 10
 """Bytes that are fetched from a leader at once, and that are written out at once."""
-MAX_RECORDS, MAX_READERS, MAX_STREAM_PARTITIONS = 50_000, 64, 500
-"""Records in one publish; answers that are being sent; and partitions of a stream, whose place must fit into a request's header."""
+MAX_READERS = 64
+"""Responses with lines or events that are being sent."""
+MAX_STREAM_PARTITIONS = 500
+"""Partitions of a stream: its event id must fit into a request header."""
 MAX_TABLE_RESPONSES = 4
 """Answers at a time that are tables. Each has a process."""
 EXACT = 32
 """Partitions up to which each event of a stream has its place. With more only the last of a piece has: it is long."""
-BYTES, LINES, EVENTS = "base64:", "application/x-ndjson", "text/event-stream"
-READ_BY = ("from", "until", "partition", "limit", "format", "decode", "values", "type", "odd")
-EARLIEST, LATEST = -2, -1
+SAMPLED_RECORDS = 200
+SAMPLED_PARTITIONS = 16
+MAX_NOTICE_LENGTH = 500
+LINES = "application/x-ndjson"
+RESET_EVENT = (
+    'event: reset\ndata: {"reason": "The topic was deleted and created again. The stream restarts at its beginning."}\n'
+)
+NO_RECONNECT = b"retry: 2147483647\n\n"
+PUBLISH_PARAMETERS = ("key", "partition", "header", "copy_header", "ignore_unknown")
+READ_PARAMETERS = (
+    "from", "until", "partition", "limit", "format", "decode", "values", "type", "on_invalid", "odd", "escape_formulas",
+)  # fmt: skip
 STATUS = {
     errors.TOPIC_AUTHORIZATION_FAILED: 403, errors.CLUSTER_AUTHORIZATION_FAILED: 403, errors.OFFSET_OUT_OF_RANGE: 416,
     errors.MESSAGE_TOO_LARGE: 413, errors.INVALID_RECORD: 422, errors.INVALID_TIMESTAMP: 422, errors.INVALID_TOPIC_EXCEPTION: 400,
 }  # fmt: skip
-
-
-class RecordRequestRefused(NebulaError):
-    """A request by HTTP is refused with this status."""
-
-    code = "NEB-2503"
-
-    def __init__(self, status: int, text: str, seconds: float = 0.0) -> None:
-        super().__init__(text)
-        self.status, self.seconds = status, seconds
-
-    @staticmethod
-    def reply(error: NebulaError, **more: Any) -> HttpReply:
-        """Any error in the form of the console's API."""
-        seconds, status = getattr(error, "seconds", 0), getattr(error, "status", 503)
-        said = {"error": {"code": error.code, "text": str(error), "todo": getattr(error, "remedy", "") or None}, **more}
-        return _json(status, said)._replace(
-            headers={"retry-after": str(math.ceil(seconds) or 1)} if status in (429, 503) else {}
-        )
-
-
-class PostedRecord(NamedTuple):
-    """A record as somebody has sent it."""
-
-    key: bytes | None
-    value: bytes | None
-    headers: Sequence[HeaderPair]
-    timestamp: int
-    partition: int | None
-
-
-@dataclass
-class PooledProducer:
-    """An idempotent producer, which serves one request at a time."""
-
-    id: int
-    sequences: dict[tuple[str, int], int] = field(default_factory=dict)
-    """The next, by the id of the topic and the partition."""
 
 
 @dataclass
@@ -119,6 +103,8 @@ class HttpReading:
     """Partitions that are added are read too."""
     schemas: SchemaRegistry | None
     """None: nothing is decoded."""
+    tag: str = ""
+    """The suffix of event ids."""
 
     def records(self, index: int, row: dict[str, Any]) -> Iterator[Record]:
         """Those of a fetch that are wanted. Only one batch at a time is unpacked."""
@@ -153,17 +139,98 @@ class HttpReading:
 
     def place(self) -> str:
         """The line of an event with which a stream can be resumed."""
-        return f"id: {','.join(f'{index}:{offset}' for index, offset in self.places.items())}\n"
+        return f"id: {','.join(f'{index}:{offset}' for index, offset in self.places.items())}{self.tag}\n"
 
     def _line(self, index: int, record: Record) -> str:
-        row: dict[str, Any] = {
-            "topic": self.topic.name, "partition": index, "offset": record.offset, "timestamp": record.timestamp,
-            "key": _text(record.key), "value": _text(record.value), "headers": [[name, _text(each)] for name, each in record.headers],
-        }  # fmt: skip
-        for part in ("key", "value") if self.schemas is not None else ():
+        decoded = {}
+        for part in ("key", "value"):
             found = self.schemas and self.schemas.decoded(self.topic.name, part, getattr(record, part), record.headers)
-            row[part] = json.loads(found[1]) if found else row[part]
-        return json.dumps(row)
+            if found:
+                decoded[part] = found[1]
+        return format_line(self.topic.name, index, *record, decoded)
+
+
+class RelayedLookup:
+    """The `OffsetLookup` of one HTTP request."""
+
+    def __init__(
+        self, topic: Topic, call_leader: Callable[..., Coroutine[Any, Any, dict[str, Any]]], aside: Aside
+    ) -> None:
+        """:param call_leader: takes a partition, an API's name, a request body, and the path to the partition's row in the response."""
+        self.topic = topic
+        self._call_leader = call_leader
+        self.compute: Any = aside
+
+    async def list_offsets(self, wanted: Mapping[TopicPartition, int], found: dict[TopicPartition, int]) -> None:
+        async def ask(place: TopicPartition) -> None:
+            partitions = [{"partition_index": place.partition, "timestamp": wanted[place]}]
+            body = {"replica_id": -1, "isolation_level": 1, "topics": [{"name": place.topic, "partitions": partitions}]}
+            row = await self._call_leader(place.partition, "ListOffsets", body, "topics", "partitions")
+            found[place] = row["offset"]
+
+        await self.gather([partial(ask, place) for place in wanted])
+
+    async def fetch(self, place: TopicPartition, offset: Offset) -> tuple[memoryview, Sequence[dict[str, int]]] | None:
+        body = _fetch_body(place.topic, {place.partition: offset}, 0)
+        try:
+            row = await self._call_leader(place.partition, "Fetch", body, "responses", "partitions")
+        except RecordRequestRefused as refused:
+            if refused.status == STATUS[errors.OFFSET_OUT_OF_RANGE]:
+                return None
+            raise
+        return memoryview(row["records"] or b""), row["aborted_transactions"] or ()
+
+    async def earliest(self, place: TopicPartition) -> Offset:
+        return (await self.resolve("earliest", [place.partition]))[place.partition]
+
+    async def gather(self, tasks: Sequence[Callable[[], Coroutine[Any, Any, None]]]) -> None:
+        for succeeded, outcome in await _some_at_once(tasks):
+            if not succeeded:
+                outcome.raiseException()
+
+    async def resolve(self, start: int | str, indexes: Iterable[int]) -> dict[int, Offset]:
+        """The offset of a start position in each of these partitions."""
+        from nebula.client.core.start_offsets import resolve_starts
+
+        wanted = {TopicPartition(self.topic.name, index): start for index in indexes}
+        found = await resolve_starts(self, wanted)
+        return {place.partition: found[place] for place in wanted}
+
+    async def position(self, name: str, text: str, indexes: Sequence[int], now_ms: int) -> dict[int, Offset]:
+        """The offsets that the parameter `from` or `until` stands for."""
+        from nebula.client.core.starts import TEXT_FORMS, offsets_by_partition, start_of
+
+        if by_partition := offsets_by_partition(text):
+            return await self._given_offsets(name, *by_partition, indexes)
+        try:
+            start = start_of(name, text, now_ms)
+        except InvalidArgument:
+            message = f"{name} is {text[:50]!r}. It should be {TEXT_FORMS}, or 0:12,1:40 for each partition."
+            raise RecordRequestRefused(400, message) from None
+        try:
+            return await self.resolve(start, indexes)
+        except InvalidArgument as error:
+            raise RecordRequestRefused(400, f"{name}: {error}") from None
+
+    async def _given_offsets(
+        self, name: str, given: dict[int, Offset], tag: str, indexes: Sequence[int]
+    ) -> dict[int, Offset]:
+        topic = self.topic.name
+        if tag and tag != topic_tag(self.topic):
+            raise TopicRecreated(416, f"{name} is a position in an earlier topic {topic}, which was deleted.")
+        last = await self.resolve("latest", indexes)
+        if name == "until":
+            return {index: min(given.get(index, end), end) for index, end in last.items()}
+        first = await self.resolve("earliest", indexes)
+        for index in first.keys() & given:
+            if not first[index] <= given[index] <= last[index]:
+                text = f"{topic}-{index} has the offsets {first[index]} to {last[index]}, and not {given[index]}."
+                raise RecordRequestRefused(416, text)
+        return {index: given.get(index, start) for index, start in first.items()}
+
+
+class TopicRecreated(RecordRequestRefused):
+    """A position belongs to a deleted topic with the same name."""
 
 
 class HttpRecords:
@@ -197,11 +264,11 @@ class HttpRecords:
         if len(call.path) != 3 or call.path[2] != "records":
             raise RecordRequestRefused(404, "Records are at /topics/TOPIC/records.")
         if call.method not in ("GET", "POST"):
-            raise RecordRequestRefused(405, "Records are published with POST, and read with GET.")
+            raise RecordRequestRefused(
+                405, "Records are published with POST, and read with GET.", allow="GET, HEAD, POST"
+            )
         name, posts = call.path[1], call.method == "POST"
-        known = ("key", "partition", "header") if posts else READ_BY
-        for strange in call.query.keys() - known:
-            raise RecordRequestRefused(400, f"There is no parameter {strange[:50]!r}. There are: {', '.join(known)}.")
+        _check_parameters(call)
         operation = Operation.WRITE if posts else Operation.READ
         if not self._authorizer.may(caller, operation, Resource.TOPIC, name):
             raise RecordRequestRefused(403, self._authorizer.denied(caller, operation, Resource.TOPIC, name))
@@ -263,7 +330,7 @@ class HttpRecords:
         while True:
             row = await self._call(node(), name, body, caller)
             for each in rows:
-                row = row and row[each][0]
+                row = row[each][0] if row and row[each] else None  # a throttled fetch has no rows
             if row is not None and not row["error_code"]:
                 return row
             _bear(row, self._clock.seconds() > until)
@@ -297,11 +364,10 @@ class HttpRecords:
     # ── publishing ──────────────────────────────────────────────────────────────────────────────────────────────────
 
     async def _publish(self, call: HttpCall, name: str, caller: Caller) -> HttpReply:
-        if call.headers.get("content-encoding", "identity") != "identity":
-            raise RecordRequestRefused(415, "A request that is compressed is not unpacked here.")
-        many = call.headers.get("content-type", "").partition(";")[0].strip().lower() == LINES
-        reading = partial(posted_records, call, many, self._clock.wall_ms())
-        records: list[PostedRecord] = await self._aside(reading) if many else reading()
+        many = has_lines(call)
+        reading = partial(posted_records, call, self._clock.wall_ms())
+        is_slow = many or "content-encoding" in call.headers
+        records: list[PostedRecord] = await self._aside(reading) if is_slow else reading()
         topic = await self._topic(name, self._may_create(name, caller))
         if self._producers:
             producer = self._producers.pop()
@@ -311,7 +377,7 @@ class HttpRecords:
                 (await self._insist(lambda: self._cluster.me.node, "InitProducerId", body, caller))["producer_id"]
             )
         self._turn += 1
-        packing = partial(_batches, records, topic, self._turn, producer)
+        packing = partial(batches_of, records, topic, self._turn, producer)
         batches = await self._aside(packing) if many else packing()
         places: list[dict[str, int] | None] = [None] * len(records)
 
@@ -330,93 +396,75 @@ class HttpRecords:
                 return RecordRequestRefused.reply(outcome.value, **({"records": places} if many else {}))
         if len(producer.sequences) < 1000 and max(producer.sequences.values(), default=0) < 1 << 30:
             self._producers.append(producer)
-        return _json(200, {"records": places} if many else places[0])
+        return json_reply(200, {"records": places} if many else places[0])
 
     # ── reading ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
-    async def _offsets(self, topic: Topic, indexes: Sequence[int], time: int, caller: Caller) -> dict[int, Offset]:
-        """Where each partition begins, ends, or has its first record of a time; -1 if it has none."""
-        found: dict[int, Offset] = {}
+    def _lookup(self, topic: Topic, caller: Caller) -> RelayedLookup:
+        async def call_leader(index: int, name: str, body: dict[str, Any], *rows: str) -> dict[str, Any]:
+            return await self._insist(partial(self._leader, topic, index), name, body, caller, *rows)
 
-        async def ask(index: int) -> None:
-            wanted = [{"name": topic.name, "partitions": [{"partition_index": index, "timestamp": time}]}]
-            body = {"replica_id": -1, "isolation_level": 1, "topics": wanted}
-            leader = partial(self._leader, topic, index)
-            found[index] = (await self._insist(leader, "ListOffsets", body, caller, "topics", "partitions"))["offset"]
-
-        for asked, outcome in await _some_at_once([partial(ask, index) for index in indexes]):
-            if not asked:
-                outcome.raiseException()
-        return {index: found[index] for index in indexes}
-
-    async def _places(
-        self, name: str, said: str, topic: Topic, caller: Caller, first: dict[int, Offset], last: dict[int, Offset]
-    ) -> dict[int, Offset]:
-        """The offsets that a parameter means, between the `first` and the `last` of each partition."""
-        if re.fullmatch(r"[0-9]{1,9}:[0-9]{1,18}(,[0-9]{1,9}:[0-9]{1,18})*", said):
-            named = {int(each.split(":")[0]): int(each.split(":")[1]) for each in said.split(",")}
-            if name == "until":
-                return {index: min(named.get(index, end), end) for index, end in last.items()}
-            for index in first.keys() & named:
-                if not first[index] <= named[index] <= last[index]:
-                    text = (
-                        f"{topic.name}-{index} has the offsets {first[index]} to {last[index]}, and not {named[index]}."
-                    )
-                    raise RecordRequestRefused(416, text)
-            return {index: named.get(index, start) for index, start in first.items()}
-        where = (
-            said
-            if said in ("earliest", "latest")
-            else await self._aside(partial(_start, name, said, self._clock.wall_ms()))
-        )
-        if isinstance(where, int):
-            return {
-                index: min(end, max(first[index], where if where >= 0 else end + where)) for index, end in last.items()
-            }
-        if not where.startswith("@"):
-            return dict(first if where == "earliest" else last)
-        found = await self._offsets(topic, list(first), int(where[1:]), caller)
-        return {index: last[index] if offset < 0 else min(offset, last[index]) for index, offset in found.items()}
+        return RelayedLookup(topic, call_leader, self._aside)
 
     async def _read(self, call: HttpCall, name: str, caller: Caller, still: Callable[[], object]) -> HttpReply:
         asked = {key: values[-1] for key, values in call.query.items()}
-        form = asked.get("format") or ("events" if EVENTS in call.headers.get("accept", "") else "lines")
+        form = asked.get("format") or ("events" if call.accepts_events else "lines")
         if form not in ("lines", "events", *FORMATS):
             raise RecordRequestRefused(400, f"format is one of lines, events, {', '.join(FORMATS)}.")
-        follows, limit = form == "events", _whole("limit", asked["limit"]) if "limit" in asked else math.inf
-        topic = await self._topic(name, False)
-        chosen = sorted({_partition(_whole("partition", each), topic) for each in call.query.get("partition", ())})
-        indexes = chosen or range(len(topic.partitions))
+        follows = form == "events"
+        limit = whole_number("limit", asked["limit"]) if "limit" in asked else math.inf
+        schemas = self._schemas if _flag(asked, "decode", False) else None
+        last_event = call.headers.get("last-event-id") if follows else None
+        topic = await self._topic_to_read(name, resumes=bool(last_event) and call.accepts_events)
+        chosen = {checked_partition(whole_number("partition", each), topic) for each in call.query.get("partition", ())}
+        indexes = sorted(chosen) or range(len(topic.partitions))
         if follows and ("until" in asked or len(indexes) > MAX_STREAM_PARTITIONS):
             raise RecordRequestRefused(
                 400, f"A stream has no `until`, and follows at most {MAX_STREAM_PARTITIONS} partitions."
             )
-        first, last = [await self._offsets(topic, indexes, time, caller) for time in (EARLIEST, LATEST)]
-        start = (follows and call.headers.get("last-event-id")) or asked.get(
-            "from", "latest" if follows else "earliest"
-        )
-        places = await self._places("from", start, topic, caller, first, last)
-        ends = (
-            None if follows else await self._places("until", asked.get("until", "latest"), topic, caller, first, last)
-        )
-        schemas = self._schemas if asked.get("decode", "false").lower() not in ("false", "0") else None
-        if self._readers >= MAX_READERS:
-            raise RecordRequestRefused(503, f"{MAX_READERS} read at this node already.")
-        reading = HttpReading(topic, caller, places, ends, limit, not chosen, schemas)
+        position = partial(self._lookup(topic, caller).position, indexes=indexes, now_ms=self._clock.wall_ms())
+        preamble = ""
+        try:
+            places = await position("from", last_event or asked.get("from", "latest" if follows else "earliest"))
+        except TopicRecreated:
+            if not follows:
+                raise
+            places = await position("from", "earliest")
+            preamble = RESET_EVENT
+        ends = None if follows else await position("until", asked.get("until", "latest"))
+        # Nodes of earlier releases would refuse an event id with a tag.
+        tag = f"@{topic_tag(topic)}" if self._cluster.finalized(FIFTH) else ""
+        reading = HttpReading(topic, caller, places, ends, limit, not chosen, schemas, tag)
         if schemas is not None or form in FORMATS:
             await self._schemas.catch_up()
         if form in FORMATS:
-            shape: dict[str, Any] = {key: asked[key] for key in ("values", "odd") if key in asked}
-            shape["types"] = dict(each.partition("=")[::2] for each in call.query.get("type", ())) or None
-            pieces = self._table(reading, form, shape, still)
-            await anext(pieces)  # until here a refusal can have a status
-            return HttpReply(200, FORMATS[form], pieces)
-        return HttpReply(200, EVENTS if follows else LINES, self._pieces(reading, still))
+            pieces = self._table(reading, form, _table_options(call, asked), still)
+            notices = await anext(pieces)  # until here a refusal can have a status
+            return HttpReply(200, FORMATS[form], pieces, {"nebula-notice": notices.decode()} if notices else {})
+        if self._readers >= MAX_READERS:
+            raise RecordRequestRefused(503, f"This node already has {MAX_READERS} readers. Retry, or use another node.")
+        return HttpReply(200, EVENTS if follows else LINES, self._pieces(reading, preamble, still))
+
+    async def _topic_to_read(self, name: str, resumes: bool) -> Topic:
+        """:param resumes: an `EventSource` has read this topic before. It should keep trying, because the topic may be created again."""
+        try:
+            return await self._topic(name, False)
+        except RecordRequestRefused as refused:
+            if resumes and refused.status == 404:
+                raise RecordRequestRefused(503, f"The topic {name} was deleted.") from None
+            raise
+
+    async def _newest(self, reading: HttpReading) -> HttpReading:
+        """A reading of the topic's newest records. They determine the columns of an empty range."""
+        lookup = self._lookup(reading.topic, reading.caller)
+        indexes = list(reading.places)[:SAMPLED_PARTITIONS]
+        places = await lookup.resolve(-SAMPLED_RECORDS, indexes)
+        return replace(reading, places=places, ends=await lookup.resolve("latest", indexes), left=math.inf)
 
     async def _table(
         self, reading: HttpReading, form: str, shape: dict[str, Any], still: Callable[[], object]
     ) -> AsyncGenerator[bytes, None]:
-        """The answer as `table_process` makes it, behind an empty piece that comes once the types are known."""
+        """The answer as `table_process` makes it, after a first piece with its notices, which comes once the types are known."""
         if len(self.tables) >= MAX_TABLE_RESPONSES:
             raise RecordRequestRefused(503, f"{MAX_TABLE_RESPONSES} tables are being made at this node already.")
         process, name = TaskProcess("nebula.broker.http.rest.table_process"), reading.topic.name
@@ -431,7 +479,7 @@ class HttpRecords:
             reading.places[index] = max(header.end_offset for _at, header in walk(data))
             return base64.b64decode(said)
 
-        async def once(task: str) -> AsyncGenerator[bytes, None]:
+        async def once(task: str, reading: HttpReading) -> AsyncGenerator[bytes, None]:
             anew = replace(reading, places=dict(reading.places))
             async for rows in self._fetches(anew):
                 still()
@@ -440,13 +488,16 @@ class HttpRecords:
 
         try:
             await self._waiting(lambda: process.do("begin", name, form, reading.left, shape, self._schemas.texts(name)))
-            async for _nothing in once("look"):
+            async for _nothing in once("look", reading):
                 pass
-            said, again = await self._waiting(partial(process.do, "settle"))
-            yield b""
+            if await self._waiting(partial(process.do, "is_empty")):
+                async for _nothing in once("sample", await self._newest(reading)):
+                    pass
+            said, again, notices = await self._waiting(partial(process.do, "settle"))
+            yield "; ".join(notices)[:MAX_NOTICE_LENGTH].encode("unicode_escape")
             yield base64.b64decode(said)
             if again:
-                async for piece in once("write"):
+                async for piece in once("write", reading):
                     yield piece
             yield await self._waiting(lambda: base64.b64decode(process.do("close")))
         except RegistryRefusal as refused:
@@ -455,11 +506,13 @@ class HttpRecords:
             self.tables.discard(process)
             self._waiting(process.stop)
 
-    async def _pieces(self, reading: HttpReading, still: Callable[[], object]) -> AsyncGenerator[bytes, None]:
+    async def _pieces(
+        self, reading: HttpReading, preamble: str, still: Callable[[], object]
+    ) -> AsyncGenerator[bytes, None]:
         """The answer. Nothing more is fetched or unpacked while the client has not taken what there is."""
         self._readers += 1
         try:
-            yield f"retry: 1000\n{reading.place()}\n".encode() if reading.ends is None else b""
+            yield f"retry: 1000\n{reading.place()}{preamble}\n".encode() if reading.ends is None else b""
             sent = self._clock.seconds()
             async for rows in self._fetches(reading):
                 still()
@@ -471,6 +524,8 @@ class HttpRecords:
                 quiet = reading.ends is None and self._clock.seconds() - sent > QUIET_S
                 sent = self._clock.seconds() if quiet else sent
                 yield b": still here\n\n" if quiet else b""  # also so that a client that has gone is noticed
+            if reading.ends is None:  # `limit` is reached, and a browser would fetch as many again a second later
+                yield NO_RECONNECT
         finally:
             self._readers -= 1
 
@@ -520,15 +575,8 @@ class HttpRecords:
         while True:
             if self._held(reading.caller, "Fetch"):
                 await pause(self._clock, self._held(reading.caller, "Fetch"))
-            parts = [
-                {"partition": each, "fetch_offset": reading.places[each], "partition_max_bytes": PIECE}
-                for each in indexes
-            ]
-            body = {
-                "replica_id": -1, "max_wait_ms": WAIT_MS if reading.ends is None else 100, "min_bytes": 1, "max_bytes": PIECE,
-                "isolation_level": 1, "session_epoch": -1, "topics": [{"topic": reading.topic.name, "partitions": parts}],
-                "forgotten_topics_data": [], "rack_id": "",
-            }  # fmt: skip
+            offsets = {each: reading.places[each] for each in indexes}
+            body = _fetch_body(reading.topic.name, offsets, WAIT_MS if reading.ends is None else 100)
             answer = await self._call(node, "Fetch", body, reading.caller)
             if answer is None or answer["responses"] or not answer["throttle_time_ms"]:
                 break
@@ -538,6 +586,32 @@ class HttpRecords:
         if not rows or any(row["error_code"] for row in rows.values()):
             await pause(self._clock, AGAIN_S)
         return rows
+
+
+def _fetch_body(topic: str, offsets: Mapping[int, Offset], wait_ms: int) -> dict[str, Any]:
+    partitions = [{"partition": each, "fetch_offset": offsets[each], "partition_max_bytes": PIECE} for each in offsets]
+    return {
+        "replica_id": -1,
+        "max_wait_ms": wait_ms,
+        "min_bytes": 1,
+        "max_bytes": PIECE,
+        "isolation_level": 1,
+        "session_epoch": -1,
+        "topics": [{"topic": topic, "partitions": partitions}],
+        "forgotten_topics_data": [],
+        "rack_id": "",
+    }
+
+
+def _table_options(call: HttpCall, asked: Mapping[str, str]) -> dict[str, Any]:
+    if not all("=" in each for each in call.query.get("type", ())):
+        raise RecordRequestRefused(400, "type takes FIELD=TYPE, such as type=at=timestamp.")
+    return {
+        "values": asked.get("values", "auto"),
+        "odd": asked.get("on_invalid", asked.get("odd", "error")),
+        "types": dict(each.rpartition("=")[::2] for each in call.query.get("type", ())) or None,
+        "escape_formulas": _flag(asked, "escape_formulas", True),
+    }
 
 
 async def _some_at_once(tasks: Sequence[Callable[[], Any]]) -> list[tuple[bool, Any]]:
@@ -562,115 +636,25 @@ def _bear(row: dict[str, Any] | None, late: bool) -> None:
         raise RecordRequestRefused(STATUS.get(code, 503), text)
 
 
-def _json(status: int, said: object) -> HttpReply:
-    return HttpReply(status, "application/json", json.dumps(said).encode() + b"\n")
+def topic_tag(topic: Topic) -> str:
+    """A short digest of a topic's id. In an event id it distinguishes the topic from a later one with the same name."""
+    return sha256(topic.topic_id.encode()).hexdigest()[:8]
 
 
-def _whole(name: str, said: object) -> int:
-    if isinstance(said, bool) or not re.fullmatch(r"[0-9]{1,18}", str(said)):
-        raise RecordRequestRefused(400, f"{name} is {str(said)[:50]!r}, and no whole number.")
-    return int(str(said))
+def _flag(asked: Mapping[str, str], name: str, default: bool) -> bool:
+    word = asked.get(name, str(default)).lower() or "true"
+    if word not in WORDS:
+        raise RecordRequestRefused(400, f"{name} is {word[:50]!r}, which is neither true nor false.")
+    return WORDS[word]
 
 
-def _partition(index: int, topic: Topic) -> int:
-    if index >= len(topic.partitions):
-        raise RecordRequestRefused(
-            400, f"{topic.name} has no partition {index}: it has 0 to {len(topic.partitions) - 1}."
-        )
-    return index
-
-
-def _start(name: str, said: str, now_ms: int) -> int | str:
-    from nebula.client.core.starts import start_of  # few nodes need the client
-
-    try:
-        return start_of(name, said, now_ms)
-    except NebulaError:
-        text = f"{name} is {said[:50]!r}. It is earliest, latest, an offset, -10, 10m, @SECONDS, a date, or 0:12,1:40 for each partition."
-        raise RecordRequestRefused(400, text) from None
-
-
-def _text(data: bytes | None) -> str | None:
-    """Bytes as `nebula topic consume -J` prints them."""
-    with suppress(UnicodeDecodeError):
-        if data is None or not data.startswith(BYTES.encode()):
-            return data if data is None else data.decode()
-    return BYTES + base64.b64encode(data or b"").decode()
-
-
-def _bytes(said: Any) -> bytes | None:
-    if isinstance(said, str):
-        return base64.b64decode(said.removeprefix(BYTES), validate=True) if said.startswith(BYTES) else said.encode()
-    return None if said is None else json.dumps(said, allow_nan=False).encode()
-
-
-def posted_records(call: HttpCall, many: bool, now_ms: int) -> list[PostedRecord]:
-    """The body as one value, or as lines of JSON. The parameters hold for records that do not say otherwise.
-
-    :raises RecordRequestRefused: something is no record. Then none is published.
-    """
-    given: dict[str, Any] = {name: values[-1] for name, values in call.query.items() if name != "header"}
-    given["headers"] = [each.partition("=")[::2] for each in call.query.get("header", ())]
-    lines = call.body.removeprefix(b"\xef\xbb\xbf").split(b"\n", 2 * MAX_RECORDS) if many else [b'{"value": null}']
-    records: list[PostedRecord] = []
-    for number, line in enumerate(lines, 1):
-        if len(records) > MAX_RECORDS or number > 2 * MAX_RECORDS:
-            raise RecordRequestRefused(413, f"One request has at most {MAX_RECORDS:,} records.")
-        if not line.strip():
-            continue
-        try:
-            row = read_json(line.decode())
-            if not isinstance(row, dict) or "value" not in row:
-                raise ValueError('it is no object with a "value"')
-            for strange in row.keys() - {*PostedRecord._fields, "topic", "offset"}:
-                raise ValueError(f"a record has no {strange[:50]!r}")
-            row = given | row
-            pairs = row["headers"].items() if isinstance(row["headers"], dict) else row["headers"] or ()
-            if not all(isinstance(each, list | tuple) for each in pairs):
-                raise ValueError("its headers are no names with values")
-            headers = [(name.encode().decode(), _bytes(value)) for name, value in pairs]
-            time = now_ms if row.get("timestamp") in (None, -1) else _whole("timestamp", row["timestamp"])
-            index = None if row.get("partition") is None else _whole("partition", row["partition"])
-            records.append(
-                PostedRecord(_bytes(row.get("key")), _bytes(row["value"]) if many else call.body, headers, time, index)
-            )
-        except (ValueError, TypeError, AttributeError, RecordRequestRefused) as wrong:
-            raise RecordRequestRefused(400, f"{f'Line {number}' if many else 'This'} is no record: {wrong}") from None
-    return records
-
-
-def _batches(
-    records: list[PostedRecord], topic: Topic, turn: int, producer: PooledProducer
-) -> dict[int, list[tuple[list[int], bytearray]]]:
-    """For each partition its batches, with the numbers of their records. Those without a key stay together, and so in order."""
-    most, count = int(effective(topic.configs, "max.message.bytes")) - HEADER_SIZE, len(topic.partitions)
-    groups: dict[int, list[list[int]]] = {}
-    room: dict[int, int] = {}
-    total = 0
-    for number, (key, value, headers, _time, index) in enumerate(records):
-        index = (
-            _partition(index, topic) if index is not None else turn % count if key is None else partition_of(key, count)
-        )
-        size = (
-            32
-            + len(key or b"")
-            + len(value or b"")
-            + sum(10 + len(name.encode()) + len(each or b"") for name, each in headers)
-        )
-        total += size
-        if total > 16 << 20:  # a key or header among the parameters is repeated for each record
-            raise RecordRequestRefused(413, "The records of one request have at most 16 MiB.")
-        if size > room.get(index, 0):
-            groups.setdefault(index, []).append([])
-            room[index] = most
-        groups[index][-1].append(number)
-        room[index] -= size
-    batches: dict[int, list[tuple[list[int], bytearray]]] = {}
-    for index, numbers in ((index, numbers) for index, each in groups.items() for numbers in each):
-        first = producer.sequences.get((topic.topic_id, index), 0)
-        producer.sequences[topic.topic_id, index] = first + len(numbers)
-        batch = build_batch(
-            (records[each][:4] for each in numbers), producer_id=producer.id, producer_epoch=0, base_sequence=first
-        )
-        batches.setdefault(index, []).append((numbers, batch))
-    return batches
+def _check_parameters(call: HttpCall) -> None:
+    """:raises RecordRequestRefused: a parameter is unknown, or one that names something is not UTF-8."""
+    known = PUBLISH_PARAMETERS if call.method == "POST" else READ_PARAMETERS
+    asked = {name: values[-1] for name, values in call.query.items()}
+    unknown = asked.keys() - known
+    if unknown and not (call.method == "POST" and _flag(asked, "ignore_unknown", False)):
+        raise RecordRequestRefused(400, f"There is no parameter {min(unknown)[:50]!r}. There are: {', '.join(known)}.")
+    for name, values in call.query.items() if call.method == "GET" else ():
+        if re.search("[\udc80-\udcff]", "".join(values)):
+            raise RecordRequestRefused(400, f"The parameter {name} is not UTF-8.")

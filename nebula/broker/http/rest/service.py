@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from typing import Any
 
@@ -63,19 +64,15 @@ class RestService:
             caller = self._admitted(call)
             if records:
                 return await self._records.answer(call, caller, lambda: self._reader(*call.who))
-            if len(call.body) > MAX_REQUEST_BYTES:
-                raise RegistryRefusal(42209, f"The request is too large: it may have {MAX_REQUEST_BYTES >> 20} MiB")
-            try:
-                request = RegistryRequest(call.method, call.path, call.query, call.body.decode("utf-8-sig"))
-            except UnicodeDecodeError:
-                raise RegistryRefusal(400, "The request is not UTF-8") from None
+            request = _registry_request(call)
             found = await self.registry.answer(request, caller)
         except NebulaError as error:
             status = getattr(error, "status", 503)
             if records:
                 return RecordRequestRefused.reply(error)
             said = {"error_code": getattr(error, "number", status * 100 + 1), "message": str(error)}
-            return HttpReply(status, REGISTRY_JSON, json.dumps(said).encode())
+            headers = {"allow": _allowed_methods(call)} if status == 405 else {}
+            return HttpReply(status, REGISTRY_JSON, json.dumps(said).encode(), headers)
         if found is None:
             return HttpReply(204, REGISTRY_JSON, b"")
         return HttpReply(
@@ -86,7 +83,13 @@ class RestService:
         """:raises NebulaError: with a `status`."""
         s, cluster = self._settings, self._cluster
         if call.foreign:
-            raise RecordRequestRefused(403, "This request comes from a page of another site.")
+            raise RecordRequestRefused(
+                403, "This request comes from a page of another site. Add its origin to http_origins."
+            )
+        if (
+            call.accepts_events and not cluster.caught_up
+        ):  # users may be unknown yet, and 401 would end an EventSource for good
+            raise RecordRequestRefused(503, "This node has not caught up with its cluster yet.")
         caller = self._reader(*call.who)
         # An open node may expose its HTTP port to more people than its client port, for metrics or a read-only console.
         as_clients = self._authorizer.enabled or (not s.listen_http and s.console != "off" and s.console_values)
@@ -111,6 +114,27 @@ class RestService:
         """End the processes that the node's threads may wait for."""
         for worker in (*self.registry.workers, *self._records.tables):
             worker.stop()
+
+
+def _registry_request(call: HttpCall) -> RegistryRequest:
+    body = call.content()
+    if len(body) > MAX_REQUEST_BYTES:
+        raise RegistryRefusal(42209, f"The request is too large: it may have {MAX_REQUEST_BYTES >> 20} MiB")
+    try:
+        json.dumps([call.path, call.query], ensure_ascii=False).encode()
+        return RegistryRequest(call.method, call.path, call.query, body.decode("utf-8-sig"))
+    except UnicodeError:
+        raise RegistryRefusal(400, "The request is not UTF-8") from None
+
+
+def _allowed_methods(call: HttpCall) -> str:
+    """The methods that the registry has a route for at this path."""
+    allowed = []
+    for method in ("GET", "POST", "PUT", "DELETE"):
+        with suppress(RegistryRefusal):
+            RegistryRequest(method, call.path, {}, "").route()
+            allowed.append("GET, HEAD" if method == "GET" else method)
+    return ", ".join(allowed)
 
 
 def _aside(jobs: JobRunner, rest: bool, function: Callable[[], Any]) -> Deferred[Any]:

@@ -6,6 +6,7 @@ It is shown the batches of a range once, to find types that hold them all. If th
 from __future__ import annotations
 
 import base64
+import math
 import os
 from collections.abc import Iterator
 from typing import Any
@@ -28,6 +29,8 @@ class TableResponse:
     def __init__(self) -> None:
         self._kept: list[Any] | None = []
         """None once they were too many."""
+        self._samples: list[Any] = []
+        """Records outside an empty range."""
         self._writer: Any = None
         self._parsed: dict[int | str | None, ParsedSchema] = {}
 
@@ -46,6 +49,7 @@ class TableResponse:
 
         self._topic, self._form, self._schemas = topic, form, schemas
         self._limit = self._left = limit
+        self._escape_formulas = shape.pop("escape_formulas")
         self._shape = Shape(topic, **shape, registered=self._schema if schemas else None, threads=False)
 
     def _schema(self, name: int | str | None, _subject: str) -> ParsedSchema | None:
@@ -75,8 +79,18 @@ class TableResponse:
                     self._kept = None
         return "", self._left
 
+    def is_empty(self) -> bool:
+        """Whether the range has no records, so that `sample` must supply some."""
+        return self._kept == []
+
+    def sample(self, *piece: Any) -> tuple[str, float]:
+        """Like `look`, for records that only determine the columns."""
+        self._left = SAMPLED
+        self._samples += self._raws(*piece)
+        return "", math.inf if sum(each.nbytes for each in self._samples) < KEPT else 0
+
     def _find(self, raws: list[Any]) -> None:
-        self._shape.find([raw.slice(0, SAMPLED) for raw in raws])
+        self._shape.find([raw.slice(0, SAMPLED) for raw in raws or self._samples])
         for raw in raws:
             self._widen(raw)
 
@@ -84,14 +98,15 @@ class TableResponse:
         if self._shape.widened(raw) is None:
             self._shape.rows(raw)  # an odd record is named before the answer has begun
 
-    def settle(self) -> tuple[str, bool]:
-        """All was looked at. Returns the first bytes, and whether the pieces are needed again."""
+    def settle(self) -> tuple[str, bool, list[str]]:
+        """All was looked at. Returns the first bytes, whether the pieces are needed again, and notices for the user."""
         from nebula.tables.writing import TableWriter
 
         if self._kept is not None:
             self._find(self._kept)
-        self._writer, self._left = TableWriter(self._form, self._shape.schema), self._limit
-        return self._written(self._kept or ()), self._kept is None
+        self._writer = TableWriter(self._form, self._shape.schema, escape_formulas=self._escape_formulas)
+        self._left = self._limit
+        return self._written(self._kept or ()), self._kept is None, self._shape.notices()
 
     def write(self, *piece: Any) -> tuple[str, float]:
         """Like `look`, with the next bytes."""

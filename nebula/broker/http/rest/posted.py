@@ -1,0 +1,198 @@
+"""The records in a POST request, and the batches that carry them. Everything is validated here, before the first batch is sent."""
+
+from __future__ import annotations
+
+import base64
+import io
+import re
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from nebula.broker.http.source import HttpCall, RecordRequestRefused
+from nebula.cluster.configs import effective
+from nebula.cluster.topics import INTERNAL, Topic
+from nebula.records.batch import HEADER_SIZE
+from nebula.records.lines import BASE64, FIELDS, MAX_HEADERS, RecordLine, parse_line
+from nebula.records.partitioner import partition_of
+from nebula.records.record import HeaderPair, build_batch
+from nebula.text_files import UnclearText, lines_as_utf8
+
+MAX_RECORDS = 50_000
+MAX_TOTAL_BYTES = 16 << 20
+"""Size of all records of a request. It can exceed the body's, because a key or header in the URL is repeated for each record."""
+LINE_TYPES = frozenset(
+    f"application/{prefix}{name}" for prefix in ("", "x-") for name in ("ndjson", "jsonl", "jsonlines")
+)
+"""Media types of a body in which each line is a record."""
+CREDENTIALS = ("authorization", "proxy-authorization", "cookie")
+"""Request headers that are never copied into records."""
+
+
+class PostedRecord(NamedTuple):
+    """A record of a request."""
+
+    key: bytes | None
+    value: bytes | None
+    headers: Sequence[HeaderPair]
+    timestamp: int
+    partition: int | None
+
+
+@dataclass
+class PooledProducer:
+    """An idempotent producer, which serves one request at a time."""
+
+    id: int
+    sequences: dict[tuple[str, int], int] = field(default_factory=dict)
+    """The next sequence number, by topic id and partition."""
+
+
+def has_lines(call: HttpCall) -> bool:
+    """Whether each line of the body is a record."""
+    return call.headers.get("content-type", "").partition(";")[0].strip().lower() in LINE_TYPES
+
+
+def whole_number(name: str, text: str) -> int:
+    """A parameter as a non-negative integer. :raises RecordRequestRefused: it is not one."""
+    if not re.fullmatch(r"[0-9]{1,18}", text):
+        raise RecordRequestRefused(400, f"{name} is {text[:50]!r}, which is not a whole number.")
+    return int(text)
+
+
+def checked_partition(index: int, topic: Topic) -> int:
+    """:raises RecordRequestRefused: the topic has no such partition."""
+    if index >= len(topic.partitions):
+        raise RecordRequestRefused(
+            400, f"{topic.name} has no partition {index}: it has 0 to {len(topic.partitions) - 1}."
+        )
+    return index
+
+
+def posted_records(call: HttpCall, now_ms: int) -> list[PostedRecord]:
+    """The body as one value, or as record lines. The URL's parameters apply to lines that lack the corresponding field.
+
+    :raises RecordRequestRefused: the request is not valid.
+    """
+    body = call.content()
+    key = _parameter_bytes("key", call.query["key"][-1]) if "key" in call.query else None
+    partition = whole_number("partition", call.query["partition"][-1]) if "partition" in call.query else None
+    headers = [_header_parameter(each) for each in call.query.get("header", ())]
+    copied = _copied_headers(call)
+    default_headers = headers + copied
+    if len(default_headers) > MAX_HEADERS:
+        raise RecordRequestRefused(400, f"A record may have at most {MAX_HEADERS:,} headers.")
+    if not has_lines(call):
+        return [PostedRecord(key, body, default_headers, now_ms, partition)]
+    records: list[PostedRecord] = []
+    for line in _lines(body):
+        if len(records) >= MAX_RECORDS:
+            raise RecordRequestRefused(413, f"One request may have at most {MAX_RECORDS:,} records.")
+        record = PostedRecord(
+            line.key if "key" in line.fields else key,
+            line.value,
+            line.headers + copied if "headers" in line.fields else default_headers,
+            now_ms if line.timestamp_ms is None else line.timestamp_ms,
+            line.partition if "partition" in line.fields else partition,
+        )
+        records.append(record)
+    return records
+
+
+def _lines(body: bytes) -> Iterator[RecordLine]:
+    number = 0
+    try:
+        for text in lines_as_utf8(io.BytesIO(body)):
+            number += 1
+            line = parse_line(text)
+            if line is None:
+                continue
+            if unknown := line.fields - FIELDS:  # the CLI prints a warning, for which a response has no place
+                raise ValueError(f"a record has no field {min(unknown)[:50]!r}")
+            yield line
+    except UnclearText as error:
+        raise RecordRequestRefused(400, f"The body cannot be decoded: {error}.") from None
+    except ValueError as error:
+        raise RecordRequestRefused(400, f"Line {number} is not a record: {error}.") from None
+
+
+def _parameter_bytes(name: str, text: str) -> bytes:
+    """The bytes that a parameter was sent as, or those after `base64:`."""
+    if not text.startswith(BASE64):
+        return text.encode(errors="surrogateescape")
+    try:
+        return base64.b64decode(text.removeprefix(BASE64), validate=True)
+    except ValueError:
+        raise RecordRequestRefused(400, f"{name} is not valid base64. In a URL, write + as %2B.") from None
+
+
+def _header_parameter(text: str) -> HeaderPair:
+    name, _, value = text.partition("=")
+    try:
+        name.encode()
+    except UnicodeEncodeError:
+        raise RecordRequestRefused(400, "The name of a header is not UTF-8.") from None
+    return name, _parameter_bytes("header", value)
+
+
+def _copied_headers(call: HttpCall) -> list[HeaderPair]:
+    """The request headers that `copy_header` selects, by name or by a prefix followed by `*`."""
+    patterns = [each.lower() for each in call.query.get("copy_header", ())]
+    for pattern in patterns:
+        if pattern in CREDENTIALS:
+            raise RecordRequestRefused(400, f"The header {pattern} holds credentials, and cannot be copied.")
+    names = set(patterns)
+    prefixes = tuple(each[:-1] for each in patterns if each.endswith("*"))
+    return [
+        (name, value)
+        for name, value in call.raw_headers
+        if name not in CREDENTIALS and (name in names or name.startswith(prefixes))
+    ]
+
+
+def batches_of(
+    records: list[PostedRecord], topic: Topic, turn: int, producer: PooledProducer
+) -> dict[int, list[tuple[list[int], bytearray]]]:
+    """The batches for each partition, with the indexes of their records. Records without a key stay together, and so in order.
+
+    :raises RecordRequestRefused: the topic would refuse one of the records.
+    """
+    limit = int(effective(topic.configs, "max.message.bytes"))
+    batches: dict[int, list[tuple[list[int], bytearray]]] = {}
+    for index, groups in _grouped(records, topic, turn, limit - HEADER_SIZE).items():
+        for numbers in groups:
+            first = producer.sequences.get((topic.topic_id, index), 0)
+            producer.sequences[topic.topic_id, index] = first + len(numbers)
+            rows = (records[each][:4] for each in numbers)
+            batch = build_batch(rows, producer_id=producer.id, producer_epoch=0, base_sequence=first)
+            if len(batch) > limit:
+                text = f"Record {numbers[0] + 1} needs {len(batch):,} bytes, and max.message.bytes is {limit:,}."
+                raise RecordRequestRefused(413, text)
+            batches.setdefault(index, []).append((numbers, batch))
+    return batches
+
+
+def _grouped(records: list[PostedRecord], topic: Topic, turn: int, batch_bytes: int) -> dict[int, list[list[int]]]:
+    """The indexes of the records, by partition and batch."""
+    count = len(topic.partitions)
+    needs_keys = "compact" in effective(topic.configs, "cleanup.policy") and topic.name not in INTERNAL
+    groups: dict[int, list[list[int]]] = {}
+    free: dict[int, int] = {}
+    total = 0
+    for number, (key, value, headers, _time, index) in enumerate(records):
+        if key is None and needs_keys:
+            raise RecordRequestRefused(422, f"Record {number + 1} has no key, and {topic.name} is compacted.")
+        if index is None:
+            index = turn % count if key is None else partition_of(key, count)
+        checked_partition(index, topic)
+        size = 32 + len(key or b"") + len(value or b"")
+        size += sum(10 + len(name.encode()) + len(each or b"") for name, each in headers)
+        total += size
+        if total > MAX_TOTAL_BYTES:
+            raise RecordRequestRefused(413, f"The records of one request may have at most {MAX_TOTAL_BYTES >> 20} MiB.")
+        if size > free.get(index, 0):
+            groups.setdefault(index, []).append([])
+            free[index] = batch_bytes
+        groups[index][-1].append(number)
+        free[index] -= size
+    return groups

@@ -1,0 +1,127 @@
+"""Resolves start positions to offsets. The client and the broker's HTTP API both use it, so a position means the same in both."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
+from functools import partial
+from typing import Any, Protocol, TypeVar
+
+from nebula.client.core.building import read
+from nebula.client.core.positions import whole
+from nebula.client.core.starts import Start, time_hint
+from nebula.errors.client import InvalidArgument
+from nebula.model import InvalidBatch, Offset, TopicPartition
+
+T = TypeVar("T")
+LATEST = -1
+EARLIEST = -2
+MAX_CONCURRENT_COUNTS = 16
+"""Partitions whose last records are counted at the same time."""
+
+
+class OffsetLookup(Protocol):
+    """The requests that resolving a position needs."""
+
+    async def list_offsets(self, wanted: Mapping[TopicPartition, int], found: dict[TopicPartition, int]) -> None:
+        """Put the ListOffsets result for each timestamp into `found`, also if the request fails for other partitions."""
+
+    async def fetch(self, place: TopicPartition, offset: Offset) -> tuple[memoryview, Sequence[dict[str, int]]] | None:
+        """Record batches and aborted transactions from an offset on; None if the offset is out of range."""
+
+    async def earliest(self, place: TopicPartition) -> Offset:
+        """The partition's current log start offset."""
+
+    async def compute(self, function: Callable[[], T]) -> T:
+        """Call a function that may decompress megabytes."""
+
+    async def gather(self, tasks: Sequence[Callable[[], Coroutine[Any, Any, None]]]) -> None:
+        """Run tasks concurrently, and raise the first failure."""
+
+
+async def resolve_starts(
+    lookup: OffsetLookup, wanted: Mapping[TopicPartition, Start], found: dict[TopicPartition, int] | None = None
+) -> dict[TopicPartition, int]:
+    """The offset of each start position, clamped to the offsets that its partition holds.
+
+    :param found: receives the results, so the caller has some even if others fail.
+    :raises InvalidArgument: an offset looks like a time, and no partition reaches it.
+    """
+    known: dict[TopicPartition, int] = {} if found is None else found
+    first: dict[TopicPartition, int] = {}
+    try:
+        await lookup.list_offsets({place: _timestamp(start) for place, start in wanted.items()}, first)
+    finally:
+        known.update((place, at) for place, at in first.items() if at >= 0 and not isinstance(wanted[place], int))
+    _check_offsets(wanted.values(), max(first.values(), default=0))
+    more = {place: EARLIEST for place in first if isinstance(wanted[place], int)}
+    more |= {place: LATEST for place, at in first.items() if at < 0 and place not in more}  # no record is that recent
+    second: dict[TopicPartition, int] = {}
+    if more:
+        await lookup.list_offsets(more, second)
+    to_count: list[tuple[TopicPartition, range, int]] = []
+    for place, offset in second.items():
+        start = wanted[place]
+        end = first[place]
+        if not isinstance(start, int):
+            known[place] = offset
+        elif start >= 0 or end + start <= offset:
+            known[place] = max(offset, min(end, start))
+        else:
+            to_count.append((place, range(offset, end), -start))
+
+    async def count() -> None:
+        while to_count:
+            place, held, records = to_count.pop()
+            known[place] = await _before_the_last(lookup, place, held, records)
+
+    await lookup.gather([count] * min(len(to_count), MAX_CONCURRENT_COUNTS))
+    return known
+
+
+async def _before_the_last(lookup: OffsetLookup, place: TopicPartition, held: range, count: int) -> int:
+    """The offset from which `count` records can be read. Markers and aborted or compacted records take offsets too, so this fetches."""
+    end = held.stop
+    step = count
+    while end > held.start:
+        begin = max(held.start, end - step)
+        at = begin
+        found: list[int] = []
+        while at < end:
+            fetched = await lookup.fetch(place, at)
+            if fetched is None:  # deleted meanwhile
+                return await lookup.earliest(place)
+            try:
+                offsets, after = await lookup.compute(partial(_visible_offsets, place, range(at, end), *fetched))
+            except InvalidBatch:  # the error is reported when the records are read
+                return begin
+            found += offsets
+            at = after if after > at else end
+        if len(found) >= count:
+            return found[-count]
+        count -= len(found)
+        end = begin
+        step *= 2
+    return held.start
+
+
+def _visible_offsets(
+    place: TopicPartition, wanted: range, data: memoryview, aborted: Sequence[dict[str, int]]
+) -> tuple[list[int], int]:
+    """The offsets of the wanted records that a consumer would get, and the offset after the batches."""
+    length, after = whole(data)
+    records = read(data[:length], wanted.start, place, aborted)
+    return [record.offset for record in records if record.offset < wanted.stop], after
+
+
+def _check_offsets(starts: Iterable[Start], highest: int) -> None:
+    """:raises InvalidArgument: an offset is probably a time. It would be clamped to the end, and a group would skip its backlog."""
+    for start in starts:
+        if isinstance(start, int) and start > highest and (hint := time_hint(start)):
+            raise InvalidArgument(f"no partition reaches offset {start}{hint}")
+
+
+def _timestamp(start: Start) -> int:
+    """The timestamp for ListOffsets. Offsets are compared with the end, and negative ones are counted from there."""
+    if isinstance(start, int) or start == "latest":
+        return LATEST
+    return EARLIEST if start == "earliest" else int(start[1:])

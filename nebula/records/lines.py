@@ -1,0 +1,223 @@
+"""The record line: one record as a line of JSON. The CLI, the HTTP API and the console's downloads all read and write it here.
+
+    {"key": "k", "value": {"amount": 1.10}, "headers": [["trace", "base64:/w=="]], "partition": 0, "timestamp": 1795600800000}
+
+A key, value or header value is null, a string (UTF-8, or other bytes after `base64:`), or any other JSON, which is stored as written.
+"""
+
+from __future__ import annotations
+
+import base64
+import json
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from datetime import UTC, datetime, timedelta
+from decimal import Decimal
+from itertools import islice
+from typing import NamedTuple
+
+from nebula.model import Buffer
+from nebula.records.json_text import WHITESPACE, members
+from nebula.records.record import RECENT_SECONDS
+
+BASE64 = "base64:"
+"""The prefix of bytes that are not text."""
+FIELDS = frozenset({"key", "value", "headers", "timestamp", "partition", "topic", "offset"})
+MAX_HEADERS = 10_000
+"""Headers in one line. Each takes about 400 bytes of memory until it is stored."""
+MAX_HEADER_NAME_BYTES = 32_767
+NUMBER = re.compile(r"-?[0-9]{1,19}(\.[0-9]{1,30})?([eE][+-]?[0-9]{1,2})?")
+LONG_NUMBER = re.compile(r"[0-9]{9}")
+"""The start of a text that is a number of milliseconds. Python would read some of those as dates in the year 1701."""
+LineHeaders = list[tuple[str, bytes | None]]
+
+
+class RecordLine(NamedTuple):
+    """A record as a line describes it."""
+
+    key: bytes | None
+    value: bytes | None
+    headers: LineHeaders
+    partition: int | None
+    """None: the key selects it."""
+    timestamp_ms: int | None
+    """None: the current time."""
+    fields: frozenset[str] = frozenset()
+    """The names in the line, including any that are not in FIELDS."""
+
+
+def as_text(data: Buffer | None) -> str | None:
+    """UTF-8 as text, and other bytes as `base64:…`. Text that starts with that prefix is encoded too, so the result is unambiguous."""
+    if data is None:
+        return None
+    try:
+        text = bytes(data).decode()
+    except UnicodeDecodeError:
+        text = BASE64
+    return BASE64 + base64.b64encode(data).decode() if text.startswith(BASE64) else text
+
+
+def from_text(text: str) -> bytes:
+    """The inverse of `as_text`. Text that only starts like base64 stays text: files of the first release contain such values."""
+    if text.startswith(BASE64):
+        with suppress(ValueError):
+            return base64.b64decode(text[len(BASE64) :].replace("\r", "").replace("\n", ""), validate=True)
+    return _utf8(text)
+
+
+def format_line(
+    topic: str,
+    partition: int,
+    offset: int,
+    timestamp_ms: int,
+    key: Buffer | None,
+    value: Buffer | None,
+    headers: Sequence[tuple[str, Buffer | None]],
+    decoded: Mapping[str, str] | None = None,
+) -> str:
+    """A stored record as a line, without the line end.
+
+    :param decoded: JSON text to insert as the "key" or "value" instead of the bytes.
+    """
+    row = {
+        "topic": topic,
+        "partition": partition,
+        "offset": offset,
+        "timestamp": timestamp_ms,
+        "key": as_text(key),
+        "value": as_text(value),
+        "headers": [[name, as_text(each)] for name, each in headers],
+    }
+    if not decoded:
+        return json.dumps(row)
+    line = ", ".join(f'"{name}": {decoded.get(name) or json.dumps(each)}' for name, each in row.items())
+    return "{" + line.replace("\r", " ").replace("\n", " ").encode(errors="backslashreplace").decode() + "}"
+
+
+def parse_line(line: bytes) -> RecordLine | None:
+    """The record in a line, or None for a blank line. :raises ValueError: the line is not a record. The message gives the reason."""
+    if not line.strip():
+        return None
+    try:
+        row = _fields(_decoded(line))
+        headers = list(islice(_headers(row.get("headers", "null")), MAX_HEADERS + 1))
+    except RecursionError:
+        raise ValueError("it is nested too deeply") from None
+    if len(headers) > MAX_HEADERS:
+        raise ValueError(f"it has more than {MAX_HEADERS:,} headers")
+    partition = _partition(row.get("partition", "null"))
+    timestamp = _timestamp(row.get("timestamp", "null"), is_copy="offset" in row)
+    return RecordLine(
+        _bytes(row.get("key", "null")), _bytes(row["value"]), headers, partition, timestamp, frozenset(row)
+    )
+
+
+def _decoded(line: bytes) -> str:
+    if b"\0" in line:
+        raise ValueError("it has zero bytes, as UTF-16 without a byte-order mark does; save the file as UTF-8")
+    try:
+        return line.decode().removeprefix("\ufeff")
+    except UnicodeDecodeError:
+        raise ValueError("it is not UTF-8, and may be in a legacy code page; save the file as UTF-8") from None
+
+
+def _fields(text: str) -> dict[str, str]:
+    """The source text of each field."""
+    if not text.lstrip(WHITESPACE).startswith("{"):
+        raise ValueError("it is not a JSON object")
+    row: dict[str, str] = {}
+    for name, source in members(text):
+        if name in row and name in FIELDS:
+            raise ValueError(f"it has the field {name!r} twice")
+        row[name] = source
+    if "value" not in row:
+        raise ValueError("it has no value")
+    return row
+
+
+def _unquoted(source: str) -> str:
+    """The content of a JSON string, or the source text of any other value."""
+    return str(json.loads(source)) if source.startswith('"') else source
+
+
+def _bytes(source: str) -> bytes | None:
+    if source == "null":
+        return None
+    return from_text(_unquoted(source)) if source.startswith('"') else source.encode()
+
+
+def _utf8(text: str) -> bytes:
+    try:
+        return text.encode()
+    except UnicodeEncodeError as error:
+        raise ValueError(f"it has the unpaired surrogate {text[error.start]!a}, which UTF-8 cannot store") from None
+
+
+def _headers(source: str) -> Iterator[tuple[str, bytes | None]]:
+    """Headers from an object or an array of pairs. Either may be inside a string, as in a cell of a CSV file."""
+    source = _unquoted(source).strip(WHITESPACE)
+    if source in ("null", ""):
+        return
+    if not source.startswith(("{", "[")):
+        raise ValueError("its headers are neither an object nor a list of [name, value] pairs")
+    for name, value in members(source):
+        if source.startswith("["):
+            name, value = _header_pair(value)
+        if len(_utf8(name)) > MAX_HEADER_NAME_BYTES:
+            raise ValueError(f"a header name is longer than {MAX_HEADER_NAME_BYTES:,} bytes")
+        yield name, _bytes(value)
+
+
+def _header_pair(source: str) -> tuple[str, str]:
+    """The name and the value's source text from `[name, value]`, or from `{"name": …, "value": …}` as tables write it."""
+    match list(islice(members(source), 3)) if source.startswith(("{", "[")) else None:
+        case [("", name), ("", value)] | [("name", name), ("value", value)] | [("value", value), ("name", name)]:
+            if name != "null" and not name.startswith(("{", "[")):
+                return _unquoted(name), value
+    raise ValueError(f"its header {source[:40]!r} is not a [name, value] pair")
+
+
+def _number(source: str) -> Decimal | None:
+    """A number, also one that is quoted or written as 3.0: pandas does that in columns with gaps."""
+    text = _unquoted(source)
+    return Decimal(text) if NUMBER.fullmatch(text) else None
+
+
+def _partition(source: str) -> int | None:
+    if source == "null":
+        return None
+    number = _number(source)
+    if number is None or not 0 <= number < 1 << 31 or number != int(number):
+        raise ValueError(f"its partition is {source[:40]!r}, which is not a partition number")
+    return int(number)
+
+
+def _timestamp(source: str, is_copy: bool) -> int | None:
+    """Milliseconds from a number or an ISO 8601 date. -1 means none.
+
+    :param is_copy: the line has an offset, so it is a copy of a stored record, and keeps a time that looks like seconds.
+    """
+    date = _date_ms(_unquoted(source)) if source.startswith('"') else None
+    if date is not None:
+        if date < 0:
+            raise ValueError(f"its timestamp is {source[:40]}, before 1970")
+        return date
+    number = _number(source)
+    if source == "null" or number == -1:
+        return None
+    if number is not None and int(number) in RECENT_SECONDS and not is_copy:
+        raise ValueError(f"its timestamp is {number}, in seconds; give milliseconds ({int(number * 1000)}) or a date")
+    if number is None or not 0 <= number < 1 << 62 or number != int(number):
+        raise ValueError(f"its timestamp is {source[:40]!r}, which is neither whole milliseconds nor an ISO 8601 date")
+    return int(number)
+
+
+def _date_ms(text: str) -> int | None:
+    if LONG_NUMBER.match(text):
+        return None
+    try:
+        since_epoch = datetime.fromisoformat(text).astimezone(UTC) - datetime.fromtimestamp(0, UTC)
+    except (ValueError, OverflowError, OSError):
+        return None
+    return since_epoch // timedelta(milliseconds=1)
