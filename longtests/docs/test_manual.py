@@ -14,13 +14,9 @@ from nebula.testing.processes import ClusterFailed
 
 DOCS = ROOT / "docs"
 FIRST = (ROOT / "README.md", DOCS / "start.md")
-ELSEWHERE = {"console-api.md", "errors.md", "metrics.md", "configs.md", "troubleshooting.md"}
-"""Most are made from the code; the commands of the last need clusters that are broken in a certain way (`test_troubleshooting`)."""
-PROGRAMS = tuple(
-    DOCS / name for name in ("client.md", "clients.md", "differences.md", "examples.md", "queues.md", "tests.md")
-)
-BEFORE = {"differences.md": Block("console", "$ seq 3 | nebula topic produce orders")}
-"""What a page takes for granted."""
+ELSEWHERE = {"console-api.md", "errors.md", "metrics.md", "configs.md", "differences.md", "troubleshooting.md"}
+"""Most are made from the code; the last two need Kafka (`interop.test_migration`) or broken clusters (`test_troubleshooting`)."""
+PROGRAMS = tuple(DOCS / name for name in ("client.md", "clients.md", "examples.md", "queues.md", "tests.md"))
 
 
 class ReferenceTests(SynchronousTestCase):
@@ -41,7 +37,7 @@ class BlocksTests(SynchronousTestCase):
         terminal, ran, installed = Terminal(Path(self.mktemp())), 0, set[str]()
         self.addCleanup(terminal.close)
         for path in paths:
-            for block in [*(BEFORE[name] for name in BEFORE if name == path.name), *blocks(path.read_text())]:
+            for block in blocks(path.read_text()):
                 try:
                     if block.kind in ("console", "python") and not terminal.serving:
                         terminal.play(Block("sh", "nebula dev"))

@@ -15,5 +15,7 @@ ends of the partitions, and none is restored beyond them.
 - `batches`: what is changed in batches on their way into a backup, and on their way back.
 - `cluster_access`: the calls that a client is asked for.
 - `making`, `restoring`: both ways.
+- `state_writer`: writes configs, positions of groups, users, ACLs and quotas into a cluster.
+- `rescue`: does the same from the files of a surviving node, without a backup.
 - `checking`: what is whole in a backup, and what is not.
 """

@@ -8,8 +8,10 @@ from typing import Any
 
 from nebula.model import DecodeError, NebulaError, Offset
 
-FORM = 1
-"""The version of the catalog's form. A reader refuses one that it does not know."""
+FORM = 2
+"""The newest version of the catalog's form. A reader refuses one that it does not know."""
+SINCE_FORM_2 = ("group_configs", "node_configs", "users_without_credentials", "incomplete", "diverged")
+"""A catalog in which these fields are empty is written in form 1, which all releases read."""
 
 
 class BackupFailed(NebulaError):
@@ -53,7 +55,8 @@ class Catalog:
     topics: dict[str, KeptTopic] = field(default_factory=dict)
     groups: dict[str, list[KeptCommit]] = field(default_factory=dict)
     share_groups: dict[str, list[list[Any]]] = field(default_factory=dict)
-    """Where each share group is: rows of topic, partition and offset."""
+    """Where each share group is: rows of topic, partition and start offset; then, if there are any, the fields of the `StoredSpan`s
+    after the start."""
     defaults: dict[str, str] = field(default_factory=dict)
     """Configs of the whole cluster."""
     users: list[list[Any]] | None = None
@@ -61,6 +64,16 @@ class Catalog:
     rules: list[dict[str, Any]] | None = None
     """Rights; None if nobody logs in there."""
     quotas: list[dict[str, Any]] = field(default_factory=list)
+    group_configs: dict[str, dict[str, str]] = field(default_factory=dict)
+    """By group, which need not exist."""
+    node_configs: dict[str, dict[str, str]] = field(default_factory=dict)
+    """By node id."""
+    users_without_credentials: list[str] = field(default_factory=list)
+    """Users whose credentials the cluster does not give out."""
+    incomplete: list[list[str]] = field(default_factory=list)
+    """What could not be copied: rows of a topic, or "" for other state, and a sentence."""
+    diverged: list[str] = field(default_factory=list)
+    """Partitions, as "topic id/number", that have lost records which the backup has. Their offsets now stand for other records."""
 
     @property
     def records(self) -> int:
@@ -68,7 +81,9 @@ class Catalog:
         return sum(end - first for topic in self.topics.values() for first, end in topic.partitions)
 
     def encode(self) -> bytes:
-        return json.dumps({"form": FORM, **asdict(self)}, indent=1, ensure_ascii=False).encode()
+        fields = {name: value for name, value in asdict(self).items() if value or name not in SINCE_FORM_2}
+        form = 1 if fields.keys().isdisjoint(SINCE_FORM_2) else FORM
+        return json.dumps({"form": form, **fields}, indent=1, ensure_ascii=False).encode()
 
     @classmethod
     def decode(cls, data: bytes) -> Catalog:
@@ -76,8 +91,8 @@ class Catalog:
         try:
             fields = json.loads(data)
             form = fields.pop("form")
-            if form != FORM:
-                raise DecodeError(f"a backup's catalog of form {form}; this release of Nebula reads form {FORM}")
+            if form not in range(1, FORM + 1):
+                raise DecodeError(f"a backup's catalog of form {form}; this release of Nebula reads forms up to {FORM}")
             topics = {
                 name: KeptTopic(
                     row["id"], row["replicas"], row["configs"], [(first, end) for first, end in row["partitions"]]

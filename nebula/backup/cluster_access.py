@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine, Iterable, Mapping
+from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from typing import Any, TypeVar
+from contextlib import suppress
+from typing import Any, NamedTuple, TypeVar
 
 from nebula.client import NebulaClient
-from nebula.client.core.admin import BROKER, TOPIC, Config
-from nebula.client.core.apis import ALTER_SHARE_OFFSETS, DESCRIBE_SHARE_OFFSETS, PRODUCE
+from nebula.client.core.admin import BROKER, GROUP, SET, TOPIC, Config
+from nebula.client.core.apis import ALTER_CONFIGS, ALTER_SHARE_OFFSETS, DESCRIBE_SHARE_OFFSETS, PRODUCE
 from nebula.client.core.commits import CommittedOffset, CoordinatorForOutsiders, commit
 from nebula.client.core.loop import Loop
 from nebula.client.core.offsets import COMMITTED, EARLIEST, LATEST, Fetched, fetch_batches, list_offsets
-from nebula.errors.client import ClientError
+from nebula.cluster.shares.partition import StoredSpan
+from nebula.cluster.shares.records import pack_spans, unpack_spans
+from nebula.errors.client import ClientError, ConnectError, TimedOut, UnsupportedByBroker, from_kafka
 from nebula.model import Offset, TopicPartition
 from nebula.wire.errors import NONE
 
@@ -22,6 +25,24 @@ AT_ONCE = 32
 """Small calls that are under way together: a sync or an election serves many at once."""
 FETCHED = 8 << 20
 """Bytes of one answer, unless its first batch is larger."""
+LAST_TRY_S = 3.0
+"""Seconds for one more request to a partition or node that seems unavailable: a little longer than an election."""
+LIST_CONFIG_RESOURCES = 74
+
+
+class ShareProgress(NamedTuple):
+    """Where a share group is in one partition."""
+
+    start: Offset
+    """All records before it are settled."""
+    spans: Sequence[StoredSpan] | None = ()
+    """Records after the start that are settled, delayed, or were delivered before. None: there may be some, but the cluster does not
+    report them."""
+
+
+def is_transient(error: ClientError) -> bool:
+    """Is this an outage, and no refusal that would come again?"""
+    return error.retriable or isinstance(error, ConnectError | TimedOut)
 
 
 def side_by_side(ask: Callable[[S], T], items: Iterable[S]) -> list[T]:
@@ -37,14 +58,16 @@ class ClusterAccess:
         self.client = client
         self._core = client._core
 
-    def _run(self, begin: Callable[[float], Coroutine[Any, Any, T]]) -> T:
-        return self.client._call(begin, None)
+    def _run(self, begin: Callable[[float], Coroutine[Any, Any, T]], timeout: float | None = None) -> T:
+        return self.client._call(begin, timeout)
 
     def pause(self, seconds: float) -> None:
         """Wait before something is tried again."""
         self._run(lambda _deadline: _slept(self._core.loop, seconds))
 
-    def offsets(self, places: Iterable[TopicPartition]) -> dict[TopicPartition, tuple[Offset, Offset]]:
+    def offsets(
+        self, places: Iterable[TopicPartition], timeout: float | None = None
+    ) -> dict[TopicPartition, tuple[Offset, Offset]]:
         """The first offset of each partition, and the end of what no transaction may still take back."""
         wanted, cluster = list(places), self._core.cluster
 
@@ -53,7 +76,23 @@ class ClusterAccess:
             end = await list_offsets(cluster, dict.fromkeys(wanted, LATEST), deadline, COMMITTED)
             return {place: (first[place][0], end[place][0]) for place in wanted}
 
-        return self._run(ask) if wanted else {}
+        return self._run(ask, timeout) if wanted else {}
+
+    def available_offsets(self, places: Sequence[TopicPartition]) -> dict[TopicPartition, tuple[Offset, Offset]]:
+        """As `offsets`, without the partitions that do not answer. :raises ClientError: the whole cluster does not."""
+        with suppress(ClientError):
+            return self.offsets(places)
+        self.client.nodes()
+
+        def alone(place: TopicPartition) -> dict[TopicPartition, tuple[Offset, Offset]]:
+            try:
+                return self.offsets([place], LAST_TRY_S)
+            except ClientError as failed:
+                if not is_transient(failed):
+                    raise
+                return {}
+
+        return {place: span for found in side_by_side(alone, places) for place, span in found.items()}
 
     def fetch(self, place: TopicPartition, offset: Offset) -> Fetched:
         """Batches from the one with `offset` on. :raises nebula.errors.OffsetOutOfRange: the partition begins behind it."""
@@ -100,24 +139,37 @@ class ClusterAccess:
             )
         )
 
-    def share_starts(self, group: str) -> dict[TopicPartition, Offset]:
-        """Where a share group is in each partition: everything before that is settled."""
-        body = {"groups": [{"group_id": group, "topics": None}]}
-
+    def share_positions(self, group: str) -> dict[TopicPartition, ShareProgress]:
+        """Where a share group is in each partition that it has read."""
+        body = {"groups": [{"group_id": group, "topics": None, "with_spans": True}]}
         what = f"reading where share group {group!r} is"
         (row,) = self._ask_coordinator(group, DESCRIBE_SHARE_OFFSETS, body, what)["groups"]
         return {
-            TopicPartition(topic["topic_name"], part["partition_index"]): part["start_offset"]
+            TopicPartition(topic["topic_name"], part["partition_index"]): ShareProgress(
+                part["start_offset"],
+                unpack_spans(part.get("spans", b"")) if row.get("with_spans") or part.get("lag") == 0 else None,
+            )
             for topic in row["topics"]
             for part in topic["partitions"]
             if part["start_offset"] >= 0
         }
 
-    def begin_share(self, group: str, starts: Mapping[TopicPartition, Offset]) -> None:
-        """Let a share group begin at these offsets. :raises nebula.errors.ClientError: it has members."""
-        topics: dict[str, list[dict[str, int]]] = {}
+    def share_starts(self, group: str) -> dict[TopicPartition, Offset]:
+        """The start offsets of a share group."""
+        return {place: position.start for place, position in self.share_positions(group).items()}
+
+    def begin_share(
+        self,
+        group: str,
+        starts: Mapping[TopicPartition, Offset],
+        spans: Mapping[TopicPartition, Sequence[StoredSpan]] | None = None,
+    ) -> None:
+        """Let a share group begin at these offsets, with these spans after them. :raises nebula.errors.ClientError: it has members."""
+        topics: dict[str, list[dict[str, Any]]] = {}
         for place, start in starts.items():
-            topics.setdefault(place.topic, []).append({"partition_index": place.partition, "start_offset": start})
+            packed = pack_spans((spans or {}).get(place, ()))
+            part = {"partition_index": place.partition, "start_offset": start, "spans": packed}
+            topics.setdefault(place.topic, []).append(part)
         rows = [{"topic_name": name, "partitions": parts} for name, parts in topics.items()]
         what = f"setting where share group {group!r} is"
         answer = self._ask_coordinator(group, ALTER_SHARE_OFFSETS, {"group_id": group, "topics": rows}, what)
@@ -150,6 +202,37 @@ class ClusterAccess:
         """Change the configs of a topic, or those of the whole cluster."""
         kind = BROKER if topic is None else TOPIC
         self._run(lambda deadline: self._core.admin.alter_configs(topic or "", changes, deadline, kind))
+
+    def set_node_configs(self, node: int, changes: Mapping[str, str]) -> None:
+        """Set configs of one node, which has to be asked itself."""
+        cluster = self._core.cluster
+        what = f"changing the configs of node {node}"
+        rows = [{"name": name, "config_operation": SET, "value": value} for name, value in changes.items()]
+        resource = {"resource_type": BROKER, "resource_name": str(node), "configs": rows}
+        body = {"resources": [resource], "validate_only": False}
+
+        async def ask(deadline: float) -> None:
+            (row,) = (await cluster.node(node).call(ALTER_CONFIGS, body, cluster.timeout(deadline))).body["responses"]
+            if row["error_code"]:
+                raise from_kafka(row["error_code"], f"{what}: {row['error_message'] or ''}")
+
+        self._run(lambda deadline: cluster.retried(what, lambda: ask(deadline), deadline))
+
+    def configured_groups(self) -> list[str] | None:
+        """The groups that have configs, whether they exist or not. None: the cluster cannot list them (KIP-1142)."""
+        cluster = self._core.cluster
+        what = "listing the groups that have configs"
+
+        async def ask(deadline: float) -> list[str] | None:
+            response = await cluster.any_node(LIST_CONFIG_RESOURCES, {"resource_types": [GROUP]}, deadline, 1)
+            if response.body["error_code"]:
+                raise from_kafka(response.body["error_code"], what)
+            return [row["resource_name"] for row in response.body["config_resources"]] if response.version else None
+
+        try:
+            return self._run(lambda deadline: cluster.retried(what, lambda: ask(deadline), deadline))
+        except UnsupportedByBroker:
+            return None
 
 
 async def _slept(loop: Loop, seconds: float) -> None:

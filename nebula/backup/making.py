@@ -9,29 +9,52 @@ from contextlib import suppress
 from dataclasses import replace
 from datetime import UTC, datetime
 from itertools import islice
-from typing import Any
+from typing import TypeVar
 
 from nebula.backup.batches import kept
 from nebula.backup.catalog import BackupFailed, Catalog, KeptCommit, KeptTopic
-from nebula.backup.cluster_access import ClusterAccess, side_by_side
+from nebula.backup.cluster_access import LAST_TRY_S, ClusterAccess, is_transient, side_by_side
 from nebula.backup.places import Place
-from nebula.client import GroupRow
+from nebula.client import GroupRow, Node
 from nebula.client.core.acls import Acl
 from nebula.client.core.admin import Config
 from nebula.client.core.positions import whole
 from nebula.client.core.starts import start_of
-from nebula.errors.client import InvalidArgument, InvalidRequest, NoSuchTopic, NotAuthorised, OffsetOutOfRange
+from nebula.cluster.config_edits import topic_defaults
+from nebula.cluster.configs import effective
+from nebula.errors.client import (
+    ClientError,
+    InvalidArgument,
+    InvalidRequest,
+    NoSuchTopic,
+    NotAuthorised,
+    OffsetOutOfRange,
+)
 from nebula.model import DecodeError, Offset, TopicPartition
 from nebula.wire.errors import SECURITY_DISABLED
 
+T = TypeVar("T")
 CHUNK = 32 << 20
 """Bytes at which a chunk ends."""
 SHARE = "share"
 """The kind of groups that commit no offsets."""
 RESTORING = "nebula.restoring"
 """The config of a topic that is being restored. Such a topic is not whole."""
-TOPIC_SOURCE, CLUSTER_SOURCE = 1, 3
+TOPIC_SOURCE, NODE_SOURCE, CLUSTER_SOURCE, GROUP_SOURCE = 1, 2, 3, 8
 """Where a config's value comes from, as Kafka numbers it."""
+INHERITED = (
+    "cleanup.policy",
+    "delete.retention.ms",
+    "max.message.bytes",
+    "message.timestamp.type",
+    "min.compaction.lag.ms",
+    "retention.bytes",
+    "retention.ms",
+)
+"""Configs that decide which records a topic keeps and accepts. If a topic has one from a default that is not restored with it, such as
+a line in Kafka's server.properties, the value becomes the topic's own."""
+GROUP_TOPICS = ("__consumer_offsets", "__share_group_state")
+"""The internal topics that hold the positions of groups."""
 CHUNK_NAME = re.compile(r"topics/([0-9a-f]+)/(\d+)/(\d+)-(\d+)\.batches")
 CATALOG_NAME = re.compile(r"catalogs/(.+)\.json")
 MOMENT = "%Y-%m-%dT%H-%M-%SZ"
@@ -95,8 +118,13 @@ def moments(place: Place) -> list[str]:
     return every
 
 
+def _set_at(configs: Mapping[str, Config], source: int) -> dict[str, str]:
+    """The configs whose values come from one source."""
+    return {each.name: each.value for each in configs.values() if each.source == source and each.value is not None}
+
+
 class Making:
-    """One backup. `notes` says what a person should know of it afterwards."""
+    """One backup. `notes` says what a person should know of it afterwards, and `catalog.incomplete` what could not be copied."""
 
     def __init__(self, cluster: ClusterAccess, place: Place, now: datetime | None = None) -> None:
         self._cluster = cluster
@@ -108,69 +136,180 @@ class Making:
         self._copies = {folder[:ID]: folder for folder, _number in sorted(self._chunks)}
         """By a topic's id, under which name its newest chunks are filed."""
         self._were_compacted: set[str] = set()
+        self._unread: set[TopicPartition] = set()
+        """Partitions that stay as the previous backup has them."""
         self.notes: list[str] = []
         self.catalog = Catalog(self._made, self._client.cluster_id() or "")
         """What it has looked at so far."""
+        self._previous = Catalog("", self.catalog.cluster)
         self.left = 0
         """Offsets that are to be read."""
 
     def look(self, topics: Collection[str] | None = None) -> None:
         """See what there is: groups first, then the ends of the partitions.
 
-        :param topics: these alone, without users, rights, quotas and the cluster's configs; None: everything.
-        :raises BackupFailed: the place holds a backup of another cluster, or of records that this one has lost.
+        :param topics: these alone, without users, ACLs, quotas and the cluster's configs; None: everything.
+        :raises BackupFailed: the place holds a backup of another cluster.
         """
-        for earlier in islice(readable(self._place, reversed(made_at(self._place)), self.notes), 1):
-            if earlier.cluster != self.catalog.cluster:
-                raise BackupFailed(
-                    f"{self._place.path} has a backup of another cluster, {earlier.cluster}; this one is {self.catalog.cluster}."
-                    " Name a new place"
-                )
-            usual = earlier.defaults.get("log.cleanup.policy", "")
-            self._were_compacted = {
-                name
-                for name, topic in earlier.topics.items()
-                if "compact" in topic.configs.get("cleanup.policy", usual)
-            }
+        self._read_previous()
         self._look_at_groups(None if topics is None else set(topics))
         if topics is None:
+            self._look_at_configs()
             self._look_at_access()
+        else:
+            self._look_at_group_configs([*self.catalog.groups, *self.catalog.share_groups])
         names = self._client.topics() if topics is None else list(topics)
         found = {name: known for name, known in zip(names, side_by_side(self._topic, names), strict=True) if known}
         places = {
             name: [TopicPartition(name, number) for number in range(len(topic.partitions))]
             for name, (topic, _configs) in found.items()
         }
-        offsets = self._cluster.offsets(each for row in places.values() for each in row)
+        offsets = self._cluster.available_offsets([each for row in places.values() for each in row])
         for name, (topic, configs) in found.items():
-            topic.partitions[:] = [offsets[place] for place in places[name]]
+            topic.partitions[:] = [self._span(topic, place, offsets.get(place)) for place in places[name]]
             self.catalog.topics[name] = topic = replace(topic, id=self._folder(name, topic, configs))
             self.left += sum(
-                end - self._begin(topic.id, number, first, end) for number, (first, end) in enumerate(topic.partitions)
+                end - self._begin(topic.id, place.partition, first)
+                for place, (first, end) in zip(places[name], topic.partitions, strict=True)
+                if place not in self._unread
             )
 
-    def _look_at_groups(self, topics: Collection[str] | None) -> None:
-        def places(group: GroupRow) -> Mapping[TopicPartition, Any]:
-            return self._cluster.share_starts(group.name) if group.kind == SHARE else self._cluster.commits(group.name)
+    def _read_previous(self) -> None:
+        for previous in islice(readable(self._place, reversed(made_at(self._place)), self.notes), 1):
+            if previous.cluster != self.catalog.cluster:
+                raise BackupFailed(
+                    f"{self._place.path} has a backup of another cluster, {previous.cluster}; this one is {self.catalog.cluster}."
+                    " Name a new place"
+                )
+            self._previous = previous
+            self.catalog.diverged.extend(previous.diverged)
+            usual = previous.defaults.get("log.cleanup.policy", "")
+            self._were_compacted = {
+                name
+                for name, topic in previous.topics.items()
+                if "compact" in topic.configs.get("cleanup.policy", usual)
+            }
 
+    def _span(
+        self, topic: KeptTopic, place: TopicPartition, span: tuple[Offset, Offset] | None
+    ) -> tuple[Offset, Offset]:
+        """The offsets that the backup will have of a partition: `span`, or those of the previous backup if it cannot be copied."""
+        key = f"{topic.id}/{place.partition}"
+        have = self._chunks.get((self._copies.get(topic.id, topic.id), place.partition))
+        if span is not None and have and have[-1].end > span[1] and key not in self.catalog.diverged:
+            self.catalog.diverged.append(key)
+        if key in self.catalog.diverged:
+            why = "the cluster has lost records that this backup has; keep it, and begin another one in a new place"
+        elif span is None:
+            why = "it has no leader"
+        else:
+            return span
+        previous = self._previous_copy(topic, place)
+        first, end = previous.partitions[place.partition] if previous is not None else (0, 0)
+        self._unread.add(place)
+        self.catalog.incomplete.append([place.topic, f"{place} from offset {end} on ({why})"])
+        return first, end
+
+    def _previous_copy(self, topic: KeptTopic, place: TopicPartition) -> KeptTopic | None:
+        """The topic in the previous backup, if that has this partition of it."""
+        previous = self._previous.topics.get(place.topic)
+        same = previous is not None and previous.id[:ID] == topic.id[:ID] and place.partition < len(previous.partitions)
+        return previous if same else None
+
+    def _look_at_groups(self, topics: Collection[str] | None) -> None:
+        """Groups that cannot be read keep the positions of the previous backup."""
+        internal = self._client.describe_topics(GROUP_TOPICS, offsets=False)
+        leaderless = [
+            TopicPartition(each.name, part.partition)
+            for each in internal
+            for part in each.partitions
+            if part.leader < 0
+        ]
+        dead = sorted(set(leaderless) - self._cluster.available_offsets(leaderless).keys())
         groups = self._client.groups()
-        for group, found in zip(groups, side_by_side(places, groups), strict=True):
-            rows = [(place, at) for place, at in sorted(found.items()) if topics is None or place.topic in topics]
-            if rows and group.kind == SHARE:
-                self.catalog.share_groups[group.name] = [[*place, start] for place, start in rows]
-            elif rows:
-                self.catalog.groups[group.name] = [KeptCommit(*place, at.offset, at.metadata) for place, at in rows]
+        read = side_by_side(lambda group: self._look_at_group(group, topics), groups)
+        if dead:
+            self.catalog.incomplete.append(["", f"the groups in {', '.join(map(str, dead))} (no leader)"])
+        stale = {group.name for group, done in zip(groups, read, strict=True) if not done}
+        for name, commits in self._previous.groups.items():
+            if dead or name in stale:
+                self.catalog.groups.setdefault(name, commits)
+        for name, rows in self._previous.share_groups.items():
+            if dead or name in stale:
+                known = {tuple(row[:2]) for row in self.catalog.share_groups.setdefault(name, [])}
+                self.catalog.share_groups[name] += [row for row in rows if tuple(row[:2]) not in known]
+
+    def _look_at_group(self, group: GroupRow, topics: Collection[str] | None) -> bool:
+        """Note a group's positions. False: its coordinator does not answer."""
+
+        def chosen(found: Mapping[TopicPartition, T]) -> list[tuple[TopicPartition, T]]:
+            return [(place, found[place]) for place in sorted(found) if topics is None or place.topic in topics]
+
+        try:
+            if group.kind != SHARE:
+                if commits := chosen(self._cluster.commits(group.name)):
+                    self.catalog.groups[group.name] = [KeptCommit(*place, *at) for place, at in commits]
+            elif positions := chosen(self._cluster.share_positions(group.name)):
+                self.catalog.share_groups[group.name] = [
+                    [*place, at.start, *(at.spans or ())] for place, at in positions
+                ]
+                if any(at.spans is None for _place, at in positions):
+                    self.notes.append(
+                        f"share group {group.name}: this cluster reports only the first unsettled job of each partition. After a restore"
+                        " all later jobs are delivered at once, also those that are finished or delayed"
+                    )
+        except ClientError as failed:
+            if not is_transient(failed):
+                raise
+            self.catalog.incomplete.append(["", f"group {group.name} ({failed.text or failed.what})"])
+            return False
+        return True
+
+    def _look_at_group_configs(self, groups: Collection[str] | None) -> None:
+        """The configs of these groups; None: of all that have some."""
+
+        def read(name: str) -> None:
+            if configs := _set_at(self._client.group_configs(name), GROUP_SOURCE):
+                self.catalog.group_configs[name] = configs
+
+        try:
+            names = self._cluster.configured_groups() if groups is None else groups
+            side_by_side(read, [group.name for group in self._client.groups()] if names is None else names)
+        except NotAuthorised as refused:
+            self.notes.append(f"without the configs of groups: {refused}")
+        except InvalidRequest:
+            pass  # groups have no configs in this release
+
+    def _look_at_configs(self) -> None:
+        def read(node: Node) -> None:
+            try:
+                configs = _set_at(self._client.node_configs(node.id, timeout=LAST_TRY_S), NODE_SOURCE)
+            except ClientError as failed:
+                if not is_transient(failed):
+                    raise
+                configs = self._previous.node_configs.get(str(node.id), {})
+                self.notes.append(
+                    f"node {node.id} does not answer: its own configs are those of the previous backup, if any"
+                )
+            if configs:
+                self.catalog.node_configs[str(node.id)] = configs
+
+        self.catalog.defaults.update(_set_at(self._cluster.defaults(), CLUSTER_SOURCE))
+        side_by_side(read, self._client.nodes())
+        self._look_at_group_configs(None)
 
     def _look_at_access(self) -> None:
-        defaults = self._cluster.defaults().values()
-        self.catalog.defaults.update(
-            {each.name: each.value for each in defaults if each.source == CLUSTER_SOURCE and each.value}
-        )
         self.catalog.quotas.extend({"entity": each.entity, "values": each.values} for each in self._client.quotas())
         users, rules = self._client.report("credentials"), self._rules()
         if isinstance(users, dict):  # the node says why not
             self.notes.append(f"without users and their passwords: {users['error']['text']}")
             users = None
+        if users is None:
+            with suppress(ClientError):
+                self.catalog.users_without_credentials.extend(user.name for user in self._client.users())
+        if self.catalog.users_without_credentials:
+            names = ", ".join(self.catalog.users_without_credentials)
+            self.notes.append(f"the cluster does not give out the credentials of these users: {names}")
         listed = None if rules is None else [rule._asdict() for rule in rules]
         self.catalog = replace(self.catalog, users=users, rules=listed)
 
@@ -180,16 +319,21 @@ class Making:
             return self._client.acls()
         except (InvalidRequest, NotAuthorised) as refused:
             if refused.kafka_code != SECURITY_DISABLED:
-                self.notes.append(f"without rights: {refused}")
+                self.notes.append(f"without ACLs: {refused}")
             return None
 
     def _topic(self, name: str) -> tuple[KeptTopic, dict[str, Config]] | None:
         """A topic without its offsets, and all its configs. None if it was deleted meanwhile, or is being restored itself."""
         info = self._client.describe_topic(name, offsets=False)
         configs = self._client.topic_configs(name)
-        own = {
-            each.name: each.value for each in configs.values() if each.source == TOPIC_SOURCE and each.value is not None
+        # Kafka reports a retention from log.retention.hours as its built-in default, so values are compared and not sources.
+        usual = topic_defaults(self.catalog.defaults)
+        inherited = {
+            key: value
+            for key in INHERITED
+            if key in configs and (value := configs[key].value) is not None and value != effective(usual, key)
         }
+        own = inherited | _set_at(configs, TOPIC_SOURCE)
         if own.get(RESTORING) == "true":
             self.notes.append(f"{name} is left out: it is being restored from a backup")
             return None
@@ -203,7 +347,7 @@ class Making:
         never learn of its deletion. Half of that time is left for reading.
         """
         folder = self._copies.get(topic.id, topic.id)
-        copied = [self._begin(folder, number, *span) >= span[1] for number, span in enumerate(topic.partitions)]
+        copied = [self._begin(folder, number, first) >= end for number, (first, end) in enumerate(topic.partitions)]
         if "compact" not in (configs["cleanup.policy"].value or "") and name not in self._were_compacted:
             return folder
         begun_ms, stays_ms = int(folder[ID:] or "0", 16), int(configs["delete.retention.ms"].value or 0)
@@ -211,14 +355,9 @@ class Making:
             return folder
         return f"{topic.id}{max(self._now_ms, begun_ms + 1):012x}"
 
-    def _begin(self, topic: str, number: int, first: Offset, end: Offset) -> Offset:
+    def _begin(self, topic: str, number: int, first: Offset) -> Offset:
         """Where reading begins: behind what earlier backups have, or where the partition begins."""
         have = self._chunks.get((topic, number), ())
-        if have and have[-1].end > end:
-            raise BackupFailed(
-                f"partition {number} of topic {topic[:ID]} ends at {end}, and the backup has it up to {have[-1].end}: the cluster has lost"
-                " records. Keep this backup, and begin another one in a new place"
-            )
         return max(first, have[-1].end) if have else first
 
     def read(self, told: Callable[[int], object]) -> None:
@@ -226,30 +365,46 @@ class Making:
         for name, topic in list(self.catalog.topics.items()):
             try:
                 for number, (first, end) in enumerate(topic.partitions):
-                    begin = self._begin(topic.id, number, first, end)
-                    if begin < end:
-                        topic.partitions[number] = self._partition(
-                            topic.id, TopicPartition(name, number), first, begin, end, told
-                        )
+                    place = TopicPartition(name, number)
+                    if place in self._unread:
+                        self._carry_over(topic, place)
+                    elif (begin := self._begin(topic.id, number, first)) < end:
+                        topic.partitions[number] = self._partition(topic.id, place, first, begin, end, told)
             except NoSuchTopic:
                 self.notes.append(f"{name} was deleted meanwhile, and is left out")
                 del self.catalog.topics[name]
         self._place.write(f"catalogs/{self._made}.json", self.catalog.encode())
 
+    def _carry_over(self, topic: KeptTopic, place: TopicPartition) -> None:
+        """Give a topic that is copied anew the earlier chunks of a partition that cannot be read."""
+        previous = self._previous_copy(topic, place)
+        begin = self._begin(topic.id, place.partition, 0)
+        for chunk in self._chunks.get((previous.id, place.partition), ()) if previous is not None else ():
+            if chunk.first >= begin:
+                self._place.write(
+                    KeptChunk(topic.id, place.partition, chunk.first, chunk.end).name, self._place.read(chunk.name)
+                )
+
     def _partition(
         self, topic: str, place: TopicPartition, first: Offset, at: Offset, end: Offset, told: Callable[[int], object]
     ) -> tuple[Offset, Offset]:
-        """Copy a partition from `at` to `end`. Returns its first offset and its end: retention may have moved the first."""
+        """Copy a partition from `at` to `end`. Returns its first offset, which retention may have moved, and how far the copy reaches."""
         begun, data = at, bytearray()
         while at < end:
             try:
                 fetched = self._cluster.fetch(place, at)
-            except OffsetOutOfRange:  # the records were deleted before they were read
-                low, _end = self._cluster.offsets([place])[place]
-                if low <= at:
-                    raise
+            except NoSuchTopic:
+                raise
+            except ClientError as failed:
                 self._keep(KeptChunk(topic, place.partition, begun, at), data)
-                told(min(low, end) - at)
+                low = self._cluster.offsets([place])[place][0] if isinstance(failed, OffsetOutOfRange) else at
+                if low <= at:
+                    self._client.nodes()  # raises if the whole cluster is unreachable
+                    self.catalog.incomplete.append(
+                        [place.topic, f"{place} from offset {at} on ({failed.text or failed.what})"]
+                    )
+                    return first, at
+                told(min(low, end) - at)  # the records were deleted before they were read
                 begun = at = first = min(low, end)
                 continue
             size, behind = whole(fetched.data)

@@ -6,24 +6,26 @@ What was interrupted goes on where it was when it is begun again. What is damage
 
 from __future__ import annotations
 
-import json
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import suppress
 from typing import Any, NamedTuple
 
-from nebula.backup.batches import placed
+from nebula.backup.batches import kept, placed
 from nebula.backup.catalog import BackupFailed, Catalog, KeptTopic
 from nebula.backup.checking import Gap, uncovered, whole_batches
-from nebula.backup.cluster_access import ClusterAccess, side_by_side
-from nebula.backup.making import RESTORING, chunks
+from nebula.backup.cluster_access import ClusterAccess, ShareProgress, side_by_side
+from nebula.backup.making import INHERITED, RESTORING, chunks
 from nebula.backup.places import Place
-from nebula.client import Node
-from nebula.client.core.acls import Acl
+from nebula.backup.state_writer import StateWriter
 from nebula.client.core.commits import CommittedOffset
-from nebula.errors.client import ClientError, ConnectError, GroupNotEmpty, OutOfOrderSequence, TimedOut
-from nebula.model import Offset, TopicPartition
+from nebula.client.core.positions import whole
+from nebula.cluster.config_edits import topic_defaults
+from nebula.cluster.shares.partition import StoredSpan
+from nebula.cluster.shares.records import spans_before
+from nebula.errors.client import ClientError, InvalidConfig, OutOfOrderSequence
+from nebula.model import Buffer, InvalidBatch, Offset, TopicPartition
 from nebula.records.compaction import filler
-from nebula.wire.errors import SECURITY_DISABLED
+from nebula.records.record import Record, build_batch, read_records
 
 WHILE_FILLED = {
     RESTORING: "true",
@@ -38,6 +40,8 @@ SENT = 1 << 20
 """Bytes of one request, unless its first batch is larger."""
 TRIES, PAUSE_S = 20, 0.2
 """How often a request is sent that fails for a passing reason; and the first pause, which grows."""
+COMPARED = 100
+"""Offsets before a partition's end that are compared with the backup before a restore goes on there."""
 
 
 class Wish(NamedTuple):
@@ -64,9 +68,23 @@ class Restoring:
         self._chunks = chunks(place.names())
         self._opened: set[str] = set()
         """Topics that an interrupted restoration has finished."""
-        self.notes: list[str] = []
-        self.missing: dict[str, None] = {}
+        self._refused: set[str] = set()
+        """Topics that the cluster has refused to create."""
+        self._inherited: dict[str, str] = {}
+        """Topic configs that stand in for defaults of the cluster which are not restored."""
+        self._writer = StateWriter(cluster)
+        self.notes = self._writer.notes
+        self.missing = self._writer.missing
         """Sentences about what the backup should have brought back, and has not."""
+
+    def without_defaults(self) -> None:
+        """The cluster's configs will not be restored, so topics get the values that they have inherited from them as their own."""
+        here = topic_defaults({each.name: each.value or "" for each in self._cluster.defaults().values()})
+        then = topic_defaults(self._catalog.defaults)
+        self._inherited = {name: value for name, value in then.items() if name in INHERITED and here.get(name) != value}
+
+    def _own(self, wish: Wish) -> dict[str, str]:
+        return {**self._inherited, **self._catalog.topics[wish.name].configs, **self._configs}
 
     def look(self, wishes: list[Wish]) -> int:
         """Check that the topics can be restored, and return how many offsets they cover.
@@ -88,6 +106,10 @@ class Restoring:
                 f"the cluster has a topic {taken[0].into!r} already. Delete it, or restore this one under another name"
             )
         self._opened = {wish.into for wish in taken}
+        names = {wish.name for wish in wishes}
+        for topic, what in self._catalog.incomplete:
+            if topic in names or (not topic and names == self._catalog.topics.keys()):
+                self.missing[f"what the backup could not copy: {what}"] = None
         return sum(end - first for wish in wishes for first, end in self._catalog.topics[wish.name].partitions)
 
     def _are_full(self, wishes: list[Wish]) -> bool:
@@ -113,28 +135,43 @@ class Restoring:
 
         def prepare(wish: Wish) -> None:
             topic = self._catalog.topics[wish.name]
-            if wish.into not in there:
-                configs = {**topic.configs, **self._configs, **WHILE_FILLED}
-                self._client.create_topic(wish.into, len(topic.partitions), min(topic.replicas, nodes), configs)
-            elif wish.into not in self._opened:
+            count = len(topic.partitions)
+            if wish.into in self._opened:
+                return
+            if wish.into in there:
                 self._cluster.set_configs(wish.into, {**self._configs, **WHILE_FILLED})
+                if len(self._client.describe_topic(wish.into, offsets=False).partitions) < count:
+                    self._client.add_partitions(wish.into, count)
+                return
+            required = {**self._configs, **WHILE_FILLED}
+            try:
+                self._writer.create_topic(wish.into, count, min(topic.replicas, nodes), self._own(wish), required)
+            except ClientError as failed:
+                if (
+                    isinstance(failed, InvalidConfig) or len(wishes) == 1
+                ):  # a mistake in the command, or nothing else to do
+                    raise
+                self._refused.add(wish.into)
+                with self._writer.unless_refused(f"topic {wish.into}"):
+                    raise
 
         side_by_side(prepare, wishes)
         for wish in wishes:
             topic = self._catalog.topics[wish.name]
-            for number, (first, end) in enumerate(topic.partitions):
+            for number, (first, end) in enumerate(topic.partitions if wish.into not in self._refused else ()):
                 self._partition(topic, TopicPartition(wish.into, number), first, end, told)
 
     def _partition(
         self, topic: KeptTopic, place: TopicPartition, first: Offset, end: Offset, told: Callable[[int], object]
     ) -> None:
-        at, tries = self._end(place), 0
+        at = self._resume(topic, place, first, end)
+        tries = 0
         for _batch in self._batches(topic.id, place, first, min(at, end)):
             pass  # the command that was interrupted has not said what is damaged there
         told(max(0, min(at, end) - first))
         while at < end:
             try:
-                for data, behind in self._requests(topic.id, place, max(at, first), end):
+                for data, behind in self._requests(topic.id, place, first, at, end):
                     self._cluster.put_back(place, data)
                     told(behind - max(at, first))
                     at, tries = behind, 0
@@ -146,17 +183,48 @@ class Restoring:
                     text = f"{place} takes no more records. `nebula doctor` says why ({failed.text or failed.what})"
                     raise BackupFailed(f"{text}. Then type the command again: it goes on where it was") from failed
                 self._cluster.pause(PAUSE_S * tries)
-                at = self._end(place)
+                at = self._resume(topic, place, first, end)
         if first:
             self._client.delete_records(*place, first)
 
-    def _end(self, place: TopicPartition) -> Offset:
-        return self._cluster.offsets([place])[place][1]
+    def _resume(self, topic: KeptTopic, place: TopicPartition, first: Offset, end: Offset) -> Offset:
+        """The end of a partition that is being filled. The records just before it must be those of the backup.
 
-    def _requests(self, topic: str, place: TopicPartition, at: Offset, end: Offset) -> Iterator[tuple[bytes, Offset]]:
+        A change of the partition's members, as after the loss of a disk, takes an offset. The record of that offset is named as missing.
+
+        :raises BackupFailed: the partition has other records.
+        """
+        low, at = self._cluster.offsets([place])[place]
+        begin = max(first, low, at - COMPARED)
+        if begin >= at or place.topic in self._opened:
+            return at
+        batches = self._batches(topic.id, place, begin, min(at, end))
+        wanted = _contents((batch for batch, _base, _end in batches), begin, at)
+        found = _contents(self._stored(place, begin, at), begin, at)
+        for offset, content in found.items():
+            if offset >= end or wanted.get(offset, content) != content:
+                raise BackupFailed(
+                    f"{place} has a record at offset {offset} that this backup does not have. Delete the topic, and restore it again"
+                )
+        for offset in sorted(wanted.keys() - found.keys()):
+            why = "a change of its replicas has taken the offset; delete the topic, and restore it again"
+            self.missing[f"offset {offset} of {place} ({why})"] = None
+        return at
+
+    def _stored(self, place: TopicPartition, at: Offset, end: Offset) -> Iterator[Buffer]:
+        """The batches that the cluster has between two offsets."""
+        while at < end:
+            fetched = self._cluster.fetch(place, at)
+            size, after = whole(fetched.data)
+            yield from (batch for _header, batch in kept(fetched.data[:size], fetched.aborted, at, end))
+            at = max(at + 1, after)
+
+    def _requests(
+        self, topic: str, place: TopicPartition, first: Offset, at: Offset, end: Offset
+    ) -> Iterator[tuple[bytes, Offset]]:
         """Batches from `at` on as they are sent, and where the log ends with them."""
         data = bytearray()
-        for batch, base, after in self._batches(topic, place, at, end):
+        for batch, base, after in _from_offset(self._batches(topic, place, max(at, first), end), at):
             if data and len(data) + len(batch) > SENT:
                 yield bytes(data), at
                 data.clear()
@@ -188,87 +256,69 @@ class Restoring:
 
     def open(self, wishes: list[Wish]) -> None:
         """Give the topics their own configs: from now on they take records."""
-
-        def give(wish: Wish) -> None:
-            own = {**self._catalog.topics[wish.name].configs, **self._configs}
-            self._cluster.set_configs(wish.into, {**dict.fromkeys(WHILE_FILLED), **own})
-
-        side_by_side(give, [wish for wish in wishes if wish.into not in self._opened])
-
-    @contextmanager
-    def _unless_refused(self, what: str) -> Iterator[None]:
-        """A refusal leaves out one part. It would come again each time, and the topics would stay closed for good."""
-        try:
-            yield
-        except GroupNotEmpty:
-            self.notes.append(f"{what} has members, and keeps its own offsets")
-        except ClientError as refused:
-            if refused.retriable or isinstance(refused, ConnectError | TimedOut):
-                raise
-            if refused.kafka_code == SECURITY_DISABLED:
-                self.notes.append(f"{what} are left out: nobody logs in to this cluster")
-            else:
-                self.missing[f"{what} ({refused.text or refused.what})"] = None
+        closed = [wish for wish in wishes if wish.into not in self._opened | self._refused]
+        side_by_side(lambda wish: self._writer.open_topic(wish.into, self._own(wish), WHILE_FILLED), closed)
 
     def _within(self, rows: Iterable[Sequence[Any]]) -> Iterator[tuple[TopicPartition, Offset, Sequence[Any]]]:
-        """Of rows that begin with topic, partition and offset, those of the backup's partitions, and no further than their ends.
+        """Of rows that begin with topic and partition, those of restored partitions: each with the partition's end, and its other fields.
 
-        A group may have read records of a transaction that was still open. Their offsets will be those of other records.
+        No group is set beyond the end. It may have read records of a transaction that was still open, and their offsets will be those of
+        other records.
         """
-        for topic, number, offset, *rest in rows:
-            if topic in self._catalog.topics and number < len(spans := self._catalog.topics[topic].partitions):
-                yield TopicPartition(topic, number), min(offset, spans[number][1]), rest
+        for topic, number, *rest in rows:
+            known = self._catalog.topics.get(topic)
+            if known is not None and topic not in self._refused and number < len(known.partitions):
+                yield TopicPartition(topic, number), known.partitions[number][1], rest
 
     def groups(self) -> None:
-        """Set the groups' offsets, unless topics are open already: then they were set, and may have moved on."""
+        """Set the configs of the cluster, its nodes and its groups, and then the groups' positions.
+
+        If topics are open already, positions were set before and may have moved on, so they stay.
+        """
+        self._writer.configs(self._catalog)
         if not self._opened:
             side_by_side(self._group, self._catalog.groups)
             side_by_side(self._share_group, self._catalog.share_groups)
 
     def _group(self, group: str) -> None:
-        found = self._within(
-            (row.topic, row.partition, row.offset, row.metadata) for row in self._catalog.groups[group]
+        rows = self._within((row.topic, row.partition, row.offset, row.metadata) for row in self._catalog.groups[group])
+        self._writer.commit(
+            group, {place: CommittedOffset(min(offset, end), text) for place, end, (offset, text) in rows}
         )
-        if offsets := {place: CommittedOffset(offset, *rest) for place, offset, rest in found}:
-            with self._unless_refused(f"group {group}"):
-                self._cluster.commit(group, offsets)
 
     def _share_group(self, group: str) -> None:
-        if starts := {place: start for place, start, _rest in self._within(self._catalog.share_groups[group])}:
-            with self._unless_refused(f"share group {group}"):
-                self._cluster.begin_share(group, starts)
+        positions = {
+            place: ShareProgress(min(start, end), spans_before((StoredSpan(*span) for span in spans), end))
+            for place, end, (start, *spans) in self._within(self._catalog.share_groups[group])
+        }
+        self._writer.position(group, positions)
 
     def access(self) -> None:
-        """Put back users, rights, quotas and the configs of the whole cluster. What the cluster has beside them stays."""
-        catalog = self._catalog
-        if catalog.defaults:
-            with self._unless_refused("the cluster's configs"):
-                self._cluster.set_configs(None, dict(catalog.defaults))
-        if catalog.users:
-            with self._unless_refused("the users"):
-                self._users(catalog.users)
-        if catalog.rules:
-            with self._unless_refused("the rights"):
-                self._client.add_acls(Acl(**rule) for rule in catalog.rules)
-        for quota in catalog.quotas:
-            with self._unless_refused("quotas"):
-                self._client.alter_quota(quota["entity"], quota["values"])
+        """Put back users, ACLs and quotas. What the cluster has beside them stays."""
+        self._writer.access(self._catalog)
 
-    def _users(self, rows: list[list[Any]]) -> None:
-        there = {user.name for user in self._client.users()}
-        nodes = self._client.nodes()
-        side_by_side(
-            lambda row: self._set_credential(nodes, json.dumps(row)), [row for row in rows if row[0] not in there]
-        )
-        both = sorted(there.intersection(row[0] for row in rows))
-        if both:
-            self.notes.append(f"users that the cluster has already keep their passwords: {', '.join(both)}")
 
-    def _set_credential(self, nodes: list[Node], row: str) -> None:
-        """Have any node do it: some may be down."""
-        for node in nodes:
-            try:
-                return self._client.order(node.id, "credentials", row)
-            except ClientError as failed:
-                if not failed.retriable or node is nodes[-1]:
-                    raise
+def _records(batch: Buffer) -> list[Record]:
+    """A batch's records; none if its producer has made it unreadable."""
+    with suppress(InvalidBatch):
+        return read_records(batch)
+    return []
+
+
+def _contents(batches: Iterable[Buffer], first: Offset, end: Offset) -> dict[Offset, tuple[object, ...]]:
+    """Key, value and timestamp of each record between two offsets."""
+    records = (record for batch in batches for record in _records(batch))
+    return {each.offset: (each.key, each.value, each.timestamp) for each in records if first <= each.offset < end}
+
+
+def _from_offset(
+    batches: Iterable[tuple[Buffer, Offset, Offset]], at: Offset
+) -> Iterator[tuple[Buffer, Offset, Offset]]:
+    """The same batches, each with its first offset and its end. Of one that begins before `at`, each later record becomes a batch."""
+    for batch, base, end in batches:
+        if base >= at:
+            yield batch, base, end
+            continue
+        for each in _records(batch):
+            if each.offset >= at:
+                yield build_batch([(each.key, each.value, each.headers, each.timestamp)]), each.offset, each.offset + 1

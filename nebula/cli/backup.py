@@ -48,8 +48,11 @@ def create(place: str, topics: tuple[str, ...], keep: int, brokers: Any) -> None
     """Copy the cluster to PLACE: a directory, or a file whose name ends with .tar.
 
     Records are published and read meanwhile. If PLACE has an earlier backup, only what is new is copied. If it is
-    interrupted, type it again.
+    interrupted, run it again. Partitions and groups that cannot be read are named and stay as the previous backup has them;
+    the command then exits with status 1. The cluster may also be Apache Kafka.
     """
+    from nebula.backup.catalog import BackupFailed
+    from nebula.backup.checking import listed
     from nebula.backup.cluster_access import ClusterAccess
     from nebula.backup.making import Making, thin_out
     from nebula.backup.places import place_at
@@ -66,6 +69,10 @@ def create(place: str, topics: tuple[str, ...], keep: int, brokers: Any) -> None
     catalog = making.catalog
     text = f"{place} has {counted(len(catalog.topics), 'topic')} with {counted(catalog.records, 'record')}, {making.left:,} of them new"
     click.echo(text, err=True)
+    if catalog.incomplete:
+        raise BackupFailed(
+            f"the backup has everything except {listed([what for _topic, what in catalog.incomplete])}. Run `nebula doctor`"
+        )
 
 
 @click.command("list")
@@ -108,13 +115,20 @@ def list_(place: str, output: str) -> int:
 @click.option(
     "-c", "--config", "configs", multiple=True, metavar="NAME=VALUE", help="Another value for a config of the topics."
 )
+@click.option(
+    "--keep-closed",
+    is_flag=True,
+    help="Copy only records, and keep the topics closed to producers. The next restore adds what is new.",
+)
 @brokers_option
-def restore(place: str, topics: tuple[str, ...], moment: str | None, configs: tuple[str, ...], brokers: Any) -> None:
+def restore(
+    place: str, topics: tuple[str, ...], moment: str | None, configs: tuple[str, ...], keep_closed: bool, brokers: Any
+) -> None:
     """Put the backup in PLACE back into a running cluster, which must not have these topics.
 
     Records keep their offsets and times. Those older than a topic's retention.ms are deleted soon afterwards, unless you add
-    -c retention.ms=-1. If it is interrupted, type it again. What is damaged in the backup is left out and named; then
-    the command ends with code 1.
+    -c retention.ms=-1. If it is interrupted, run it again. What is damaged in the backup or refused by the cluster is left
+    out and named; the command then exits with status 1.
     """
     from nebula.backup.catalog import BackupFailed
     from nebula.backup.checking import listed
@@ -127,18 +141,23 @@ def restore(place: str, topics: tuple[str, ...], moment: str | None, configs: tu
     catalog = chosen(where, moment)
     wishes = _wishes(topics, list(catalog.topics))
     with connect(brokers) as client:
-        restoring = Restoring(ClusterAccess(client), where, catalog, _configs(configs))
+        restoring = Restoring(ClusterAccess(client), where, catalog, parse_configs(configs))
+        if topics:
+            restoring.without_defaults()
         with progress("restoring", restoring.look(wishes)) as told:
             restoring.topics(wishes, told)
-        if not topics:
-            restoring.groups()
-            restoring.access()
-        restoring.open(wishes)
+        if not keep_closed:
+            if not topics:
+                restoring.groups()
+                restoring.access()
+            restoring.open(wishes)
     for note in restoring.notes:
         click.echo(note, err=True)
-    click.echo(f"{counted(len(wishes), 'topic')} as of {catalog.made}", err=True)
+    closed = ", closed to producers until a restore without --keep-closed" if keep_closed else ""
+    click.echo(f"{counted(len(wishes), 'topic')} as of {catalog.made}{closed}", err=True)
     if restoring.missing:
-        raise BackupFailed(f"all is restored and open, except for {listed(list(restoring.missing))}")
+        done = "all records are restored" if keep_closed else "all is restored and open"
+        raise BackupFailed(f"{done}, except for {listed(list(restoring.missing))}")
 
 
 def _wishes(given: tuple[str, ...], every: list[str]) -> list[Wish]:
@@ -148,7 +167,8 @@ def _wishes(given: tuple[str, ...], every: list[str]) -> list[Wish]:
     return [Wish(name, new or name) for name, _, new in pairs] or [Wish(name, name) for name in every]
 
 
-def _configs(given: tuple[str, ...]) -> dict[str, str]:
+def parse_configs(given: tuple[str, ...]) -> dict[str, str]:
+    """The values of an option -c NAME=VALUE."""
     found = {}
     for each in given:
         name, equals, value = each.partition("=")

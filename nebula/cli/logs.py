@@ -2,21 +2,19 @@
 
 from __future__ import annotations
 
-import re
-from collections import Counter
 from collections.abc import Iterator
 from contextlib import suppress
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
 from nebula.broker.disk.offline import (
     ABORTED,
+    CONTROLLER,
     UNDECIDED,
     PartitionFiles,
     batch_bytes,
-    judged_batches,
     judged_records,
     partitions,
 )
@@ -26,9 +24,6 @@ from nebula.cli.output import counted, output_option, printable, progress, show
 from nebula.cli.running import UNHEALTHY
 from nebula.model import InvalidBatch
 from nebula.records.lines import as_text
-
-if TYPE_CHECKING:
-    pass
 
 AT = "nebula.cli.logs:"
 COMMANDS = {
@@ -44,8 +39,6 @@ def log() -> None:
     """Read the files of a node, running or stopped."""
 
 
-CONTROLLER = "00000000-"
-"""The beginning of the name of the controller's directory."""
 DIRECTORY = click.argument("directory", type=click.Path(exists=True, file_okay=False))
 
 
@@ -174,110 +167,72 @@ def _time(timestamp_ms: int) -> str | None:
 
 # `nebula log rescue`: publish a node's files to another cluster, when a majority's disks are lost.
 
-AT_ONCE = 5000
-"""Records published before their answers are looked at."""
-
 
 @click.command()
 @DIRECTORY
-@click.option("-t", "--topic", "topics", multiple=True, help="Only this topic; may be repeated.")
+@click.option(
+    "-t", "--topic", "topics", multiple=True, help="Only this topic, without users, ACLs and quotas; may be repeated."
+)
 @click.option("--to", "target", metavar="TOPIC", help="Publish to this topic instead; for a single topic.")
 @click.option("--undecided", is_flag=True, help="Also the records of transactions whose end is not in the files.")
+@click.option(
+    "-c", "--config", "configs", multiple=True, metavar="NAME=VALUE", help="Another value for a config of the topics."
+)
 @click.option("--yes", is_flag=True, help="Really do it; without it, say what would be published.")
 @brokers_option
 def rescue(
-    directory: str, topics: tuple[str, ...], target: str | None, undecided: bool, yes: bool, brokers: Any
+    directory: str,
+    topics: tuple[str, ...],
+    target: str | None,
+    undecided: bool,
+    configs: tuple[str, ...],
+    yes: bool,
+    brokers: Any,
 ) -> None:
     """Publish the records in DIRECTORY (the --data-dir of a stopped node, or one partition's directory) to a running cluster.
 
-    Every record keeps its topic, partition, order, key, headers and time. Offsets of groups and configs of topics are not
-    copied: if a topic needs configs, create it with them first. Running this twice publishes every record twice.
-    Records that were deleted, and those of aborted transactions, are left out.
+    Every record keeps its topic, partition, order, key, headers and time, and gets a new offset. Records that were deleted, and
+    those of aborted transactions, are left out. Topics are created with their configs and partition counts. Groups, users, ACLs
+    and quotas are restored as far as DIRECTORY has them. Running this twice publishes every record twice.
     """
-    found = [(place, files) for files in partitions(directory) if (place := _place(files.name)) is not None]
-    found = [(place, files) for place, files in found if not topics or place[0] in topics]
-    if not found:
+    from nebula.backup.catalog import BackupFailed
+    from nebula.backup.checking import listed
+    from nebula.backup.cluster_access import ClusterAccess
+    from nebula.backup.rescue import Rescue, Survivor
+    from nebula.cli.backup import parse_configs
+
+    work = Rescue(Survivor(directory), topics, target, undecided, parse_configs(configs))
+    names = {place.topic for place, _files in work.partitions}
+    if not names:
         raise click.UsageError(f"{directory} holds no partition of {', '.join(topics) or 'a topic'}")
-    if target is not None:
-        if len({place[0] for place, _ in found}) > 1:
-            raise click.UsageError(f"{directory} holds several topics: name one with --topic")
-        found = [((target, place[1]), files) for place, files in found]
-    wanted = ("", UNDECIDED) if undecided else ("",)
-    states = [_states(files) for _, files in found]
-    counts = [sum(each[state] for state in wanted) for each in states]
-    for state, count in sum(states, Counter[str]()).items():
-        if state not in wanted:
+    if target is not None and len(names) > 1:
+        raise click.UsageError(f"{directory} holds several topics: name one with --topic")
+    with connect(brokers) as client:
+        cluster = ClusterAccess(client)
+        work.plan(cluster)
+        for state, count in work.left_out.items():
             more = ": the files do not say how they ended. --undecided publishes them" if state == UNDECIDED else ""
             click.echo(f"left out: {counted(count, 'record')} of {state} transactions{more}", err=True)
-    with connect(brokers) as client:
-        there = set(client.topics())
+        for note in work.notes:
+            click.echo(note, err=True)
         if not yes:
-            held = {topic: client.offsets(topic) for topic in there.intersection(place[0] for place, _ in found)}
-            show([_row(held, *place, count) for (place, _), count in zip(found, counts, strict=True)], "table")
+            places = [work.into(place) for place, _files in work.partitions]
+            held = {topic: client.offsets(topic) for topic in {place.topic for place in places} & set(client.topics())}
+            show([_row(held, *place, count) for place, count in zip(places, work.counts, strict=True)], "table")
             click.echo("nothing was done; add --yes to publish these records", err=True)
             return
-        for topic, last in dict(sorted(place for place, _ in found)).items():
-            if topic not in there:
-                client.create_topic(topic, last + 1)
-            elif len(client.offsets(topic)) <= last:
-                client.add_partitions(topic, last + 1)
-        total = 0
-        with progress("publishing", sum(counts), "records") as done:
-            for place, files in found:
-                for some in _some(files, wanted):
-                    _publish(client, *place, some)
-                    total += len(some)
-                    done(len(some))
-    click.echo(f"{counted(total, 'record')} of {counted(len(found), 'partition')} published", err=True)
-
-
-def _place(name: str) -> tuple[str, int] | None:
-    """Topic and partition; None for the cluster's own logs."""
-    from nebula.cluster.topics import INTERNAL
-
-    match = re.fullmatch(r"\d+-(.+)-(\d+)", name)
-    return None if match is None or match[1] in INTERNAL else (match[1], int(match[2]))
-
-
-def _states(files: PartitionFiles) -> Counter[str]:
-    """How many records that are not deleted have each state."""
-    start, found = files.start.log_start, Counter[str]()
-    for _file, batch, state in judged_batches(files, start):
-        found[state] += min(batch.header.count, batch.end.offset - start)
-    return found
+        with progress("publishing", sum(work.counts), "records") as done:
+            work.run(cluster, done)
+    for note in work.notes:
+        click.echo(note, err=True)
+    click.echo(f"{counted(sum(work.counts), 'record')} of {counted(len(work.counts), 'partition')} published", err=True)
+    if work.missing:
+        raise BackupFailed(
+            f"all records are published, so do not run this again. The cluster refused {listed(list(work.missing))}"
+        )
 
 
 def _row(held: dict[str, dict[int, tuple[int, int]]], topic: str, partition: int, count: int) -> dict[str, Any]:
     first, end = held.get(topic, {}).get(partition, (0, 0))
     already = end - first if min(first, end) >= 0 else "unknown"
     return {"topic": topic, "partition": partition, "records": count, "in_the_cluster_already": already}
-
-
-def _some(files: PartitionFiles, wanted: tuple[str, ...]) -> Iterator[list[Any]]:
-    some: list[Any] = []
-    for record, state in judged_records(files, files.start.log_start):
-        if state in wanted:
-            some.append(record)
-        if len(some) == AT_ONCE:
-            yield some
-            some = []
-    yield some
-
-
-def _publish(client: Any, topic: str, partition: int, records: list[Any]) -> None:
-    """In order, and all acknowledged when it returns."""
-    from nebula.client.core.values import KeptTime
-
-    sent = [
-        client.publish_later(
-            topic,
-            each.key,
-            each.value,
-            partition=partition,
-            headers=each.headers,
-            timestamp_ms=KeptTime(each.timestamp),
-        )
-        for each in records
-    ]
-    for future in sent:
-        future.result()

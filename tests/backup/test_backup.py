@@ -278,7 +278,9 @@ class BackupTests(SynchronousTestCase):
         catalog = replace(catalog, rules=[Acl("User:alice", "read", "topic", "orders")._asdict()], quotas=[quota])
         self.place.write(f"catalogs/{catalog.made}.json", catalog.encode())
         done = put_back(self.other, self.place, configs={"min.insync.replicas": "1"})
-        self.assertEqual((done.notes, done.missing), (["the rights are left out: nobody logs in to this cluster"], {}))
+        self.assertEqual(
+            (done.notes, done.missing), (["the ACLs are left out: this cluster does not authenticate clients"], {})
+        )
         self.assertEqual([each.values for each in self.other.quotas()], [quota["values"]])
         self.other.publish("orders", "k", "open")
 

@@ -72,8 +72,8 @@ class ShareStateShard(Shard):
             raise ShareRefused(errors.GROUP_ID_NOT_FOUND, text)
         return state
 
-    def describe(self, key: ShareKey, log_start: Offset = 0) -> ShareState:
-        """Where the group is, without the spans. What lies before `log_start` is deleted, also if its leader has not stored that yet.
+    def describe(self, key: ShareKey, log_start: Offset = 0, with_spans: bool = False) -> ShareState:
+        """Where the group is. What lies before `log_start` is deleted, also if its leader has not stored that yet.
 
         :raises ShareRefused: there is no state.
         """
@@ -82,18 +82,25 @@ class ShareStateShard(Shard):
             rest = SharePartition(state.start, state.spans)
             rest.trim(log_start)
             state = state._replace(start=rest.start, settled=rest.settled)
-        return state._replace(spans=())
+        return state if with_spans else state._replace(spans=())
 
     # ── what is asked ───────────────────────────────────────────────────────────────────────────────────────────────
 
-    def begin(self, key: ShareKey, state_epoch: int, start: Offset) -> Deferred[ShareState]:
-        """Let a group begin with a partition. If it has a state there already, that is replaced, and its leader hears of it."""
+    def begin(self, key: ShareKey, state_epoch: int, start: Offset, *rows: Sequence[int]) -> Deferred[ShareState]:
+        """Let a group begin with a partition. If it has a state there already, that is replaced, and its leader hears of it.
+
+        :param rows: the fields of the spans that it begins with.
+        """
         known, now_ms = self.states.get(key), self.wall_ms()
         if known is None and self.nbytes > MAX_SHARD_BYTES:
             return fail(ShareRefused(errors.POLICY_VIOLATION, "share groups read too many partitions"))
         epoch = max(state_epoch, known.state_epoch + 1 if known is not None else 0)
         leader_epoch = known.leader_epoch if known is not None else -1
-        return self._store(key, ShareState(epoch, leader_epoch, start=start, created_ms=now_ms, written_ms=now_ms))
+        spans = tuple(StoredSpan(*row) for row in rows)
+        machine = SharePartition(start, spans)
+        return self._store(
+            key, ShareState(epoch, leader_epoch, 0, machine.start, machine.settled, spans, now_ms, now_ms)
+        )
 
     def read(self, key: ShareKey, leader_epoch: Term) -> Deferred[ShareState]:
         """The state, for the partition's leader. From now on no earlier leader may write it.
@@ -200,10 +207,14 @@ class ShareStates(CoordinatedTopic[ShareStateShard]):
         await self._one("write", [*key, _sent(state)])
 
     async def describe(
-        self, rows: Sequence[tuple[ShareKey, Offset]], patience_s: float = PATIENCE_S
+        self, rows: Sequence[tuple[ShareKey, Offset]], patience_s: float = PATIENCE_S, with_spans: bool = False
     ) -> list[ShareState | None]:
-        """States without their spans, for partitions and the starts of their logs; None where there is none, or nobody can say."""
-        answers = await self.ask("look", [[*key, log_start] for key, log_start in rows], patience_s)
+        """The states for partitions and the starts of their logs; None where there is none, or nobody can say.
+
+        :param with_spans: needs level 5.
+        """
+        more = [True] if with_spans else []
+        answers = await self.ask("look", [[*key, log_start, *more] for key, log_start in rows], patience_s)
         return [_state(state) if not code else None for code, state in answers]
 
     async def _one(self, what: str, row: StateRow) -> ShareState:
@@ -309,7 +320,7 @@ class ShareGroupStates:
 
     def begin(self, group: ShareGroup, rows: Sequence[NewState]) -> Deferred[list[int]]:
         """Let a group begin with partitions, each at an offset, also with those that it has read before."""
-        return self._ask("begin", [[*_key(group, row.place), group.epoch, row.start] for row in rows])
+        return self._ask("begin", [[*_key(group, row.place), group.epoch, row.start, *row.spans] for row in rows])
 
     def end(self, group: ShareGroup, places: Iterable[TopicIdPartition]) -> Deferred[list[int]]:
         """The group has nothing to do with these partitions any more."""

@@ -22,6 +22,8 @@ from nebula.storage.small_files import decode_start
 
 DELETED, ABORTED, UNDECIDED = "deleted", "aborted", "undecided"
 """Why a record in the files is none for consumers. The last: the files do not have the end of its transaction."""
+CONTROLLER = "00000000-"
+"""The beginning of the name of the controller's directory."""
 
 
 class NotALog(NebulaError):

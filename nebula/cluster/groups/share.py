@@ -35,6 +35,7 @@ from nebula.cluster.groups.assigned.member import (
 )
 from nebula.cluster.groups.consumer import Goal, TopicIdPartition, by_topic
 from nebula.cluster.groups.group_error import GroupError, GroupReply, OnSaved
+from nebula.cluster.shares.partition import StoredSpan
 from nebula.cluster.shares.records import UNKNOWN
 from nebula.model import Offset
 from nebula.wire import errors
@@ -188,6 +189,8 @@ class NewState(NamedTuple):
     topic: str
     place: TopicIdPartition
     start: Offset
+    spans: Sequence[StoredSpan] = ()
+    """What has become of the records after `start`, if the group is restored."""
 
 
 class ShareGroupHost(AssignedGroupHost, Protocol):
@@ -339,7 +342,7 @@ class ShareGroup(AssignedGroup[ShareHeartbeat, ShareMember, TopicIdPartition]):
     def set_begun(self, rows: Iterable[NewState]) -> None:
         """These partitions have a state for this group now. Members may read them."""
         numbers: dict[tuple[str, bytes], list[int]] = {}
-        for name, (topic_id, number), _start in rows:
+        for name, (topic_id, number), _start, _spans in rows:
             numbers.setdefault((name, topic_id), []).append(number)
         for (name, topic_id), more in numbers.items():
             before = self.begun.get(topic_id, BegunTopic(name, frozenset()))

@@ -225,6 +225,7 @@ class DescribeShareGroupOffsetsRequestTopics(TypedDict, total=False):
 class DescribeShareGroupOffsetsRequestGroups(TypedDict, total=False):
     group_id: str
     topics: list[DescribeShareGroupOffsetsRequestTopics] | None
+    with_spans: bool
 
 
 class DescribeShareGroupOffsetsRequest(TypedDict, total=False):
@@ -238,6 +239,7 @@ class DescribeShareGroupOffsetsAnswerPartitions(TypedDict, total=False):
     lag: int  # v1+
     error_code: int
     error_message: str | None
+    spans: Buffer
 
 
 class DescribeShareGroupOffsetsAnswerTopics(TypedDict, total=False):
@@ -251,6 +253,7 @@ class DescribeShareGroupOffsetsAnswerGroups(TypedDict, total=False):
     topics: list[DescribeShareGroupOffsetsAnswerTopics]
     error_code: int
     error_message: str | None
+    with_spans: bool
 
 
 class DescribeShareGroupOffsetsAnswer(TypedDict, total=False):
@@ -261,6 +264,7 @@ class DescribeShareGroupOffsetsAnswer(TypedDict, total=False):
 class AlterShareGroupOffsetsRequestPartitions(TypedDict, total=False):
     partition_index: int
     start_offset: int
+    spans: Buffer
 
 
 class AlterShareGroupOffsetsRequestTopics(TypedDict, total=False):

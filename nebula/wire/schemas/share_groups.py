@@ -141,6 +141,7 @@ request 90 DescribeShareGroupOffsets 0
     topics [] null 0+
       topic_name string
       partitions int32[]
+    with_spans bool 0+ tag 10000 0+
 response 90 DescribeShareGroupOffsets 0
   throttle_time_ms int32
   groups []
@@ -155,8 +156,10 @@ response 90 DescribeShareGroupOffsets 0
         lag int64 1+ = -1
         error_code int16
         error_message string null 0+
+        spans bytes 0+ tag 10000 0+
     error_code int16
     error_message string null 0+
+    with_spans bool 0+ tag 10000 0+
 request 91 AlterShareGroupOffsets 0
   group_id string
   topics []
@@ -164,6 +167,7 @@ request 91 AlterShareGroupOffsets 0
     partitions []
       partition_index int32
       start_offset int64
+      spans bytes 0+ tag 10000 0+
 response 91 AlterShareGroupOffsets 0
   throttle_time_ms int32
   error_code int16

@@ -22,11 +22,11 @@ from nebula.cluster.access.acls import Operation, Resource
 from nebula.cluster.groups import GroupError
 from nebula.cluster.groups.consumer import TopicIdPartition
 from nebula.cluster.groups.share import NewState, ShareGroup
-from nebula.cluster.shares.partition import OffsetRange
-from nebula.cluster.shares.records import TOPIC, UNKNOWN, ShareKey, ShareState
+from nebula.cluster.shares.partition import OffsetRange, StoredSpan
+from nebula.cluster.shares.records import TOPIC, UNKNOWN, ShareKey, ShareState, pack_spans, spans_before, unpack_spans
 from nebula.cluster.topics import Topic
-from nebula.levels import SHARE_GROUPS
-from nebula.model import NebulaError, Offset, TopicPartition
+from nebula.levels import FIFTH, SHARE_GROUPS
+from nebula.model import DecodeError, NebulaError, Offset, TopicPartition
 from nebula.wire import bodies, errors
 
 
@@ -71,10 +71,11 @@ class ShareOffsetApi:
                 wanted = [(topic["topic_name"], topic["partitions"]) for topic in topics]
         except GroupError as refused:
             return {"group_id": name, "topics": [], "error_code": code_of(refused), "error_message": str(refused)}
-        rows = [await self._topic(name, topic, numbers, caller) for topic, numbers in wanted]
-        return {"group_id": name, "topics": rows, "error_code": 0, "error_message": None}
+        with_spans = bool(asked.get("with_spans")) and self.cluster.finalized(FIFTH)
+        rows = [await self._topic(name, topic, numbers, caller, with_spans) for topic, numbers in wanted]
+        return {"group_id": name, "topics": rows, "error_code": 0, "error_message": None, "with_spans": with_spans}
 
-    async def _topic(self, group: str, name: str, numbers: Sequence[int], caller: Caller) -> Any:
+    async def _topic(self, group: str, name: str, numbers: Sequence[int], caller: Caller, with_spans: bool) -> Any:
         topic = self.cluster.topic(name)
         if not self.authorizer.may(caller, Operation.DESCRIBE, Resource.TOPIC, name):
             text = self.authorizer.denied(caller, Operation.DESCRIBE, Resource.TOPIC, name)
@@ -88,7 +89,8 @@ class ShareOffsetApi:
             }
         logs = await self._logs(topic, numbers)
         keys = [ShareKey(group, topic.topic_id, number) for number in numbers]
-        states = await self.shares.states.describe([(key, log.first) for key, log in zip(keys, logs, strict=True)])
+        firsts = [(key, log.first) for key, log in zip(keys, logs, strict=True)]
+        states = await self.shares.states.describe(firsts, with_spans=with_spans)
         rows = [_row(number, state, log.end) for number, state, log in zip(numbers, states, logs, strict=True)]
         return {"topic_name": name, "topic_id": bytes.fromhex(topic.topic_id), "partitions": rows}
 
@@ -118,6 +120,7 @@ class ShareOffsetApi:
         name = body["group_id"]
         try:
             self._shard(name)
+            spans, codes = await self._spans(body)
             if self.cluster.topic(TOPIC) is None:
                 await self.topics.ensure(TOPIC)
             shard = self._shard(name)
@@ -126,7 +129,6 @@ class ShareOffsetApi:
         except GroupError as refused:
             return {"error_code": code_of(refused), "error_message": str(refused), "responses": []}
         new: list[NewState] = []
-        codes: dict[TopicPartition, int] = {}
         for asked in body["topics"]:
             topic = self.cluster.topic(asked["topic_name"])
             group.offsets.wanted |= topic is not None
@@ -136,9 +138,9 @@ class ShareOffsetApi:
                     codes[place] = errors.UNKNOWN_TOPIC_OR_PARTITION
                 elif row["start_offset"] < 0:
                     codes[place] = errors.INVALID_REQUEST
-                else:
+                elif place not in codes:
                     state = TopicIdPartition(bytes.fromhex(topic.topic_id), place.partition)
-                    new.append(NewState(place.topic, state, row["start_offset"]))
+                    new.append(NewState(place.topic, state, row["start_offset"], spans.get(place, ())))
         outcomes, saved = await shard.states.begin(group, new), 0
         group.set_begun([row for row, code in zip(new, outcomes, strict=True) if not code])
         try:
@@ -154,6 +156,30 @@ class ShareOffsetApi:
             "error_code": 0, "error_message": None,
             "responses": [self._altered(asked, codes) for asked in body["topics"]],
         }  # fmt: skip
+
+    async def _spans(
+        self, body: bodies.AlterShareGroupOffsetsRequest
+    ) -> tuple[dict[TopicPartition, list[StoredSpan]], dict[TopicPartition, int]]:
+        """The spans in a request, as far as the logs reach, and error codes for those that cannot be taken.
+
+        Below level 5 they are ignored, as by any broker that does not know the field.
+        """
+        found: dict[TopicPartition, list[StoredSpan]] = {}
+        codes: dict[TopicPartition, int] = {}
+        for asked in body["topics"] if self.cluster.finalized(FIFTH) else ():
+            topic = self.cluster.topic(asked["topic_name"])
+            for row in asked["partitions"]:
+                if topic is None or not row.get("spans"):
+                    continue
+                place = TopicPartition(topic.name, row["partition_index"])
+                [log] = await self._logs(topic, [place.partition])
+                try:
+                    found[place] = spans_before(unpack_spans(row["spans"]), log.end)
+                except DecodeError:
+                    codes[place] = errors.INVALID_REQUEST
+                if log.end == UNKNOWN:
+                    codes[place] = errors.LEADER_NOT_AVAILABLE
+        return found, codes
 
     def _altered(self, asked: Any, codes: dict[TopicPartition, int]) -> Any:
         name, topic = asked["topic_name"], self.cluster.topic(asked["topic_name"])
@@ -200,7 +226,7 @@ def _row(number: int, state: ShareState | None, end: Offset, code: int = 0, text
     lag = max(0, end - start - state.settled) if state is not None and UNKNOWN not in (start, end) else -1
     return {
         "partition_index": number, "start_offset": start, "leader_epoch": 0 if state is None else max(0, state.leader_epoch),
-        "lag": lag, "error_code": code, "error_message": text,
+        "lag": lag, "error_code": code, "error_message": text, "spans": pack_spans(state.spans if state is not None else ()),
     }  # fmt: skip
 
 

@@ -247,6 +247,11 @@ class PlacementApi:
         names = assigned(self.cluster.state, replicas)
         if not free and len(names) != len(info.replicas):
             raise ReplicaCountRefused(f"The replication factor would change from {len(info.replicas)} to {len(names)}.")
+        restoring = self.cluster.state.topics.topics[name].own.get("nebula.restoring") == "true"
+        if restoring and set(names) != set(info.replicas):  # a change of members takes an offset
+            raise PlacementRefused(
+                f"{name} is being restored from a backup. Move its replicas when the restore is over."
+            )
         return Reassign(name, index, names)
 
     def list_partition_reassignments(

@@ -1,0 +1,401 @@
+"""Publishes the files of a surviving node to a running cluster, when a majority's disks are lost.
+
+The node's copy of the controller's log gives the topics' configs and partition counts, users, ACLs and quotas. Its replicas of the internal
+topics give the positions of groups. Records get new offsets, so those positions are translated. No file is changed.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import time
+from collections import Counter
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from contextlib import suppress
+from glob import escape, glob
+from itertools import islice
+from typing import Any, NamedTuple
+
+from nebula.backup.catalog import Catalog
+from nebula.backup.cluster_access import ClusterAccess, ShareProgress, side_by_side
+from nebula.backup.making import INHERITED, RESTORING
+from nebula.backup.state_writer import StateWriter
+from nebula.broker.disk.offline import (
+    CONTROLLER,
+    UNDECIDED,
+    NotALog,
+    PartitionFiles,
+    judged_batches,
+    judged_records,
+    partitions,
+)
+from nebula.client.core.acls import KINDS, OPERATIONS, Acl
+from nebula.client.core.commits import CommittedOffset
+from nebula.client.core.values import KeptTime
+from nebula.cluster.access.acls import Pattern, Rule
+from nebula.cluster.config_edits import topic_defaults
+from nebula.cluster.configs import DEFINITIONS, effective
+from nebula.cluster.groups import records as group_records
+from nebula.cluster.shares import records as share_records
+from nebula.cluster.state import ClusterState
+from nebula.cluster.topics import INTERNAL
+from nebula.model import DecodeError, InvalidBatch, Offset, TopicPartition
+from nebula.records.record import Record
+from nebula.schemas.store import SCHEMAS_TOPIC
+
+AT_ONCE = 5000
+"""Records that are published before their responses are awaited."""
+WHILE_PUBLISHED = {
+    "cleanup.policy": "delete",
+    "retention.ms": "-1",
+    "retention.bytes": "-1",
+    "min.insync.replicas": "1",
+    "max.message.bytes": str(DEFINITIONS["max.message.bytes"].high),
+    "message.timestamp.type": "CreateTime",
+    "message.timestamp.before.max.ms": DEFINITIONS["message.timestamp.before.max.ms"].default,
+    "message.timestamp.after.max.ms": DEFINITIONS["message.timestamp.before.max.ms"].default,
+}
+"""Configs of a new topic until its records are published: it accepts each of them with its timestamp, and deletes none."""
+VALIDATION = ("confluent.key.schema.validation", "confluent.value.schema.validation")
+"""Configs that are set only afterwards: a record may be older than they are."""
+
+
+def _place(files: PartitionFiles) -> TopicPartition | None:
+    """The partition of a directory; None for the controller's."""
+    match = re.fullmatch(r"\d+-(.+)-(\d+)", files.name)
+    return None if match is None else TopicPartition(match[1], int(match[2]))
+
+
+class Survivor:
+    """A node's data directory, or one partition's directory in it."""
+
+    def __init__(self, directory: str) -> None:
+        """:raises NotALog: it is neither."""
+        found = partitions(directory)
+        self.whole = found[0].directory != os.path.abspath(directory)
+        """False for one partition's directory."""
+        self.partitions = [(place, files) for files in found if (place := _place(files)) is not None]
+        self.state: ClusterState | None = None
+        """The cluster's state as far as this node had it; None if it cannot be read."""
+        for path in glob(os.path.join(escape(os.path.dirname(found[0].directory)), CONTROLLER + "*")):
+            with suppress(NotALog, DecodeError, InvalidBatch):
+                self.state = _replayed(PartitionFiles.open(path))
+
+    def _newest_values(self, topic: str) -> Iterator[tuple[bytes, bytes]]:
+        """The last committed value of each key in an internal topic."""
+        for files in (files for place, files in self.partitions if place.topic == topic):
+            newest = {
+                bytes(record.key or b""): record.value
+                for record, state in judged_records(files, files.start.log_start)
+                if not state
+            }
+            yield from ((key, bytes(value)) for key, value in newest.items() if value is not None)
+
+    def commits(self) -> dict[TopicPartition, dict[str, CommittedOffset]]:
+        """Committed offsets by partition and group. Left out: the unknown offset -1, and offsets in deleted topics."""
+        found: dict[TopicPartition, dict[str, CommittedOffset]] = {}
+        for key, value in self._newest_values(group_records.TOPIC):
+            with suppress(DecodeError):
+                if isinstance(name := group_records.read_key(key), group_records.OffsetKey):
+                    at = group_records.read_offset(value)
+                    identified = self.state is not None and at.topic_id != group_records.NO_ID
+                    if at.offset >= 0 and not (identified and self._topic_name(at.topic_id.hex()) is None):
+                        place = TopicPartition(name.topic, name.partition)
+                        found.setdefault(place, {})[name.group] = CommittedOffset(at.offset, at.metadata)
+        return found
+
+    def share_positions(self) -> dict[TopicPartition, dict[str, ShareProgress]]:
+        """The positions of share groups, by partition and group."""
+        found: dict[TopicPartition, dict[str, ShareProgress]] = {}
+        for key, value in self._newest_values(share_records.TOPIC):
+            with suppress(DecodeError):
+                name = share_records.read_key(key)
+                state = share_records.read_value(value)
+                if state.start != share_records.UNKNOWN and (topic := self._topic_name(name.topic_id)):
+                    place = TopicPartition(topic, name.partition)
+                    found.setdefault(place, {})[name.group] = ShareProgress(state.start, state.spans)
+        return found
+
+    def _topic_name(self, topic_id: str) -> str | None:
+        topic = self.state.topics.by_id.get(topic_id) if self.state is not None else None
+        return topic.name if topic is not None else None
+
+
+def _replayed(files: PartitionFiles) -> ClusterState | None:
+    """The state that the controller's log leads to; None if a command in it is lost."""
+    state = ClusterState.decode(files.start.snapshot) if files.start.snapshot else ClusterState()
+    for record, _state in judged_records(files, files.start.position.offset):
+        state.apply(bytes(record.value or b""))
+    return None if files.damage or files.quarantined else state
+
+
+def _catalog(state: ClusterState) -> Catalog:
+    """The cluster's configs, users, ACLs and quotas, as a backup has them."""
+    return Catalog(
+        "",
+        state.cluster_id,
+        defaults=state.cluster_configs,
+        group_configs=state.group_configs,
+        node_configs={node: configs for node, configs in state.broker_configs.items() if configs},
+        users=state.access.users.to_json()["rows"],
+        rules=[_acl(rule)._asdict() for rule in sorted(state.access.acls.rules)],
+        quotas=[{"entity": dict(entity), "values": values} for entity, values in state.access.quotas.rows.items()],
+    )
+
+
+def _acl(rule: Rule) -> Acl:
+    operation = next(word for word, number in OPERATIONS.items() if number == rule.operation)
+    kind = next(word for word, number in KINDS.items() if number == rule.resource)
+    return Acl(rule.principal, operation, kind, rule.name, rule.pattern == Pattern.PREFIXED, rule.allow, rule.host)
+
+
+class Translation:
+    """Where old offsets of one partition are in the new cluster, noted while its records are published.
+
+    A position never passes a record that somebody else has published to the new partition, so no group skips one.
+    """
+
+    def __init__(self, first: Offset, wanted: Iterable[Offset]) -> None:
+        """:param first: the new partition's first offset. :param wanted: the old offsets to translate."""
+        self._next = first
+        self._wanted = sorted(set(wanted), reverse=True)
+        self._found: dict[Offset, Offset] = {}
+        self.exact = True
+        """False: the partition has other records before or among these, and some positions are earlier than they were."""
+
+    def published(self, old: Offset, new: Offset) -> None:
+        """Note the next record's offsets."""
+        while self._wanted and self._wanted[-1] <= old:
+            self._found[self._wanted.pop()] = self._next
+        if new == self._next:
+            self._next += 1
+        else:
+            self.exact = False
+
+    def __getitem__(self, old: Offset) -> Offset:
+        return self._found.get(old, self._next)
+
+    def position(self, old: ShareProgress) -> ShareProgress:
+        spans = (span._replace(first=self[span.first], end=self[span.end]) for span in old.spans or ())
+        return ShareProgress(self[old.start], [span for span in spans if span.first < span.end])
+
+
+class PlannedTopic(NamedTuple):
+    """A topic as the new cluster is to have it."""
+
+    partitions: int
+    configs: dict[str, str]
+
+
+class Rescue:
+    """One rescue. `notes` says what a person should know, and `missing` what the cluster has refused."""
+
+    def __init__(
+        self,
+        survivor: Survivor,
+        topics: Collection[str] = (),
+        target: str | None = None,
+        undecided: bool = False,
+        configs: Mapping[str, str] | None = None,
+    ) -> None:
+        """
+        :param topics: only these, without the cluster's configs, users, ACLs and quotas.
+        :param target: publish to this topic instead, and set no group's position.
+        :param undecided: also publish transactions whose end is not in the files.
+        :param configs: other values for configs of the topics.
+        """
+        self._survivor = survivor
+        self._target = target
+        self._states = ("", UNDECIDED) if undecided else ("",)
+        self._configs = dict(configs or {})
+        self.everything = survivor.whole and not topics and target is None
+        self.partitions = [
+            (place, files)
+            for place, files in survivor.partitions
+            if place.topic not in INTERNAL and (not topics or place.topic in topics)
+        ]
+        self._commits = survivor.commits() if target is None else {}
+        self._shares = survivor.share_positions() if target is None else {}
+        self.counts: list[int] = []
+        """The number of records to publish from each of `partitions`."""
+        self.left_out = Counter[str]()
+        """The number of other records, by the state of their transactions."""
+        self.notes: list[str] = []
+        self.missing: dict[str, None] = {}
+        self._topics: dict[str, PlannedTopic] = {}
+        """By their names in the new cluster."""
+        self._existing: set[str] = set()
+
+    def into(self, place: TopicPartition) -> TopicPartition:
+        """The partition of the new cluster that gets the records of an old one."""
+        return TopicPartition(self._target or place.topic, place.partition)
+
+    # ── the plan ────────────────────────────────────────────────────────────────────────────────────────────────────
+
+    def plan(self, cluster: ClusterAccess) -> None:
+        """Count the records, and decide on the topics. Nothing is changed."""
+        state = self._survivor.state
+        self._existing = set(cluster.client.topics())
+        names = {place.topic for place, _files in self.partitions}
+        if self.everything and state is not None:
+            names |= state.topics.topics.keys() - INTERNAL
+        self._topics = {self._target or name: self._planned(name) for name in sorted(names)}
+        defaults = topic_defaults({each.name: each.value or "" for each in cluster.defaults().values()})
+        if self.everything and state is not None:
+            defaults |= state.topics.defaults
+            self.notes.append(self._summary(state))
+        expired = Counter[str]()
+        horizons = {name: self._horizon_ms(cluster, name, defaults) for name in self._topics}
+        for place, files in self.partitions:
+            name = self.into(place).topic
+            count = 0
+            start = files.start.log_start
+            for _file, batch, batch_state in judged_batches(files, start):
+                records = min(batch.header.count, batch.end.offset - start)
+                if batch_state not in self._states:
+                    self.left_out[batch_state] += records
+                    continue
+                count += records
+                if 0 <= batch.header.max_timestamp < horizons[name]:
+                    expired[name] += records
+            self.counts.append(count)
+        for name, count in (+expired).items():
+            self.notes.append(
+                f"{name}: retention.ms will soon delete {count:,} of the records, which keep their timestamps. To keep them, add"
+                " -c retention.ms=-1"
+            )
+
+    def _planned(self, name: str) -> PlannedTopic:
+        state = self._survivor.state
+        here = {place.partition for place, _files in self.partitions if place.topic == name}
+        known = state.topics.topics.get(name) if state is not None else None
+        count = max(len(known.partitions) if known is not None else 0, max(here, default=0) + 1)
+        if known is None:
+            own = {"cleanup.policy": "compact"} if name == SCHEMAS_TOPIC else {"retention.ms": "-1"}
+            if (self._target or name) not in self._existing:
+                ((key, value),) = own.items()
+                self.notes.append(
+                    f"{name}: its configs and partition count cannot be read here; it is created with {key}={value}"
+                )
+        else:
+            inherited = {key: value for key, value in known.configs.items() if key in INHERITED and not self.everything}
+            own = {key: value for key, value in {**inherited, **known.own}.items() if key != RESTORING}
+        if self._survivor.whole and (absent := sorted(set(range(count)) - here)):
+            numbers = ", ".join(map(str, absent))
+            self.notes.append(
+                f"{name}: this node has no replica of partition {numbers}; rescue another node's directory for it"
+            )
+        return PlannedTopic(count, own | self._configs)
+
+    def _summary(self, state: ClusterState) -> str:
+        groups = {group for found in (self._commits, self._shares) for by_group in found.values() for group in by_group}
+        catalog = _catalog(state)
+        return (
+            f"also in this directory: configs, groups ({len(groups)}), users ({len(state.access.users.credentials)}),"
+            f" ACLs ({len(catalog.rules or ())}) and quotas ({len(catalog.quotas)})"
+        )
+
+    def _horizon_ms(self, cluster: ClusterAccess, name: str, defaults: Mapping[str, str]) -> float:
+        """The time before which retention will delete a topic's records."""
+        if name in self._existing:
+            configs = {
+                each.name: each.value or "" for each in cluster.client.topic_configs(name).values()
+            } | self._configs
+        else:
+            configs = {**defaults, **self._topics[name].configs}
+        retention = effective(configs, "retention.ms")
+        deletes = "delete" in effective(configs, "cleanup.policy") and retention.isdecimal()
+        return time.time() * 1000 - int(retention) if deletes else 0
+
+    # ── doing it ────────────────────────────────────────────────────────────────────────────────────────────────────
+
+    def run(self, cluster: ClusterAccess, progress: Callable[[int], object]) -> None:
+        """Carry out the plan. `progress` is called with the number of records just published."""
+        writer = StateWriter(cluster)
+        self.notes = writer.notes
+        self.missing = writer.missing
+        side_by_side(lambda name: self._prepare(cluster, writer, name), self._topics)
+        offsets = cluster.offsets(self.into(place) for place, _files in self.partitions)
+        translations = {
+            place: self._publish(cluster, place, files, offsets[self.into(place)][0], progress)
+            for place, files in self.partitions
+        }
+        state = self._survivor.state
+        if self.everything and state is not None:
+            writer.configs(_catalog(state))
+            writer.access(_catalog(state))
+        self._position_groups(cluster, writer, translations)
+        created = self._topics.keys() - self._existing
+        side_by_side(lambda name: writer.open_topic(name, self._topics[name].configs, WHILE_PUBLISHED), created)
+
+    def _prepare(self, cluster: ClusterAccess, writer: StateWriter, name: str) -> None:
+        count, configs = self._topics[name]
+        if name not in self._existing:
+            own = {key: value for key, value in configs.items() if key not in VALIDATION}
+            writer.create_topic(name, count, -1, own, {**self._configs, **WHILE_PUBLISHED})
+            return
+        if len(cluster.client.describe_topic(name, offsets=False).partitions) < count:
+            cluster.client.add_partitions(name, count)
+        if self._configs:
+            cluster.set_configs(name, self._configs)
+
+    def _publish(
+        self,
+        cluster: ClusterAccess,
+        place: TopicPartition,
+        files: PartitionFiles,
+        first: Offset,
+        progress: Callable[[int], object],
+    ) -> Translation:
+        """Publish a partition's records, in order."""
+        wanted = [at.offset for at in self._commits.get(place, {}).values()]
+        for position in self._shares.get(place, {}).values():
+            wanted += [position.start, *(offset for span in position.spans or () for offset in span[:2])]
+        translation = Translation(first, wanted)
+        topic, partition = self.into(place)
+
+        def send(record: Record) -> Any:
+            timestamp = KeptTime(record.timestamp)
+            return cluster.client.publish_later(
+                topic, record.key, record.value, partition=partition, headers=record.headers, timestamp_ms=timestamp
+            )
+
+        records = (record for record, state in judged_records(files, files.start.log_start) if state in self._states)
+        while sent := [(record.offset, send(record)) for record in islice(records, AT_ONCE)]:
+            for old, future in sent:
+                translation.published(old, future.result()["offset"])
+            progress(len(sent))
+        return translation
+
+    def _position_groups(
+        self, cluster: ClusterAccess, writer: StateWriter, translations: Mapping[TopicPartition, Translation]
+    ) -> None:
+        """Set the positions of groups, except in partitions where they have one in the new cluster."""
+        commits: dict[str, dict[TopicPartition, CommittedOffset]] = {}
+        shares: dict[str, dict[TopicPartition, ShareProgress]] = {}
+        for place, new in translations.items():
+            for group, at in self._commits.get(place, {}).items():
+                commits.setdefault(group, {})[place] = at._replace(offset=new[at.offset])
+            for group, position in self._shares.get(place, {}).items():
+                shares.setdefault(group, {})[place] = new.position(position)
+            if not new.exact and (place in self._commits or place in self._shares):
+                self.notes.append(
+                    f"{place} has other records too. Its groups begin before those, and read rescued records again"
+                )
+        state = self._survivor.state
+        if state is not None and not self.everything:
+            for group in [*commits, *shares]:
+                writer.group_configs(group, state.group_configs.get(group, {}))
+
+        def commit(group: str) -> None:
+            with writer.unless_refused(f"group {group}"):
+                known = cluster.commits(group)
+                writer.commit(group, {place: at for place, at in commits[group].items() if place not in known})
+
+        def position_shares(group: str) -> None:
+            with writer.unless_refused(f"share group {group}"):
+                known = cluster.share_positions(group)
+                writer.position(group, {place: at for place, at in shares[group].items() if place not in known})
+
+        side_by_side(commit, commits)
+        side_by_side(position_shares, shares)

@@ -1,0 +1,173 @@
+"""Writes all that is not a record into a cluster: configs, positions of groups, users, ACLs and quotas.
+
+`backup restore` and `log rescue` use it. A refusal would come again at each try, so the refused item is left out and named, and the rest is
+written. An outage raises.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from functools import partial
+from typing import Any
+
+from nebula.backup.catalog import Catalog
+from nebula.backup.cluster_access import ClusterAccess, ShareProgress, is_transient, side_by_side
+from nebula.client import Node
+from nebula.client.core.acls import Acl
+from nebula.client.core.commits import CommittedOffset
+from nebula.errors.client import ClientError, GroupNotEmpty
+from nebula.model import TopicPartition
+from nebula.wire.errors import SECURITY_DISABLED
+
+BOUNDS = ("group.share.min.", "group.share.max.")
+"""Prefixes of the cluster's bounds for share groups. A group may have a value from before a bound was narrowed."""
+
+
+def _refusal(act: Callable[[], object]) -> ClientError | None:
+    """The error with which the cluster refuses something; None if it is done. :raises ClientError: there is an outage."""
+    try:
+        act()
+    except ClientError as failed:
+        if is_transient(failed):
+            raise
+        return failed
+    return None
+
+
+class StateWriter:
+    """`notes` has what a person should know afterwards, and `missing` what was refused."""
+
+    def __init__(self, cluster: ClusterAccess) -> None:
+        self._cluster = cluster
+        self._client = cluster.client
+        self.notes: list[str] = []
+        self.missing: dict[str, None] = {}
+
+    @contextmanager
+    def unless_refused(self, what: str) -> Iterator[None]:
+        """Name `what` as missing if the block is refused."""
+        try:
+            yield
+        except GroupNotEmpty:
+            self.notes.append(f"{what} has members, and keeps its own offsets")
+        except ClientError as refused:
+            if is_transient(refused):
+                raise
+            self.missing[f"{what} ({refused.text or refused.what})"] = None
+
+    def _configure(self, owner: str, write: Callable[[dict[str, str]], object], configs: Mapping[str, str]) -> set[str]:
+        """Set as many of the configs as the cluster takes. Returns the names of the others."""
+        if not configs or _refusal(partial(write, dict(configs))) is None:
+            return set()
+        # One config may be valid only after another one is set, so each gets a second try.
+        left = {name for name, value in configs.items() if _refusal(partial(write, {name: value}))}
+        for name in sorted(left):
+            with self.unless_refused(f"{name}={configs[name]} of {owner}"):
+                write({name: configs[name]})
+                left.remove(name)
+        return left
+
+    # ── topics ──────────────────────────────────────────────────────────────────────────────────────────────────────
+
+    def create_topic(
+        self, name: str, partitions: int, replicas: int, own: Mapping[str, str], required: Mapping[str, str]
+    ) -> None:
+        """Create a topic with the `required` configs, and those of its `own` that the cluster takes. :raises ClientError: it is refused."""
+        create = partial(self._client.create_topic, name, partitions, replicas)
+        if _refusal(partial(create, {**own, **required})):
+            create(required)
+            others = {key: value for key, value in own.items() if key not in required}
+            self._configure(f"topic {name}", partial(self._cluster.set_configs, name), others)
+
+    def open_topic(self, name: str, own: Mapping[str, str], temporary: Mapping[str, str]) -> None:
+        """Replace a topic's `temporary` configs by its `own`. Where an own value is refused, the temporary one stays."""
+        write = partial(self._cluster.set_configs, name)
+        if _refusal(partial(write, {**dict.fromkeys(temporary), **own})):
+            self._configure(f"topic {name}", write, own)
+            write({key: None for key in temporary if key not in own})
+
+    # ── groups ──────────────────────────────────────────────────────────────────────────────────────────────────────
+
+    def commit(self, group: str, offsets: Mapping[TopicPartition, CommittedOffset]) -> None:
+        """Set the offsets of a group without members."""
+        if offsets:
+            with self.unless_refused(f"group {group}"):
+                self._cluster.commit(group, offsets)
+
+    def position(self, group: str, positions: Mapping[TopicPartition, ShareProgress]) -> None:
+        """Set where a share group without members is, and which later jobs are settled or delayed."""
+        if not positions:
+            return
+        spans = {place: at.spans for place, at in positions.items() if at.spans}
+        with self.unless_refused(f"share group {group}"):
+            self._cluster.begin_share(group, {place: at.start for place, at in positions.items()}, spans)
+            if spans and any(at.spans is None for at in self._cluster.share_positions(group).values()):
+                why = "the cluster takes them from level 5 on, so they are delivered again"
+                self.missing[f"the finished and delayed jobs of share group {group} ({why})"] = None
+
+    # ── the cluster ─────────────────────────────────────────────────────────────────────────────────────────────────
+
+    def configs(self, catalog: Catalog) -> None:
+        """Set the configs of the cluster, of groups and of nodes. Others that the cluster has stay."""
+        for_cluster = partial(self._configure, "the cluster", partial(self._cluster.set_configs, None))
+        bounds = {name: value for name, value in catalog.defaults.items() if name.startswith(BOUNDS)}
+        for_cluster({name: value for name, value in catalog.defaults.items() if name not in bounds})
+        side_by_side(lambda group: self.group_configs(group, catalog.group_configs[group]), catalog.group_configs)
+        for_cluster(bounds)
+        running = {str(node.id) for node in self._client.nodes() if node.running}
+        for node, configs in catalog.node_configs.items():
+            if node in running:
+                self._configure(f"node {node}", partial(self._cluster.set_node_configs, int(node)), configs)
+            else:
+                self.notes.append(
+                    f"no node {node} runs in this cluster, so its configs are left out: {', '.join(configs)}"
+                )
+
+    def group_configs(self, group: str, configs: Mapping[str, str]) -> None:
+        self._configure(f"group {group}", partial(self._client.alter_group_configs, group), configs)
+
+    def access(self, catalog: Catalog) -> None:
+        """Add users, ACLs and quotas. Others that the cluster has stay."""
+        if catalog.users:
+            with self.unless_refused("the users"):
+                self._users(catalog.users)
+        if catalog.users_without_credentials:
+            names = ", ".join(catalog.users_without_credentials)
+            self.notes.append(
+                f"the backup has no credentials for these users; create them with `nebula user add`: {names}"
+            )
+        if catalog.rules:
+            self._acls([Acl(**rule) for rule in catalog.rules])
+        for quota in catalog.quotas:
+            entity = ", ".join(f"{kind} {'*' if name is None else name}" for kind, name in quota["entity"].items())
+            with self.unless_refused(f"the quotas of {entity}"):
+                self._client.alter_quota(quota["entity"], quota["values"])
+
+    def _acls(self, acls: Sequence[Acl]) -> None:
+        refused = _refusal(partial(self._client.add_acls, acls))
+        if refused is not None and refused.kafka_code == SECURITY_DISABLED:
+            self.notes.append("the ACLs are left out: this cluster does not authenticate clients")
+        elif refused is not None:
+            for acl in acls:
+                with self.unless_refused(f"the ACL {' '.join(map(str, acl))}"):
+                    self._client.add_acls([acl])
+
+    def _users(self, rows: list[list[Any]]) -> None:
+        there = {user.name for user in self._client.users()}
+        nodes = self._client.nodes()
+        side_by_side(partial(self._set_credential, nodes), [row for row in rows if row[0] not in there])
+        both = sorted(there.intersection(row[0] for row in rows))
+        if both:
+            self.notes.append(f"users that the cluster has already keep their passwords: {', '.join(both)}")
+
+    def _set_credential(self, nodes: list[Node], row: list[Any]) -> None:
+        """Have any node do it: some may be down."""
+        with self.unless_refused(f"the user {row[0]}"):
+            for node in nodes:
+                try:
+                    return self._client.order(node.id, "credentials", json.dumps(row))
+                except ClientError as failed:
+                    if not failed.retriable or node is nodes[-1]:
+                        raise

@@ -1,0 +1,100 @@
+"""`nebula log rescue`: retention, and the positions of groups at new offsets."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import time
+from glob import glob
+from tempfile import mkdtemp
+from unittest import mock
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.backup.cluster_access import ClusterAccess, ShareProgress
+from nebula.backup.rescue import Translation
+from nebula.client import NebulaClient
+from nebula.client.core.commits import CommittedOffset
+from nebula.cluster.shares.partition import StoredSpan
+from nebula.model import TopicPartition
+from nebula.testing import Broker
+from tests.cli.running import Ran, nebula
+
+FIRST, SECOND = TopicPartition("orders", 0), TopicPartition("orders", 1)
+MONTH_MS = 30 * 86_400_000
+
+
+class RescueTests(SynchronousTestCase):
+    """The lost node has the offsets 4 to 9 of two partitions, a month old."""
+
+    def setUp(self) -> None:
+        directory = mkdtemp()
+        self.addCleanup(shutil.rmtree, directory)
+        self.data = os.path.join(directory, "data_n1")
+        with Broker(directory=directory) as old:
+            client = old.client()
+            client.create_topic("orders", 2, 1, {"retention.ms": 2 * MONTH_MS})
+            rows = [(None, str(n), (), int(time.time() * 1000) - MONTH_MS) for n in range(10)]
+            for partition in range(2):
+                client.publish_many("orders", rows, partition=partition)
+                client.delete_records("orders", partition, 4)
+            for group, offsets in {"middle": (7, 10), "behind": (1, 99), "unknown": (-1, 5)}.items():
+                ClusterAccess(client).commit(
+                    group, dict(zip((FIRST, SECOND), map(CommittedOffset, offsets), strict=True))
+                )
+        self.new = self.enterContext(Broker())
+        self.client = self.new.client()
+
+    def rescue(self, *words: str) -> Ran:
+        ran = nebula("log", "rescue", *words, "-b", self.new.bootstrap)
+        self.assertEqual(ran.code, 0, ran.err)
+        return ran
+
+    def test_groups_go_on_at_the_same_record(self) -> None:
+        """If this failed, groups would skip or repeat records, or the unknown offset -1 would become a position."""
+        self.assertNotIn("retention.ms", self.rescue(self.data, "--yes").err)
+        found = {group.name: self.client.group_offsets(group.name) for group in self.client.groups()}
+        wanted = {"middle": {FIRST: 3, SECOND: 6}, "behind": {FIRST: 0, SECOND: 6}, "unknown": {SECOND: 1}}
+        self.assertEqual(found, wanted)
+
+    def test_into_a_topic_that_is_in_use(self) -> None:
+        """If this failed, retention would delete rescued records without a warning, or groups would skip the topic's own records."""
+        self.client.create_topic("orders", 1, 1)
+        self.client.publish_many("orders", [(None, "new")] * 2)
+        self.client.reset_group("behind", "orders", 1)
+        self.assertIn("orders: retention.ms will soon delete 12 of the records", self.rescue(self.data).err)
+        self.assertIn("unknown", self.unknown_offsets().out)
+        ran = self.rescue(self.data, "-c", "retention.ms=-1", "--yes")
+        self.assertNotIn("will soon delete", ran.err)
+        self.assertIn("orders-0 has other records too", ran.err)
+        self.assertEqual(self.client.topic_configs("orders")["retention.ms"].value, "-1")
+        self.assertEqual(self.client.group_offsets("middle"), {FIRST: 0, SECOND: 6})
+        self.assertEqual(self.client.group_offsets("behind"), {FIRST: 1, SECOND: 6})
+
+    def unknown_offsets(self) -> Ran:
+        """A dry run while the new partition has no leader: its offsets are -1, and that must not read as "0 records"."""
+        with mock.patch.object(NebulaClient, "offsets", return_value={0: (-1, -1)}):
+            return self.rescue(self.data)
+
+    def test_one_partition(self) -> None:
+        """If this failed, a partition that is rescued by itself would get default retention, with or without the controller's log."""
+        (directory,) = glob(f"{self.data}/partitions/*-orders-0")
+        self.rescue(directory, "--to", "a", "--yes")
+        shutil.rmtree(*glob(f"{self.data}/partitions/00000000-*"))
+        self.assertIn("it is created with retention.ms=-1", self.rescue(directory, "--to", "b", "--yes").err)
+        found = [
+            (len(self.client.offsets(topic)), self.client.topic_configs(topic)["retention.ms"].value) for topic in "ab"
+        ]
+        self.assertEqual(found, [(2, str(2 * MONTH_MS)), (1, "-1")])
+        self.assertEqual(self.client.groups(), [])
+
+
+class TranslationTests(SynchronousTestCase):
+    def test_gaps_and_other_records(self) -> None:
+        """If this failed, other jobs than the finished ones would count as finished, also those published during the rescue."""
+        spans = [StoredSpan(11, 13, 4, 0), StoredSpan(13, 21, 2, 1), StoredSpan(21, 40, 2, 1)]
+        translation = Translation(0, [10, 11, 13, 21, 40])
+        for old, new in ((10, 0), (13, 1), (20, 2), (21, 3), (30, 5)):
+            translation.published(old, new)
+        wanted = ShareProgress(0, [StoredSpan(1, 3, 2, 1), StoredSpan(3, 4, 2, 1)])
+        self.assertEqual((translation.position(ShareProgress(10, spans)), translation.exact), (wanted, False))
