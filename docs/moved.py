@@ -30,7 +30,10 @@ MOVED = {
     "storms": "reliability.html#see-for-yourself",
 }
 """Old page → new address."""
-SECTIONS = {("operations", "what-strangers-can-take"): "limits.html#connections"}
+SECTIONS = {
+    ("operations", "what-strangers-can-take"): "limits.html#connections",
+    ("operations", "replace-or-remove-a-node"): "scaling.html#decommission-a-node",
+}
 """(page, old anchor) → new address."""
 ONWARD = """<script>if (location.hash === "#{anchor}") location.replace("{to}")</script></body>"""
 PAGE = """<!doctype html>

@@ -186,7 +186,15 @@ class World:
         if not up:
             told = dict.fromkeys(told)
         state, todo = self.down.get(name, "up"), None if up else f"Start {name}."
-        return {"node": name, "id": place + 1, "state": state, "age_s": 0.4 if up else 12.1, "todo": todo, **told}
+        return {
+            "node": name,
+            "id": place + 1,
+            "state": state,
+            "age_s": 0.4 if up else 12.1,
+            "todo": todo,
+            "drained": False,
+            **told,
+        }
 
     def verdict(self) -> Answer:
         lost = [name for name in self.nodes if name in self.down]
@@ -249,6 +257,7 @@ class World:
             "last_event": self.place(),
             "version": "0.1.0",
             "verdict": self.verdict(),
+            "lost": [],
             "troubles": [UNREAD] if self.down and "search-index" in self.groups else [],
             "nodes": nodes,
             "partitions": {

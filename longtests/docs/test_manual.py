@@ -14,8 +14,16 @@ from nebula.testing.processes import ClusterFailed
 
 DOCS = ROOT / "docs"
 FIRST = (ROOT / "README.md", DOCS / "start.md")
-ELSEWHERE = {"console-api.md", "errors.md", "metrics.md", "configs.md", "differences.md", "troubleshooting.md"}
-"""Most are made from the code; the last two need Kafka (`interop.test_migration`) or broken clusters (`test_troubleshooting`)."""
+ELSEWHERE = {
+    "console-api.md",
+    "errors.md",
+    "metrics.md",
+    "configs.md",
+    "differences.md",
+    "scaling.md",
+    "troubleshooting.md",
+}
+"""Most are made from the code; the last three need Kafka or special clusters (`test_migration`, `test_scaling`, `test_troubleshooting`)."""
 PROGRAMS = tuple(DOCS / name for name in ("client.md", "clients.md", "examples.md", "queues.md", "tests.md"))
 
 

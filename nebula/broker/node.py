@@ -19,6 +19,7 @@ from nebula.addresses import text_of
 from nebula.broker.cluster_secret.node_security import NodeSecurity, secure_start
 from nebula.broker.control.cluster_formation import hello
 from nebula.broker.control.identity import Identity
+from nebula.broker.control.maintenance import ORDERS, Maintenance
 from nebula.broker.control.membership import ClusterMembership, members
 from nebula.broker.control.securing import open_to
 from nebula.broker.coordinators.consumed_offsets import ConsumedRounds
@@ -194,6 +195,7 @@ class NebulaNode(MultiService):
             caught_up=self._caught_up, look_within=self._looks.call_within,
         )  # fmt: skip
         self.view = self.membership.view
+        self.maintenance = Maintenance(self.view, self.replicas, self.peers)
 
     def _serve_clients(self) -> None:
         """What clients may ask, and publishing in process."""
@@ -266,6 +268,7 @@ class NebulaNode(MultiService):
         serve = self.calls.serve
         self.host.serve_peers(serve)
         self.security.serve_peers(serve)
+        self.maintenance.serve_peers(serve)
         serve("lags", self.lag.here, [(str, int, int)])
         serve("time", self.clock.wall_s, None)
         serve("transactions", partial(open_here, self.broker.transactions, self.troubles), None)
@@ -315,6 +318,9 @@ class NebulaNode(MultiService):
 
     async def _order(self, name: str, value: str, caller: Caller) -> None:
         """What a person may order by a client, and Kafka's protocol has no call for."""
+        if name in ORDERS:
+            await self.maintenance.order(name, value)
+            return self.broker.audit.changed(caller, ORDERS[name], [value], "")
         if name != "finalize":
             return await self.security.order(name, value, caller)
         await self.broker.level.finalize(int(value) if value.isdecimal() else 0)
@@ -386,6 +392,7 @@ class NebulaNode(MultiService):
         if self.view.caught_up:
             self.replicas.checkpoint()
         self.troubles.tick()
+        self.health.tick()
         self.upkeep.tick(self.view.caught_up)
 
     def _caught_up(self) -> None:

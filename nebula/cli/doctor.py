@@ -5,19 +5,18 @@ from __future__ import annotations
 import json
 import os
 import sys
-import threading
 import time
 from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Mapping
-from contextlib import contextmanager
 from typing import Any, NamedTuple, get_args
 
 import click
 
 from nebula.addresses import text_of
 from nebula.broker.monitoring.types import ProblemKind
+from nebula.cli import replica_moves
 from nebula.cli.cluster import ELECTION_S, brokers_option, connect, contact_error, ignored_http, together, why_silent
-from nebula.cli.output import counted, output_option, show
+from nebula.cli.output import counted, output_option, show, slowly
 from nebula.cli.running import UNHEALTHY
 from nebula.cli.upgrade import behind, upgrade_levels
 from nebula.errors.client import CertificateRefused, ClientError
@@ -34,8 +33,6 @@ UNHEARD_LOOKS = 8
 """The nodes need about three seconds to notice that another one has gone, and to elect leaders in its place."""
 GROUPS = 5
 """So many groups that somebody should look at are named, and so many troubles of one kind."""
-QUIET_S = 5.0
-"""Seconds after which whoever waits is told that it goes on."""
 LASTS_S = 3.0
 """What contradicts the verdict, and still does after so long, does not pass by itself."""
 PATIENCE_S = 8.0
@@ -55,18 +52,6 @@ class Finding(NamedTuple):
     node: str | None
     text: str
     do: str | None = None
-
-
-@contextmanager
-def slowly(text: str, seconds: float = QUIET_S) -> Iterator[None]:
-    """Say on stderr that it takes long, if it does."""
-    timer = threading.Timer(seconds, click.echo, (text,), {"err": True})
-    timer.daemon = True
-    timer.start()
-    try:
-        yield
-    finally:
-        timer.cancel()
 
 
 @click.command()
@@ -215,6 +200,7 @@ def _findings(
         client, [node for node in told["nodes"] if node["state"] == "up" and not reasons.get(node["id"])]
     )
     yield from _groups(client)
+    yield from _placement(client, told["nodes"])
 
     def one(node: dict[str, Any]) -> list[Finding]:
         return list(_node(client, node, addresses.get(node["id"]), reasons.get(node["id"])))
@@ -244,6 +230,40 @@ def _groups(client: Any) -> Iterator[Finding]:
     if "total" in told:
         text = "; ".join([counted(told["total"], "group"), *ill]) + (". See `nebula explain GROUP`" if ill else "")
         yield Finding("unknown" if ill else "ok", "groups", None, text)
+
+
+def _placement(client: Any, nodes: list[dict[str, Any]]) -> Iterator[Finding]:
+    """Name the drained nodes that still run, and the nearly empty ones to which `nebula members balance` would move replicas."""
+    for node in nodes:
+        if node.get("drained") and node["state"] == "up":
+            name = node["node"]
+            text = (
+                f"is drained, but still has {counted(node['replicas'], 'replica')}"
+                if node["replicas"]
+                else "is drained"
+            )
+            step = f"Finish with `nebula members drain {name}`" if node["replicas"] else "Stop and remove it"
+            yield Finding(
+                "warn", "drained", name, text, f"{step}, or put it back with `nebula members undrain {name}`."
+            )
+    active = [node for node in nodes if not node.get("drained")]
+    if not active or any(node["state"] != "up" for node in active):
+        return
+    mean = sum(node["replicas"] for node in active) / len(active)
+    sparse = [node for node in active if node["replicas"] < mean / 2 and mean >= 1]
+    if not sparse:
+        return
+    known = [replica_moves.NamedNode(node["id"], node["node"], True, node.get("drained", False)) for node in nodes]
+    try:
+        now = replica_moves.places(client)
+        moves = replica_moves.balancing(client, known, now)
+    except ClientError:
+        return
+    gaining = {node for place, goal in moves.items() for node in goal if node not in now[place]}
+    for node in sparse:
+        if node["id"] in gaining:
+            text = f"has {counted(node['replicas'], 'replica')}, while the average node has {mean:,.0f}"
+            yield Finding("warn", "balance", node["node"], text, "Run `nebula members balance`.")
 
 
 def _security(client: Any, nodes: list[dict[str, Any]]) -> Iterator[Finding]:

@@ -17,6 +17,7 @@ EXAMPLES: dict[str, tuple[str, ...]] = {
     "topic delete": ("nebula topic delete orders", "nebula topic delete orders --yes"),
     "topic trim": ("nebula topic trim orders 0 1500", "nebula topic trim orders-0 end --yes"),
     "topic move": ("nebula topic move orders n1,n2,n3", "nebula topic move orders-0 n2,n3"),
+    "topic recreate": ("nebula topic recreate scratch", "nebula topic recreate scratch-0 --yes"),
     "topic produce": ("echo 'k1=hello' | nebula topic produce orders -K =", "nebula topic produce orders -m hello"),
     "topic consume": (
         "nebula topic consume orders -e -f '%p %o %k %s\\n'",
@@ -86,6 +87,8 @@ EXAMPLES: dict[str, tuple[str, ...]] = {
     "members": ("nebula members", "nebula members -b 10.0.0.1:7001,10.0.0.2:7001"),
     "members list": ("nebula members list",),
     "members drain": ("nebula members drain n4", "nebula members drain n4 --fewer"),
+    "members undrain": ("nebula members undrain n4",),
+    "members balance": ("nebula members balance", "nebula members balance --throttle 50m --yes"),
     "members spread": ("nebula members spread", "nebula members spread --yes"),
     "members remove": ("nebula members remove n4", "nebula members remove n4 --yes"),
     "leader": ("nebula leader", "nebula leader orders 2"),

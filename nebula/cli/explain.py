@@ -10,12 +10,12 @@ from typing import Any
 import click
 
 from nebula.cli import names, replica_moves
-from nebula.cli.cluster import TELLS_S, brokers_option, connect, is_nebula, place_of, together, why_silent
+from nebula.cli.cluster import TELLS_S, brokers_option, connect, is_nebula, place_of, together, told, why_silent
 from nebula.cli.group_life import rebalances, trouble
 from nebula.cli.output import counted
 from nebula.cli.transactions import age, typed_name
 from nebula.errors.client import ClientError, InvalidGroup, NoSuchTopic, NotAuthorised, UnsupportedByBroker
-from nebula.errors.words import span
+from nebula.errors.words import lost_advice, span
 from nebula.model import TopicPartition
 
 SHOWN = 10
@@ -98,7 +98,7 @@ def _partition(client: Any, topic: str, number: int, called: _Names) -> Iterator
     yield f"{name} is stored on {called[each.replicas]}; {needing} must have a record {on_disk}before it is acknowledged."
     if each.leader < 0:
         yield "It has no leader, so nothing can be published or read."
-        yield _leaderless(each, nodes, needed, ours, called)
+        yield _lost(client, name) or _leaderless(each, nodes, needed, ours, called)
         return
     yield f"{called[[each.leader]]} leads it, in term {each.term} (each election begins a new term)."
     if each.low >= 0:
@@ -146,6 +146,19 @@ def _held_up(client: Any, place: TopicPartition) -> Iterator[str]:
         yield f"Readers of committed records wait at offset {first}: {state}. `nebula txn abort {name} --yes` aborts it now."
 
 
+def _lost(client: Any, name: str) -> str:
+    """Explain that the partition has lost too many disks to hold an election; return an empty string if it has not."""
+    lost = (told(client, "cluster") or {}).get("lost", ())
+    return next(
+        (
+            " ".join(lost_advice(each["name"], each["new_disks"], each["empty"]))
+            for each in lost
+            if each["name"] == name
+        ),
+        "",
+    )
+
+
 def _leaderless(each: Any, nodes: list[Any], needed: int, ours: bool, called: _Names) -> str:
     """What to do so that the partition gets a leader."""
     if not ours:
@@ -155,7 +168,7 @@ def _leaderless(each: Any, nodes: list[Any], needed: int, ours: bool, called: _N
     silent = [node.id for node, why in zip(mine, reasons, strict=True) if why is not None]
     if len(each.replicas) - len(silent) < needed:
         return f"Start {called[silent]}: they do not answer, and {needed} of {len(each.replicas)} must. If they run, see `nebula doctor`."
-    return "Enough of its nodes answer, so an election is under way: look again in a second."
+    return "Enough of its nodes answer, so an election is in progress. If it does not end within seconds, run `nebula doctor`."
 
 
 def _group(client: Any, name: str) -> Iterator[str]:
@@ -170,9 +183,9 @@ def _group(client: Any, name: str) -> Iterator[str]:
         "Empty": "It has no members; its offsets are kept for when one comes back.",
     }
     yield f"Group {name} is {info.state}. {states.get(info.state, '')}".rstrip()
-    told = client.group_portrait(name)
-    if told is not None:
-        yield from trouble(told, {m.id: [str(place) for place in m.assignment] for m in info.members})
+    portrait = client.group_portrait(name)
+    if portrait is not None:
+        yield from trouble(portrait, {m.id: [str(place) for place in m.assignment] for m in info.members})
     if info.members and info.state == "Stable":
         idle = [m.client_id for m in info.members if not m.assignment]
         shared = f"{len(info.members)} members share the work by {info.assignor or 'their own rule'}."
@@ -197,9 +210,9 @@ def _group(client: Any, name: str) -> Iterator[str]:
             yield f"Nobody reads {_list(f'{each.topic}-{each.partition}' for each in stuck)}, though records wait there."
     else:
         yield "It has committed nothing yet."
-    if told is not None and told["rebalances"]:
+    if portrait is not None and portrait["rebalances"]:
         yield "Its latest rebalances:"
-        yield from (f"  {line}" for line in rebalances(told))
+        yield from (f"  {line}" for line in rebalances(portrait))
 
 
 class _Names:

@@ -2,30 +2,48 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from typing import Any
+import time
+from collections import Counter
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any
 
 import click
 from click.core import ParameterSource
 
 from nebula.addresses import text_of
 from nebula.cli import names, replica_moves
-from nebula.cli.cluster import ELECTION_S, brokers_option, connect, place_of, together, why_silent
+from nebula.cli.cluster import ELECTION_S, brokers_option, connect, place_of, together, told, why_silent
 from nebula.cli.command_groups import LazyGroup
-from nebula.cli.output import counted, output_option, show, show_one
+from nebula.cli.output import counted, output_option, show, show_one, slowly
+from nebula.cli.replica_moves import NamedNode, WantedReplicas, machines, racks
 from nebula.cli.running import UNHEALTHY
+from nebula.cluster.config_units import plain_number
+from nebula.cluster.configs import BadConfig
 from nebula.cluster.placement import drained, spread_over_racks
-from nebula.errors.client import ClientError
-from nebula.worker_names import machine_of
+from nebula.errors.client import ClientError, NotAuthorised
+from nebula.errors.words import listed
+from nebula.levels import FIFTH
+
+if TYPE_CHECKING:
+    from nebula.model import TopicPartition
 
 AT = "nebula.cli.members:"
 COMMANDS = {
     "list": (AT + "list_", "List the nodes."),
-    "drain": (AT + "drain", "Move all replicas of a node to the others."),
+    "balance": (AT + "balance", "Spread replicas and leaders evenly over all nodes."),
+    "drain": (AT + "drain", "Move all replicas of a node to the others, and keep it empty."),
+    "undrain": (AT + "undrain", "Put a drained node back into service."),
     "spread": (AT + "spread", "Move replicas so that no rack or machine has two of a partition."),
     "remove": (AT + "remove", "Take a node off the cluster."),
 }
-ALIASES = {"ls": "list", "rm": "remove", "delete": "remove", "unregister": "remove", "empty": "drain"}
+ALIASES = {
+    "ls": "list",
+    "rm": "remove",
+    "delete": "remove",
+    "unregister": "remove",
+    "empty": "drain",
+    "rebalance": "balance",
+}
 
 
 @click.group(cls=LazyGroup, commands_at=COMMANDS, aliases=ALIASES, invoke_without_command=True)
@@ -52,7 +70,9 @@ def list_(brokers: list[tuple[str, int]], output: str) -> int:
 def _list(brokers: list[tuple[str, int]], output: str) -> int:
     with connect(brokers) as client:
         nodes = client.nodes()
-        names = {each.id: each.name for each in replica_moves.members(client)}
+        known = replica_moves.members(client)
+        names = {each.id: each.name for each in known}
+        emptied = {each.id for each in known if each.drained}
         try:
             controller = client.leader(timeout=ELECTION_S).id
         except ClientError:
@@ -63,6 +83,7 @@ def _list(brokers: list[tuple[str, int]], output: str) -> int:
         {
             "node": node.id, "name": names.get(node.id), "address": text_of((node.host, node.port)), "reachable": why is None,
             "controller": node.id == controller, **({"rack": node.rack} if has_racks else {}),
+            **({"drained": node.id in emptied} if emptied else {}),
         }
         for node, why in zip(nodes, silent, strict=True)
     ]  # fmt: skip
@@ -75,42 +96,173 @@ def _list(brokers: list[tuple[str, int]], output: str) -> int:
 
 @click.command()
 @click.argument("node", shell_complete=names.nodes)
-@click.option("--fewer", is_flag=True, help="Where no other node is left, go on with one replica less.")
+@click.option(
+    "--fewer", is_flag=True, help="Lower the replication factor of partitions for which no other node is left."
+)
 @brokers_option
 def drain(node: str, fewer: bool, brokers: Any) -> int:
-    """Move all replicas of NODE to the other nodes, and wait until they are there. Records can be published and read meanwhile.
+    """Move all replicas of NODE, and its vote for the controller, to the other nodes. Producers and consumers keep working.
 
-    You may interrupt it, and type it again: the cluster goes on with the moves.
+    NODE gets no new replicas until it is removed, or put back with `nebula members undrain`. You may interrupt the command and rerun it.
     """
     with connect(brokers) as client:
         known = replica_moves.members(client)
         which = replica_moves.member(known, node)
-        others = [each.id for each in known if each.up and each != which]
-        places = replica_moves.places(client)
-        moves, stuck = drained(places, which.id, others, fewer, racks(client), machines(known))
-        if stuck:
-            more = f" and {len(stuck) - 3:,} more" if len(stuck) > 3 else ""
-            raise click.ClickException(
-                f"{counted(len(stuck), 'partition')} of {which.name} cannot move, for all other nodes that run have them already: "
-                f"{', '.join(map(str, stuck[:3]))}{more}. Start another node first, or add --fewer"
-            )
+        _moves_off(client, known, which, fewer)  # refuse before anything changes
+        marked = _mark_drained(client, known, which)
+        moves = _moves_off(client, known, which, fewer)  # topics may have been created before the mark
+        alone = [str(place) for place, goal in moves.items() if len(goal) == 1]
+        if alone and not which.up:
+            text = f"{which.name} is down, and partitions such as {alone[0]} cannot move without it. See `nebula explain {alone[0]}`"
+            click.echo(text, err=True)
         replica_moves.start(client, moves)
         replica_moves.watch(
             lambda: sum(which.id in each.removing for each in client.moving().values()), f"draining {which.name}"
         )
+        if marked and which.up:
+            _wait_for_vote_to_move(client, which)
+        elif not marked and len(_controller_voters(client)) == 2 and which.id in _controller_voters(client):
+            raise click.ClickException(
+                f"{which.name} has no replicas, but is one of the controller's two voters, and stopping it would stop the cluster."
+                " Rerun this command as an administrator after `nebula upgrade`"
+            )
     then = "stop it, then" if which.up else "now you may type"
     click.echo(f"{which.name} has no replicas; {then}: nebula members remove {which.name} --yes", err=True)
     return 0
 
 
-def racks(client: Any) -> dict[int, str]:
-    """Where nodes stand that have said so."""
-    return {node.id: node.rack for node in client.nodes() if node.rack}
+def _moves_off(client: Any, known: list[NamedNode], which: NamedNode, fewer: bool) -> WantedReplicas:
+    """Plan the moves that empty a node. :raises click.ClickException: some partitions have nowhere to go."""
+    others = [each.id for each in known if each.up and not each.drained and each != which]
+    moves, stuck = drained(replica_moves.places(client), which.id, others, fewer, racks(client), machines(known))
+    if stuck:
+        more = f" and {len(stuck) - 3:,} more" if len(stuck) > 3 else ""
+        raise click.ClickException(
+            f"{counted(len(stuck), 'partition')} of {which.name} cannot move, because every other running node is drained or has them "
+            f"already: {', '.join(map(str, stuck[:3]))}{more}. Start another node first, or add --fewer"
+        )
+    return moves
 
 
-def machines(known: Iterable[replica_moves.NamedNode]) -> dict[int, str]:
-    """On which machines nodes run. Only workers share one."""
-    return {node.id: machine_of(node.name) for node in known}
+def _mark_drained(client: Any, known: list[NamedNode], which: NamedNode) -> bool:
+    """Keep new replicas off the node. Return False if the cluster cannot do that, or this user may only reassign partitions."""
+    if (told(client, "levels", timeout=None) or {}).get("finalized", 0) >= FIFTH:
+        with suppress(NotAuthorised):
+            replica_moves.order(client, known, "drain", which.name)
+            return True
+    click.echo(
+        f"{which.name} cannot be marked as drained, so it may get replicas again: remove it before you drain another node",
+        err=True,
+    )
+    return False
+
+
+def _controller_voters(client: Any) -> list[int]:
+    """The ids of the controller's voters; empty if its leader does not respond."""
+    return next((quorum.voters for quorum in client.quorums([("__cluster_metadata", 0)]).values()), [])
+
+
+def _wait_for_vote_to_move(client: Any, which: NamedNode) -> None:
+    with slowly(
+        f"{which.name} still votes for the controller. Its vote moves once all other voters are running; waiting ..."
+    ):
+        while True:
+            with suppress(ClientError):
+                if which.id not in (_controller_voters(client) or [which.id]):
+                    return
+            time.sleep(replica_moves.PAUSE_S)
+
+
+@click.command()
+@click.argument("node", shell_complete=names.nodes)
+@brokers_option
+def undrain(node: str, brokers: Any) -> None:
+    """Put the drained NODE back into service, so that it gets replicas of new topics. `nebula members balance` gives it existing ones."""
+    with connect(brokers) as client:
+        known = replica_moves.members(client)
+        which = replica_moves.member(known, node)
+        if which.drained:
+            replica_moves.order(client, known, "undrain", which.name)
+    state = "takes replicas again" if which.drained else "is not drained"
+    click.echo(f"{which.name} {state}. To give it its share of the partitions: nebula members balance --yes", err=True)
+
+
+def _rate(_context: click.Context, _parameter: click.Parameter, text: str | None) -> int | None:
+    try:
+        rate = None if text is None else int(plain_number("throttle.bytes", text))
+    except BadConfig:
+        rate = 0
+    if rate is not None and rate <= 0:
+        raise click.BadParameter(f"{text!r} is not a number of bytes per second, such as 50m")
+    return rate
+
+
+@click.command()
+@click.option(
+    "--throttle",
+    metavar="BYTES",
+    callback=_rate,
+    help="Start moves so that this much is copied per second on average: 50m.",
+)
+@click.option(
+    "--max-moves",
+    type=click.IntRange(1, 1000),
+    default=8,
+    show_default=True,
+    help="Maximum number of partitions that move at a time.",
+)
+@click.option("--yes", is_flag=True, help="Move the replicas; without it, only show the plan.")
+@brokers_option
+@output_option
+def balance(throttle: int | None, max_moves: int, yes: bool, brokers: Any, output: str) -> None:
+    """Spread replicas and leaders evenly over all nodes that are not drained, for example after adding a node.
+
+    Producers and consumers keep working. If you interrupt the command, the moves in progress finish; rerun it to continue.
+    """
+    with connect(brokers) as client:
+        known = replica_moves.members(client)
+        down = [each.name for each in known if not each.up and not each.drained]
+        if down:
+            raise click.ClickException(
+                f"cannot balance while nodes are down: {listed(down)}. Start them, or drain them"
+            )
+        now = replica_moves.places(client)
+        moves = replica_moves.balancing(client, known, now)
+        copied = _bytes_to_copy(client, now, moves)
+        show(_balance_rows(known, now, now | moves), output)
+        plan = f"move {counted(len(copied), 'partition')} ({sum(copied.values()) / (1 << 20):,.1f} MiB)"
+        plan += (
+            f" and change the preferred leader of {len(moves) - len(copied):,} more" if len(moves) > len(copied) else ""
+        )
+        if moves:
+            click.echo(f"will {plan}" if yes else f"would {plan}; add --yes to do it", err=True)
+        if yes:
+            replica_moves.run_paced(client, moves, copied, replica_moves.Pacer(max_moves, throttle))
+    if yes or not moves:
+        click.echo("the cluster is balanced" + ("; leaders follow within seconds" if moves else ""), err=True)
+
+
+def _bytes_to_copy(client: Any, now: WantedReplicas, moves: WantedReplicas) -> dict[TopicPartition, int]:
+    """Estimate what each move copies. Moves that only reorder replicas are left out."""
+    added = {place: len(set(goal) - set(now[place])) for place, goal in moves.items()}
+    topics = sorted({place.topic for place in moves if added[place]})
+    reports = together(lambda topic: told(client, f"topics/{topic}", timeout=None) or {}, topics)
+    sizes = {
+        (topic, row["partition"]): row["bytes"] or 0
+        for topic, report in zip(topics, reports, strict=True)
+        for row in report.get("partitions", ())
+    }
+    return {place: count * sizes.get(place, 0) for place, count in added.items() if count}
+
+
+def _balance_rows(known: list[NamedNode], before: WantedReplicas, after: WantedReplicas) -> list[dict[str, Any]]:
+    columns = {
+        "replicas": Counter(node for nodes in before.values() for node in nodes),
+        "replicas_after": Counter(node for nodes in after.values() for node in nodes),
+        "leaders": Counter(nodes[0] for nodes in before.values()),
+        "leaders_after": Counter(nodes[0] for nodes in after.values()),
+    }
+    return [{"node": node.name} | {name: counts[node.id] for name, counts in columns.items()} for node in known]
 
 
 @click.command()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import sys
+import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from typing import Any, TypeVar
@@ -121,3 +122,15 @@ def progress(label: str, total: int, unit: str = "rec") -> Iterator[Callable[[in
     with bar:
         task = bar.add_task(label, total=total)
         yield lambda done: bar.advance(task, done)
+
+
+@contextmanager
+def slowly(text: str, seconds: float = 5.0) -> Iterator[None]:
+    """Say on stderr that it takes long, if it does."""
+    timer = threading.Timer(seconds, click.echo, (text,), {"err": True})
+    timer.daemon = True
+    timer.start()
+    try:
+        yield
+    finally:
+        timer.cancel()

@@ -5,8 +5,10 @@ The cluster does the work. So a move may be interrupted, and asked for again: wh
 
 from __future__ import annotations
 
+import sys
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections import deque
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -14,11 +16,15 @@ import click
 
 from nebula.cli.cluster import first_answer, told
 from nebula.cli.output import counted, progress
+from nebula.cluster.placement import balanced
+from nebula.worker_names import machine_of
 
 if TYPE_CHECKING:
     from nebula.model import TopicPartition
 
 PAUSE_S = 0.3
+REPORT_EVERY_S = 10.0
+"""Seconds between progress lines when standard error is not a terminal."""
 AT_ONCE = 200
 """Partitions in one request."""
 WantedReplicas = dict["TopicPartition", list[int]]
@@ -31,6 +37,7 @@ class NamedNode(NamedTuple):
     id: int
     name: str
     up: bool
+    drained: bool = False
 
 
 def members(client: Any) -> list[NamedNode]:
@@ -42,7 +49,9 @@ def members(client: Any) -> list[NamedNode]:
     answer = first_answer(lambda node: told(client, "cluster", node.id, timeout=None), nodes) or {"nodes": []}
     known = {row["id"]: row for row in answer["nodes"]}
     return [
-        NamedNode(node.id, known[node.id]["node"], known[node.id]["state"] == "up")
+        NamedNode(
+            node.id, known[node.id]["node"], known[node.id]["state"] == "up", known[node.id].get("drained", False)
+        )
         if node.id in known
         else NamedNode(node.id, str(node.id), node.running)
         for node in nodes
@@ -62,11 +71,31 @@ def places(client: Any) -> WantedReplicas:
     from nebula.model import TopicPartition
 
     found = {
-        TopicPartition(name, each.partition): list(each.replicas)
-        for name in client.topics(internal=True)
-        for each in client.describe_topic(name, offsets=False).partitions
+        TopicPartition(topic.name, each.partition): list(each.replicas)
+        for topic in client.describe_topics(internal=True, offsets=False)
+        for each in topic.partitions
     }
     return found | {place: move.goal for place, move in client.moving().items()}
+
+
+def racks(client: Any) -> dict[int, str]:
+    """The rack of each node that has one."""
+    return {node.id: node.rack for node in client.nodes() if node.rack}
+
+
+def machines(known: Iterable[NamedNode]) -> dict[int, str]:
+    """The machine of each node. Only workers share one."""
+    return {node.id: machine_of(node.name) for node in known}
+
+
+def balancing(client: Any, known: Sequence[NamedNode], now: WantedReplicas) -> WantedReplicas:
+    """Plan `nebula members balance`."""
+    return balanced(now, [each.id for each in known if not each.drained], racks(client), machines(known))
+
+
+def order(client: Any, known: Sequence[NamedNode], name: str, subject: str) -> None:
+    """Send an order that any running node can pass to the controller."""
+    client.order(next((each.id for each in known if each.up), known[0].id), name, subject)
 
 
 def start(client: Any, moves: Mapping[TopicPartition, Sequence[int] | None]) -> None:
@@ -89,3 +118,56 @@ def watch(left: Callable[[], int], label: str) -> None:
             with suppress(ClientError):
                 before, now = now, left()
                 done(before - now)
+
+
+class Pacer:
+    """Decides when the next reassignment may start: at most `max_moves` at a time, and `bytes_per_s` on average."""
+
+    def __init__(self, max_moves: int, bytes_per_s: int | None, clock: Callable[[], float] = time.monotonic) -> None:
+        self._max_moves = max_moves
+        self._bytes_per_s = bytes_per_s
+        self._clock = clock
+        self._next_at = clock()
+
+    def admit(self, in_flight: int, nbytes: int) -> bool:
+        """Return whether a reassignment that copies `nbytes` may start now, and count it if so."""
+        now = self._clock()
+        if in_flight >= self._max_moves or now < self._next_at:
+            return False
+        if self._bytes_per_s:
+            self._next_at = max(self._next_at, now - PAUSE_S) + nbytes / self._bytes_per_s  # idle time earns no burst
+        return True
+
+
+def run_paced(client: Any, moves: WantedReplicas, copied: Mapping[TopicPartition, int], pacer: Pacer) -> None:
+    """Start the reassignments as `pacer` allows, show the progress, and return when all have finished.
+
+    :param copied: the bytes that each one copies. Those that are missing only change the preferred leader, and start at once.
+    """
+    from nebula.errors import ConnectError, NoSuchTopic, TimedOut
+
+    def start_existing(some: WantedReplicas) -> None:
+        with suppress(NoSuchTopic):  # deleted since the plan was made; the others of a request are accepted
+            client.move_replicas(some)
+
+    reordered = [(place, goal) for place, goal in moves.items() if place not in copied]
+    for first in range(0, len(reordered), AT_ONCE):
+        start_existing(dict(reordered[first : first + AT_ONCE]))
+    waiting = deque(place for place in moves if place in copied)
+    in_flight = set(client.moving())
+    total = left = len(in_flight.union(waiting))
+    report_at = time.monotonic() + REPORT_EVERY_S
+    with progress("balancing", total, "partitions") as advance:
+        while left:
+            with suppress(ConnectError, TimedOut):  # the cluster continues the moves while nodes restart
+                while waiting and pacer.admit(len(in_flight), copied[waiting[0]]):
+                    start_existing({waiting[0]: moves[waiting[0]]})
+                    in_flight.add(waiting.popleft())
+                in_flight.intersection_update(client.moving())
+            before = left
+            left = len(in_flight.union(waiting))
+            advance(before - left)
+            if not sys.stderr.isatty() and time.monotonic() >= report_at:
+                report_at += REPORT_EVERY_S
+                click.echo(f"{total - left:,} of {counted(total, 'partition')} moved", err=True)
+            time.sleep(PAUSE_S if left else 0)

@@ -15,6 +15,7 @@ COMMANDS = {
     "delete": (AT + "delete", "Delete a topic."),
     "trim": (AT + "trim", "Delete old records of a partition."),
     "move": (AT + "move", "Choose the nodes that have the replicas."),
+    "recreate": (AT + "recreate", "Let partitions whose replicas are all lost continue empty."),
     "produce": ("nebula.cli.records:produce", "Publish lines of text."),
     "consume": ("nebula.cli.records:consume", "Print records."),
     "resend": (AT + "resend", "Send dead letters back to where they came from."),

@@ -1,7 +1,8 @@
-"""`nebula topic create|list|describe|alter|delete|trim|move|resend`."""
+"""`nebula topic create|list|describe|alter|delete|trim|move|recreate|resend`."""
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Mapping
 from typing import Any
 
@@ -10,10 +11,10 @@ import click
 from nebula.cli import names, replica_moves
 from nebula.cli.cluster import brokers_option, connect, place_of, told_rows
 from nebula.cli.output import counted, output_option, show, show_one
-from nebula.cli.running import UNHEALTHY
+from nebula.cli.running import FAILED, UNHEALTHY
 from nebula.cluster.config_units import in_words, plain_number
 from nebula.cluster.configs import BadConfig
-from nebula.errors.client import OffsetOutOfRange
+from nebula.errors.client import ClientError, OffsetOutOfRange
 from nebula.errors.words import span
 
 CONFIG = click.option(
@@ -231,9 +232,15 @@ def trim(name: str, partition: str, before: str | None, yes: bool, brokers: Any,
 @click.command()
 @click.argument("name", shell_complete=names.topics)
 @click.argument("nodes", metavar="[NODE,NODE,...]", default="")
-@click.option("--cancel", is_flag=True, help="Cancel a move that is under way.")
+@click.option(
+    "-r",
+    "--replicas",
+    type=click.IntRange(1, 1000),
+    help="Give each partition this many of the NODEs (default: all of them).",
+)
+@click.option("--cancel", is_flag=True, help="Cancel a move that is in progress.")
 @brokers_option
-def move(name: str, nodes: str, cancel: bool, brokers: Any) -> None:
+def move(name: str, nodes: str, replicas: int | None, cancel: bool, brokers: Any) -> None:
     """Move the replicas of NAME (a topic, or a partition such as orders-0) to these NODEs, and wait until they are there.
 
     The first node leads. If NAME is a topic, its partitions take turns. You may interrupt the command, and type it again.
@@ -254,9 +261,79 @@ def move(name: str, nodes: str, cancel: bool, brokers: Any) -> None:
         info = client.describe_topic(topic, offsets=False)
         chosen = [each.partition for each in info.partitions] if partition is None else [partition]
         turns = {TopicPartition(topic, each): goal[each % len(goal) :] + goal[: each % len(goal)] for each in chosen}
-        replica_moves.start(client, turns if partition is None else dict.fromkeys(turns, goal))
+        if replicas is not None and replicas > len(goal):
+            raise click.UsageError(f"{replicas} replicas need {replicas} nodes, but {len(goal)} are named")
+        before = {len(each.replicas) for each in info.partitions if each.partition in chosen} - {len(goal)}
+        if replicas is None and before:
+            click.echo(
+                f"the replication factor of {name} changes from {min(before)} to {len(goal)}. To choose it, rerun with --replicas",
+                err=True,
+            )
+        replica_moves.start(
+            client, {place: (turn if partition is None else goal)[:replicas] for place, turn in turns.items()}
+        )
         replica_moves.watch(lambda: len(client.moving().keys() & turns.keys()), f"moving {name}")
     click.echo(f"{name} is on {', '.join(word.strip() for word in nodes.split(','))}", err=True)
+
+
+@click.command()
+@click.argument("name", shell_complete=names.topics)
+@click.option("--yes", is_flag=True, help="Recreate the partitions; without it, only list them.")
+@brokers_option
+def recreate(name: str, yes: bool, brokers: Any) -> int:
+    """Let the partitions of NAME (a topic, or a partition such as orders-0) whose replicas are all lost continue empty.
+
+    Their nodes must be running with new disks. Offsets begin at 0 again, so consumer groups are reset to the beginning of these
+    partitions. Other partitions of the topic are not touched. Exits with code 1 if a group could not be reset.
+    """
+    with connect(brokers) as client:
+        topic, partition = place_of(client, name)
+        numbers = [each.partition for each in client.describe_topic(topic, offsets=False).partitions]
+        empty = {each["name"] for each in (client.report("cluster") or {}).get("lost", ()) if each["empty"]}
+        lost = [number for number in numbers if partition in (None, number) and f"{topic}-{number}" in empty]
+        if not lost:
+            raise click.ClickException(
+                f"no partition of {name} has lost all its replicas. If a node's disk is gone, start the node with an empty directory first"
+            )
+        shown = ", ".join(f"{topic}-{number}" for number in lost)
+        if not yes:
+            click.echo(f"would recreate {shown} without records; add --yes to do it", err=True)
+            return 0
+        known = replica_moves.members(client)
+        for number in lost:
+            replica_moves.order(client, known, "recreate", f"{topic}-{number}")
+        click.echo(f"recreated {shown} without records", err=True)
+        rewound = [_rewind(client, group.name, topic, lost) for group in client.groups()]
+    return 0 if all(rewound) else FAILED
+
+
+def _rewind(client: Any, group: str, topic: str, partitions: list[int]) -> bool:
+    """Reset a group's offsets in recreated partitions, where it would skip the new records below them. Return False if that failed."""
+    try:
+        offsets = client.group_offsets(group)
+        partitions = [number for number in partitions if offsets.get((topic, number), 0) > 0]
+        if partitions:
+            client.reset_group(group, topic, "earliest", partitions)
+            click.echo(f"reset group {group} to the beginning", err=True)
+    except ClientError as error:
+        command = [
+            "nebula",
+            "group",
+            "reset",
+            group,
+            "-t",
+            topic,
+            *(f"-p{number}" for number in partitions),
+            "--to",
+            "earliest",
+            "--yes",
+        ]
+        click.echo(
+            f"group {group} was not reset, and may skip new records: {error.text}. Stop its members, then: {shlex.join(command)}",
+            err=True,
+        )
+        return False
+    return True
 
 
 # `nebula topic resend`: dead letters go back to where they came from.

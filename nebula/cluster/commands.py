@@ -72,6 +72,25 @@ class UnregisterNode:
 
 
 @dataclass(frozen=True, slots=True)
+class SetDrained:
+    """Mark a node as drained, or put it back. A drained node gets no new replicas and does not vote for the controller."""
+
+    name: NodeName
+    drained: bool
+
+
+@dataclass(frozen=True, slots=True)
+class RecreatePartition:
+    """Replace the Raft group of a partition whose replicas are all lost with a new, empty one."""
+
+    group: GroupID
+    hosts: tuple[NodeName, ...]
+    """The nodes that the proposer found empty. The command is refused if the partition has others by now."""
+    term: int
+    """The new group's terms begin above this one, because clients ignore a leader epoch below one that they have seen."""
+
+
+@dataclass(frozen=True, slots=True)
 class FinalizeLevel:
     """All nodes know this level (`nebula.levels`), and use it from now on. Whoever does not know it cannot read the log any more."""
 
@@ -138,7 +157,7 @@ class FinishReassign:
 
 Command = (
     CreateTopic | DeleteTopic | RegisterNode | AllocateProducerIds | SetConfigs | EditConfigs | AddPartitions | Reassign
-    | FinishReassign | UnregisterNode | FinalizeLevel | AccessCommand
+    | FinishReassign | UnregisterNode | FinalizeLevel | AccessCommand | SetDrained | RecreatePartition
 )  # fmt: skip
 _KINDS: dict[str, type[Command]] = {kind.__name__: kind for kind in get_args(Command)}
 

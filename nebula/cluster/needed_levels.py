@@ -9,11 +9,20 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 
 from nebula.cluster.access.register import AccessCommand
+from nebula.cluster.access.tokens import JoinTokenCommand
 from nebula.cluster.access.users import SetCredential
-from nebula.cluster.commands import Command, CreateTopic, EditConfigs, RegisterNode, SetConfigs
+from nebula.cluster.commands import (
+    Command,
+    CreateTopic,
+    EditConfigs,
+    RecreatePartition,
+    RegisterNode,
+    SetConfigs,
+    SetDrained,
+)
 from nebula.cluster.configs import DEFINITIONS
 from nebula.cluster.group_configs import GROUPS, SHARE_DEFAULTS
-from nebula.levels import CONSUMER_PROTOCOL, FIRST, FOURTH, SECOND, THIRD, Level
+from nebula.levels import CONSUMER_PROTOCOL, FIFTH, FIRST, FOURTH, SECOND, THIRD, Level
 from nebula.wire.scram import USUAL_SALT
 
 NEWER_CONFIGS: Mapping[str, Mapping[str, Level]] = {
@@ -31,6 +40,8 @@ NEWER_CONFIGS: Mapping[str, Mapping[str, Level]] = {
 
 def needed_level(command: Command) -> Level:
     """The lowest level at which all nodes carry out this command in the same way."""
+    if isinstance(command, SetDrained | RecreatePartition | JoinTokenCommand):
+        return FIFTH
     if isinstance(command, SetCredential) and len(command.salt) < 2 * USUAL_SALT:
         return FOURTH
     if _keeps_for_ever(command):

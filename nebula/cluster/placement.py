@@ -7,7 +7,7 @@ Racks are given by node. A machine that names none is a rack of its own. Nodes' 
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import cache
 from typing import Any, TypeVar
@@ -31,6 +31,17 @@ def _places(racks: Mapping[Any, str], machines: Mapping[Any, str]) -> Callable[[
         return machine, racks.get(node) or machine
 
     return places
+
+
+def _sharing(racks: Mapping[Any, str], machines: Mapping[Any, str]) -> Callable[[Any, Iterable[Any]], list[bool]]:
+    """Return a function that tells whether a node shares its machine, and whether it shares its rack, with any of some others."""
+    where = cache(_places(racks, machines))
+
+    def shared(node: Any, others: Iterable[Any]) -> list[bool]:
+        taken = {place for each in others for place in enumerate(where(each))}
+        return [place in taken for place in enumerate(where(node))]
+
+    return shared
 
 
 def choose(
@@ -144,13 +155,7 @@ def spread_over_racks(
     stay."""
     load = Counter(dict.fromkeys(nodes, 0))
     load.update(each for held in known.values() for each in held if each in load)
-    where = _places(racks, machines)
-
-    def shared(node: N, others: Iterable[N]) -> list[bool]:
-        """Is one of the others on the same machine, and in the same rack?"""
-        taken = {place for each in others for place in enumerate(where(each))}
-        return [place in taken for place in enumerate(where(node))]
-
+    shared = _sharing(racks, machines)
     moves: dict[P, list[N]] = {}
     for partition, held in sorted(known.items()):
         goal = list(held)
@@ -164,3 +169,65 @@ def spread_over_racks(
         if goal != list(held):
             moves[partition] = goal
     return moves
+
+
+def balanced(
+    known: Mapping[P, Sequence[N]],
+    nodes: Sequence[N],
+    racks: Mapping[N, str] = NO_RACKS,
+    machines: Mapping[N, str] = NO_MACHINES,
+) -> dict[P, list[N]]:
+    """Plan the reassignments that give `nodes` equal numbers of replicas and of preferred leaders, of each topic and in total.
+
+    Racks and machines come first: partitions are spread over them, and no later step undoes that. Replication factors stay, and so do
+    replicas on other nodes than `nodes`. The result has the new replicas, preferred leader first, of each partition that changes.
+    """
+    spread = spread_over_racks(known, nodes, racks, machines)
+    goals = {partition: list(spread.get(partition, held)) for partition, held in sorted(known.items())}
+    shared = _sharing(racks, machines)
+
+    @cache
+    def targets(held: tuple[N, ...], at: int) -> list[N]:
+        others = held[:at] + held[at + 1 :]
+        now = shared(held[at], others)
+        return [each for each in nodes if each not in held and shared(each, others) <= now]
+
+    _even_out(goals, nodes, None, targets)
+    _even_out(goals, nodes, 1, lambda held, _at: [each for each in held[1:] if each in nodes])
+    return {partition: goal for partition, goal in goals.items() if goal != list(known[partition])}
+
+
+def _even_out(
+    goals: Mapping[P, list[N]], nodes: Sequence[N], slots: int | None, targets: Callable[[tuple[N, ...], int], list[N]]
+) -> None:
+    """Even out how often each node stands in the first `slots` places (None: all) of the replica lists, which are changed in place.
+
+    `targets` names the nodes that may take one place of a list. A node that is already in the list swaps places. Every step makes a
+    topic more even, or keeps the topic as even and makes the totals more even, so the search ends.
+    """
+    of_topic: defaultdict[str, Counter[N]] = defaultdict(Counter)
+    total: Counter[N] = Counter()
+    for (topic, _index), held in goals.items():
+        of_topic[topic].update(held[:slots])
+        total.update(held[:slots])
+
+    def improve(held: list[N], counts: Counter[N], above: int) -> bool:
+        for old in sorted(held[:slots], key=lambda each: (-counts[each], -total[each])):
+            at = held.index(old)
+            choices = targets(tuple(held), at) if old in nodes and counts[old] > above else []
+            new = min(choices, key=lambda each: (counts[each], total[each]), default=None)
+            if new is not None and (counts[old] - counts[new], total[old] - total[new]) > (1, 1):
+                if new in held:
+                    held[held.index(new)] = old
+                held[at] = new
+                for counter in (counts, total):
+                    counter[old] -= 1
+                    counter[new] += 1
+                return True
+        return False
+
+    # Nodes above their share give first. Otherwise one could give a replica away, only to be sent another.
+    shares = {topic: -(-counts.total() // len(nodes)) for topic, counts in of_topic.items()}
+    for limits in (shares, dict.fromkeys(shares, 0)):
+        while sum(improve(held, of_topic[topic], limits[topic]) for (topic, _index), held in goals.items()):
+            pass

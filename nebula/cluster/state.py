@@ -21,9 +21,11 @@ from nebula.cluster.commands import (
     FinalizeLevel,
     FinishReassign,
     Reassign,
+    RecreatePartition,
     RegisterNode,
     ReplicaAssignment,
     SetConfigs,
+    SetDrained,
     UnregisterNode,
     decode,
 )
@@ -111,6 +113,8 @@ class ClusterState:
         self.nodes: dict[NodeName, NodeInfo] = {}
         self.former: dict[NodeName, int] = {}
         """Nodes that were unregistered, and their ids, which they get again if they come back. Few, because only people unregister."""
+        self.drained: set[NodeName] = set()
+        """Registered nodes that get no new replicas and no vote for the controller, until they are put back or unregistered."""
         self.topics = TopicManager()
         self.cluster_configs: dict[str, str] = {}
         """The defaults for all topics and nodes, under the names of broker configs."""
@@ -134,6 +138,11 @@ class ClusterState:
         """Where nodes stand that have said so."""
         return {name: info.rack for name, info in self.nodes.items() if info.rack}
 
+    @property
+    def active_nodes(self) -> list[NodeName]:
+        """The registered nodes that are not drained, ordered by id."""
+        return sorted(self.nodes.keys() - self.drained, key=lambda name: self.nodes[name].node_id)
+
     def finalized(self, level: Level) -> bool:
         """Do all nodes know what belongs to this level (`nebula.levels`), and use it?"""
         return self.level >= level
@@ -156,6 +165,10 @@ class ClusterState:
                 return self._register(register)
             case UnregisterNode(name):
                 return self._unregister(name)
+            case SetDrained(name, drained):
+                return self._set_drained(name, drained)
+            case RecreatePartition() as recreate:
+                return self._recreate(recreate)
             case FinalizeLevel(level):
                 self.level = max(self.level, level)
                 return {"level": self.level}
@@ -221,11 +234,19 @@ class ClusterState:
         place = self.topics.by_group.get(group)
         return place is not None and name in self.topics.topics[place[0]].partitions[place[1]].hosts
 
-    def _refuse_placement(self, assignments: tuple[ReplicaAssignment, ...]) -> Result | None:
+    def _refuse_placement(
+        self, assignments: tuple[ReplicaAssignment, ...], present: tuple[NodeName, ...] = ()
+    ) -> Result | None:
+        """:param present: nodes that have a replica already, and may keep it even if they are drained."""
+        closed = self.drained.difference(present)
         fits = cache(lambda names: 0 < len(names) == len(self.nodes.keys() & names))
         for index, (_group, names) in enumerate(assignments):
             if not fits(names):
                 text = f"partition {index} cannot have replicas {list(names)}: they must be different nodes of this cluster"
+                return refused("InvalidPlacement", text)
+            if closed and not closed.isdisjoint(names):
+                name = min(closed.intersection(names))
+                text = f"{name} is drained and takes no replicas. To put it back: nebula members undrain {name}"
                 return refused("InvalidPlacement", text)
         return None
 
@@ -260,8 +281,38 @@ class ClusterState:
         if held:
             text = f"{name} still has replicas of {len(held)} topics ({', '.join(held[:3])}): reassign them first."
             return refused("NodeInUse", text)
+        if self.drained and self.active_nodes == [name]:
+            return refused(
+                "NodeInUse", f"All nodes but {name} are drained. First put one back: nebula members undrain NODE"
+            )
         self.former[name] = self.nodes.pop(name).node_id
+        self.drained.discard(name)
         return {"node_id": known.node_id}
+
+    def _set_drained(self, name: NodeName, drained: bool) -> Result:
+        if name not in self.nodes:
+            return refused("UnknownNode", f"There is no node {name}.")
+        if not drained:
+            self.drained.discard(name)
+        elif self.active_nodes == [name]:
+            return refused(
+                "NodeInUse", f"{name} is the only node that is not drained. Start or put back another node first."
+            )
+        else:
+            self.drained.add(name)
+        return {}
+
+    def _recreate(self, command: RecreatePartition) -> Result:
+        if command.group not in self.topics.by_group:
+            return refused("UnknownTopic", "The partition was deleted or recreated meanwhile.")
+        name, index = self.topics.by_group[command.group]
+        lost = self.topics.topics[name].partitions[index]
+        if set(lost.hosts) != set(command.hosts):
+            return refused("InvalidPlacement", f"{name}-{index} was reassigned meanwhile. Try again.")
+        self.former_term = max(self.former_term, command.term)
+        (new,) = self._numbered(((0, lost.goal),))
+        self.topics.set_partition(name, index, new)
+        return {"group": new.group}
 
     def _allocate(self, command: AllocateProducerIds) -> Result:
         if not 1 <= command.count <= MAX_ID_BLOCK:
@@ -335,7 +386,11 @@ class ClusterState:
         info = topic.partitions[command.index]
         if not command.replicas and not info.target:
             return refused("NoReassignment", "No partition reassignment is in progress.")
-        refusal = self._refuse_placement(((0, command.replicas),)) if command.replicas else None
+        refusal = (
+            self._refuse_placement(((0, command.replicas),), (*info.replicas, *info.target))
+            if command.replicas
+            else None
+        )
         if refusal is not None:
             return refusal
         after = moves.asked(info, command.replicas) if command.replicas else moves.given_up(info)
@@ -376,6 +431,8 @@ class ClusterState:
         }
         if self.group_configs:
             state["group_configs"] = self.group_configs
+        if self.drained:
+            state["drained"] = sorted(self.drained)
         if self.level == FIRST:
             state = in_first_form(state)
         if not many:
@@ -407,6 +464,7 @@ class ClusterState:
             state.level = fields.get("level") or (SECOND if "former_term" in fields else FIRST)
             state.nodes = {row[0]: from_json(NodeInfo, row) for row in fields["nodes"]}
             state.former = {str(name): int(number) for name, number in fields.get("former", {}).items()}
+            state.drained = set(map(str, fields.get("drained", ())))
             state.topics = TopicManager.from_json(fields["topics"])
             state.cluster_configs = restored(fields.get("cluster_configs", {}), CLUSTER)
             state.broker_configs = {

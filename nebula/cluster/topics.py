@@ -166,6 +166,9 @@ class TopicManager:
         topic = self.topics[name]
         self.leads[topic.partitions[index].goal[0]] -= 1
         self.leads[info.goal[0]] += 1
+        if info.group != topic.partitions[index].group:
+            self.by_group[info.group] = self.by_group.pop(topic.partitions[index].group)
+            self.version = next(_VERSIONS)
         self._put(topic, (*topic.partitions[:index], info, *topic.partitions[index + 1 :]), topic.own)
 
     @classmethod

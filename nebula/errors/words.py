@@ -23,6 +23,21 @@ def upgrade_in_progress(older: Sequence[str]) -> str:
 NEXT_UPGRADE_STEP = "Upgrade the next node once /readyz of the last one returns 200."
 
 
+def lost_advice(name: str, new_disks: Sequence[str], empty: bool, more: int = 0) -> tuple[str, str]:
+    """Return the condition and the action for a partition that has lost too many disks, and `more` others like it."""
+    disks = f"{listed(new_disks)} {'have new disks' if len(new_disks) > 1 else 'has a new disk'}"
+    others = f" {counted(more, 'other partition')} cannot elect a leader either." if more else ""
+    if empty:
+        return (
+            f"Every copy of {name} is lost: {disks}.{others}",
+            f"Put the old disk back if you have it. Otherwise let the partition continue empty: nebula topic recreate {name} --yes",
+        )
+    return (
+        f"{'The controller' if name == 'controller' else name} cannot elect a leader: {disks}, so no majority is left.{others}",
+        "Put an old disk back if you have one. Otherwise copy the surviving records with `nebula log rescue`: see docs/troubleshooting.md.",
+    )
+
+
 def span(seconds: float) -> str:
     """A time as a person says it."""
     for size, name in ((86400, "days"), (3600, "hours"), (60, "minutes")):

@@ -125,7 +125,7 @@ EXCLUDED = {
     "identifiers": "the new cluster gives out its own ids, epochs and times of changes",
     "members": "members of groups join again",
     "producers": "producers and open transactions end with their cluster",
-    "tokens": "delegation tokens are signed with the cluster's secret",
+    "tokens": "delegation tokens and join tokens belong to the cluster's secret",
 }
 """The kinds that are not restored, and why. docs/operations.md lists them."""
 HOLDERS = {
@@ -143,13 +143,13 @@ HOLDERS = {
     "ACLs": "Access.acls DescribeAcls",
     "quotas": "Access.quotas DescribeClientQuotas",
     "nodes": """ClusterState.nodes ClusterState.former ClusterState.level DescribeCluster DescribeQuorum DescribeLogDirs
-        ListPartitionReassignments""",
+        ListPartitionReassignments ClusterState.drained""",
     "identifiers": """ClusterState.cluster_id ClusterState.next_group ClusterState.former_term Access.version Topic.topic_id
         Committed.leader_epoch Committed.time_ms Committed.topic_id ShareState.state_epoch ShareState.leader_epoch ShareState.serial
         ShareState.created_ms ShareState.written_ms""",
     "members": "DescribeGroups ConsumerGroupDescribe ShareGroupDescribe StreamsGroupDescribe ShareFetch",
     "producers": "ClusterState.next_producer_id __transaction_state DescribeProducers DescribeTransactions ListTransactions",
-    "tokens": "Access.tokens DescribeDelegationToken",
+    "tokens": "Access.tokens Access.join_tokens DescribeDelegationToken",
 }
 """For each kind: the fields and internal topics that store it, and the APIs that report it."""
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from threading import Event
 from typing import Any
 
+from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.cli import replica_moves
@@ -65,6 +66,19 @@ class PlanTests(SynchronousTestCase):
         self.assertEqual(drained({B: [3]}, 3, [], True), ({}, [B]))
 
 
+class PacerTests(SynchronousTestCase):
+    def test_limits(self) -> None:
+        """If this failed, `members balance` would copy faster than --throttle, or move more partitions at a time than --max-moves."""
+        clock = Clock()
+        pacer = replica_moves.Pacer(2, 100, clock.seconds)
+        self.assertFalse(pacer.admit(2, 0))
+        self.assertEqual([pacer.admit(0, 1000), pacer.admit(1, 1000)], [True, False])
+        clock.advance(9)
+        self.assertFalse(pacer.admit(0, 1000))
+        clock.advance(1000)
+        self.assertEqual([pacer.admit(0, 1000), pacer.admit(1, 1000)], [True, False])
+
+
 class MovingTests(Live):
     """Three nodes."""
 
@@ -77,6 +91,9 @@ class MovingTests(Live):
         for _ in range(2):  # the second time there is nothing to do
             self.assertIn("n3 has no replicas", (await self.good("members", "drain", "n3")).err)
         await self.stored_on([1, 2], [2, 1])
+        await self.good("topic", "create", "later", "-p", "1")
+        self.assertEqual(sorted((await self.rows("topic", "describe", "later"))[0]["replicas"]), [1, 2])
+        self.assertIn("n3 is drained", (await self.ran("topic", "move", "later", "n1,n3")).err)
         self.assertIn("n3 runs. First stop it", (await self.ran("members", "remove", "n3")).err)
         self.assertIn("n3", (await self.ran("members", "remove", "n3", "--yes")).err)
         await self.cluster.nodes.pop("n3").stopService()

@@ -9,7 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.cluster import commands as c
 from nebula.cluster.access.acls import AddRules, Filter, Operation, Pattern, RemoveRules, Resource, Rule
 from nebula.cluster.access.quotas import AlterQuotas
-from nebula.cluster.access.tokens import DelegationToken, EndToken, MakeToken
+from nebula.cluster.access.tokens import AddJoinToken, DelegationToken, EndToken, MakeToken, RevokeJoinToken
 from nebula.cluster.access.users import DropCredential, SetCredential
 from nebula.model import DecodeError
 
@@ -38,6 +38,10 @@ WRITTEN = {
     '"AlterQuotas","entity":[["user",null]],"values":[["k",5],["l",null]]': AlterQuotas((("user", None),), (("k", 5.0), ("l", None))),
     '"MakeToken","token":["i","o","q",["r"],1,3,2,"s"]': MakeToken(DelegationToken("i", "o", "q", ("r",), 1, 3, 2, "s")),
     '"EndToken","ends_ms":2,"now_ms":1,"token_id":"i"': EndToken("i", 2, 1),
+    '"AddJoinToken","digest":"d","expires_ms":1,"secret":"s","token_id":"i"': AddJoinToken("i", "d", "s", 1),
+    '"RevokeJoinToken","token_id":"i"': RevokeJoinToken("i"),
+    '"SetDrained","drained":true,"name":"n"': c.SetDrained("n", True),
+    '"RecreatePartition","group":1,"hosts":["n1"],"term":7': c.RecreatePartition(1, ("n1",), 7),
 }  # fmt: skip
 
 

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from collections import Counter
+
 from hypothesis import given
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.cluster.placement import choose, controller_voters, drained, place, spread_over_racks
+from nebula.cluster.placement import balanced, choose, controller_voters, drained, place, spread_over_racks
 from nebula.worker_names import machine_of
 
 NODES = ("n1", "n2", "n3", "n4", "n5", "n6")
@@ -120,3 +122,42 @@ class MachineTests(SynchronousTestCase):
             self.assertEqual((moved[key][0], len(set(moved[key]))), (row[0], len(row)))
             self.assertEqual(len(machines_of(moved[key])), min(len(row), 3))
         self.assertEqual(spread_over_racks(moved, WORKERS, racks), {})
+
+
+class BalanceTests(SynchronousTestCase):
+    """The plan of `nebula members balance`."""
+
+    TOPICS = st.lists(st.tuples(st.integers(1, 30), st.integers(1, 3)), min_size=1, max_size=4)
+    """The partition count and replication factor of each."""
+
+    def on_three_nodes(self, topics: list[tuple[int, int]]) -> dict[tuple[str, int], list[str]]:
+        return {
+            (f"t{number}", index): list(replicas)
+            for number, (count, factor) in enumerate(topics)
+            for index, replicas in enumerate(place(NODES[:3], count, factor, {}))
+        }
+
+    @given(TOPICS, st.integers(3, 6))
+    def test_growing(self, topics: list[tuple[int, int]], size: int) -> None:
+        """If this failed, a new node would get less than its share of a topic, or a second run would move replicas again."""
+        before, nodes = self.on_three_nodes(topics), NODES[:size]
+        after = before | balanced(before, nodes)
+        self.assertEqual([len(set(each)) for each in after.values()], [len(each) for each in before.values()])
+        for topic in [None, *{name for name, _index in after}]:
+            counts = Counter(node for (name, _index), held in after.items() if topic in (None, name) for node in held)
+            self.assertLessEqual(max(counts.values()) - min(counts[node] for node in nodes), 1, topic)
+        self.assertEqual(balanced(after, nodes), {})
+
+    @given(TOPICS, PAIRS)
+    def test_racks(self, topics: list[tuple[int, int]], racks: dict[str, str]) -> None:
+        """If this failed, balancing would put two replicas into one rack although another rack is free."""
+        before = self.on_three_nodes(topics)
+        for held in (before | balanced(before, NODES, racks)).values():
+            self.assertEqual(len(racks_of(held, racks)), min(len(held), len(racks_of(NODES, racks))))
+
+    def test_from_three_nodes_to_five(self) -> None:
+        """If this failed, balancing would copy more than the new nodes' share, or leave the old nodes with all the leaders."""
+        before = self.on_three_nodes([(50, 3)])
+        moves = balanced(before, NODES[:5])
+        self.assertEqual(sum(len({*goal} - {*before[place]}) for place, goal in moves.items()), 60)
+        self.assertEqual(Counter(held[0] for held in (before | moves).values()), dict.fromkeys(NODES[:5], 10))

@@ -13,7 +13,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from nebula.broker.cluster_secret.rotation import Rotation, RotationOrder
-from nebula.broker.control.change_refusals import ConfigRefused
+from nebula.broker.control.change_refusals import ConfigRefused, judged
 from nebula.broker.control.identity import Identity
 from nebula.broker.control.securing import beyond_loopback, find_secrets, open_to, secret_path
 from nebula.broker.control.view import ClusterView
@@ -32,6 +32,8 @@ from nebula.broker.trust.node_trust import NodeTrust
 from nebula.broker.trust.secret import Secret, admin_password, read_secrets
 from nebula.broker.trust.stage import SecurityStage
 from nebula.broker.trust.token import LASTS_S, authority_of, digest_of
+from nebula.cluster.access.tokens import AddJoinToken, JoinTokenCommand, JoinTokens, RevokeJoinToken
+from nebula.levels import FIFTH
 from nebula.model import NebulaError, NodeName, StartRefused
 
 FORMER = "former.pem"
@@ -114,7 +116,7 @@ class NodeSecurity:
     ) -> None:
         """:param trust: what this node proves to others; None if its cluster is open, and there is nothing to look after."""
         self.trust = trust
-        self.tokens = Invitations(monotonic)
+        self.tokens = Invitations(view, logins.wall_ms, lambda: trust.secrets[0].name if trust is not None else "")
         self._settings = settings
         self._identity = identity
         self._listeners = listeners
@@ -162,9 +164,9 @@ class NodeSecurity:
         if what == "invite" and len(value) == DIGEST:
             if len(self.trust.secrets) > 1:
                 raise ConfigRefused("the secret is being replaced; try again in a minute")
-            self.tokens.add(rest, value)
+            await self.tokens.add(rest, value)
         elif what == "revoke":
-            self.tokens.revoke(rest)
+            await self.tokens.revoke(rest)
         elif what == "rotate" and self._rotation_order is not None:
             await self._rotate(self._rotation_order, rest, value, caller)
         else:
@@ -219,8 +221,7 @@ class NodeSecurity:
         return [name for name in self._view.state.nodes if name != self._identity.node]
 
     def _changed(self, before: Sequence[Secret], now: Sequence[Secret]) -> None:
-        """Revoke the join tokens, delegation tokens and derived `admin` password of the previous secret."""
-        self.tokens.clear()
+        """End the sessions of the previous secret's delegation tokens, and replace the `admin` password derived from it."""
         self._authenticator.credentials_changed()
         self._first.changed(before, now)
 
@@ -332,56 +333,54 @@ class FirstCredentials:
         return self._counted[1]
 
 
-MAX_INVITATIONS = 100
-"""Tokens at a time. For one more, the oldest goes."""
-
-
-class Invitation(NamedTuple):
-    """What is known of one token."""
-
-    digest: str
-    until: float
-
-
 class Invitations:
-    """The invitations that this node honours. They are kept in memory: each node is told of them, and forgets them when it
-    ends.
+    """The join tokens that this node accepts.
+
+    They are part of the cluster's state, so they survive restarts and a revocation reaches nodes that were down. Until level 5 is
+    finalized, `nebula token` gives them to each node, which keeps them in memory.
     """
 
-    def __init__(self, seconds: Callable[[], float]) -> None:
-        self._seconds = seconds
-        self._known: dict[str, Invitation] = {}
+    def __init__(self, view: ClusterView, wall_ms: Callable[[], int], secret: Callable[[], str]) -> None:
+        """:param secret: returns the name of the cluster secret in use."""
+        self._view = view
+        self._wall_ms = wall_ms
+        self._secret = secret
+        self._in_memory = JoinTokens()
 
-    def add(self, number: str, digest: str) -> None:
-        """Honour the token with this id and digest for an hour."""
-        self._look()
-        if len(self._known) >= MAX_INVITATIONS:
-            del self._known[next(iter(self._known))]
-        self._known[number] = Invitation(digest, self._seconds() + LASTS_S)
+    async def add(self, token_id: str, digest: str) -> None:
+        """Accept the token with this id and digest for an hour."""
+        await self._apply(AddJoinToken(token_id, digest, self._secret(), self._wall_ms() + int(LASTS_S * 1000)))
 
-    def revoke(self, number: str) -> bool:
-        """Honour it no more. False: it was not known."""
-        return self._known.pop(number, None) is not None
+    async def revoke(self, token_id: str) -> None:
+        self._in_memory.apply(RevokeJoinToken(token_id))
+        await self._apply(RevokeJoinToken(token_id))
 
-    def clear(self) -> None:
-        """Honour none."""
-        self._known.clear()
+    async def _apply(self, command: JoinTokenCommand) -> None:
+        if self._view.finalized(FIFTH):
+            judged(await self._view.submit(command))
+        else:
+            self._in_memory.apply(command)
 
-    def admits(self, number: str, digest: str) -> bool:
-        """Is whoever shows this invited?"""
-        self._look()
-        known = self._known.get(number)
+    def admits(self, token_id: str, digest: str) -> bool:
+        known = self._valid().get(token_id)
         return known is not None and compare_digest(known.digest.encode(), digest.encode())
 
     def rows(self) -> list[dict[str, Any]]:
-        """All of them, for people."""
-        self._look()
-        now = self._seconds()
-        return [{"id": number, "left_s": round(each.until - now)} for number, each in self._known.items()]
+        """The valid tokens, for `nebula token list`."""
+        now = self._wall_ms()
+        return [
+            {"id": each.token_id, "left_s": round((each.expires_ms - now) / 1000)} for each in self._valid().values()
+        ]
 
-    def _look(self) -> None:
-        now = self._seconds()
-        self._known = {number: each for number, each in self._known.items() if each.until > now}
+    def _valid(self) -> dict[str, AddJoinToken]:
+        replicated = (
+            self._view.state.access.join_tokens.rows if self._view.caught_up else {}
+        )  # a revocation may be pending
+        return {
+            token_id: token
+            for token_id, token in (self._in_memory.rows | replicated).items()
+            if token.expires_ms > self._wall_ms() and token.secret == self._secret()
+        }
 
 
 class PreviousCertificate:

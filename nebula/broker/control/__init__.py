@@ -10,6 +10,7 @@ The controller is Raft group 0; its log holds the cluster's state (`nebula.clust
 - `view`: the cluster as this node sees it: nodes, topics, who leads what. `cluster_listener`: what other wings hear of topics.
 - `creation`, `change_refusals`: plans of new topics, and why a change is refused. `producer_ids`: ids from the controller, in blocks.
 - `assigned_replicas`, `replica_mover`: replicas are opened and moved as the state says.
+- `maintenance`: the operator's orders to drain a node and to recreate a lost partition.
 - `cluster_level`: which releases the nodes run, and what the cluster may use.
 - `links`: what all of these must know of the links to the other nodes.
 """

@@ -23,6 +23,7 @@ from nebula.cluster.commands import (
     EditConfigs,
     FinishReassign,
     Reassign,
+    RecreatePartition,
     RegisterNode,
     SetConfigs,
     UnregisterNode,
@@ -85,6 +86,11 @@ class AssignedReplicas:
         elif isinstance(command, DeleteTopic):
             self._replicas.delete(*outcome["groups"])
             self._replicas.forget(outcome["groups"])
+        elif isinstance(command, RecreatePartition):
+            self._replicas.delete(command.group)
+            self._replicas.forget([command.group])
+            name, index = state.topics.by_group[outcome["group"]]
+            self.open_topic(state.topics.topics[name], index, index + 1)
         elif isinstance(command, SetConfigs):
             self._configure(state.topics.topics[command.topic])
         elif isinstance(command, EditConfigs) and command.scope == "topic":
@@ -211,12 +217,12 @@ class AssignedReplicas:
         """The wanted voters of every group, by the controller's assignment and the registered incarnations."""
         nodes = {name: Voter(name, info.incarnation) for name, info in state.nodes.items()}
         goals = self.wanted.of(state)
-        names = sorted(nodes, key=lambda n: state.nodes[n].node_id)
+        names = state.active_nodes
         goals[CONTROLLER] = tuple(nodes[n] for n in controller_voters(names, state.racks))
         current = {v.node for v in self._replicas.groups[CONTROLLER].members.voters}
         if len(names) == 2:
             goals[CONTROLLER] = tuple(nodes[n] for n in names)
-        elif current - set(names) - set(state.former):
+        elif current - set(nodes) - set(state.former):
             goals[CONTROLLER] = ()  # births are registered one by one: nobody leaves before everybody is known
         return goals
 
@@ -259,6 +265,8 @@ class WantedVoters:
             self.restored()
         elif isinstance(command, DeleteTopic):
             self._changed.update(outcome["groups"])
+        elif isinstance(command, RecreatePartition):
+            self._changed.update((command.group, outcome["group"]))
         elif isinstance(command, FinishReassign):
             self._changed.add(command.group)
         elif isinstance(command, Reassign):

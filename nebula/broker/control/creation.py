@@ -180,10 +180,11 @@ def spread(state: ClusterState, count: int, replication: int, load: dict[NodeNam
 
     :raises ReplicaCountRefused: there are fewer nodes than replicas.
     """
-    names = sorted(state.nodes, key=lambda n: state.nodes[n].node_id)
+    names = state.active_nodes
     factor = min(3, len({*map(machine_of, names)})) if replication == -1 else replication
     if not 1 <= factor <= len(names):
-        raise ReplicaCountRefused(f"Replication factor: {factor} larger than available brokers: {len(names)}.")
+        drained = f" Drained nodes take no replicas: {', '.join(sorted(state.drained))}." if state.drained else ""
+        raise ReplicaCountRefused(f"Replication factor: {factor} larger than available brokers: {len(names)}.{drained}")
     placed = place(names, count, factor, load, state.racks)
     for replicas in placed:
         load[replicas[0]] = load.get(replicas[0], 0) + 1

@@ -23,7 +23,7 @@ from nebula.broker.replicas.replica import Replica, ReplicaListener
 from nebula.broker.replicas.replicas import Replicas
 from nebula.cluster.access.tokens import TokenCommand
 from nebula.cluster.access.users import UserCommand
-from nebula.cluster.commands import Command, DeleteTopic
+from nebula.cluster.commands import Command, DeleteTopic, RecreatePartition
 from nebula.cluster.groups import Committed
 from nebula.cluster.results import Result
 from nebula.cluster.state import ClusterState
@@ -142,6 +142,10 @@ class ClusterView(ReplicaListener):
             for group in outcome["groups"]:
                 self._hints.pop(group, None)
             self._deleted(command.name, outcome["topic_id"])
+        if isinstance(command, RecreatePartition) and "error" not in outcome:
+            self._hints.pop(command.group, None)
+            self._unled.pop(command.group, None)
+            self._hint_changed(outcome["group"])
         if isinstance(command, UserCommand | TokenCommand):
             for listener in self._listeners:
                 listener.credentials_changed()

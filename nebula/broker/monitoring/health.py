@@ -7,6 +7,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 
 from twisted.internet.defer import Deferred
+from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from nebula.broker.control.links import Links
@@ -27,12 +28,16 @@ STEP_S = 0.05
 UNITS = 1
 """Work of a look at one replica. It takes longer than that, but a node that starts has few turns to spare."""
 LOST_DISK = "a new disk; the old one has the vote"
+FIRST_WARNING_S = 5.0
+WARN_EVERY_S = 60.0
 SHOWN = 5
 """An answer names so many replicas, and counts the others."""
 
 
 class Health:
     """Answers /healthz, /readyz, and the supervisor."""
+
+    log = Logger()
 
     def __init__(
         self,
@@ -55,6 +60,7 @@ class Health:
         self._stopping = self._disk_failed = False
         self._asking: Deferred[list[str]] | None = None
         self._others = WaitList[list[str]]()
+        self._warn_at = clock.seconds() + FIRST_WARNING_S
 
     def stopping(self) -> None:
         """The node begins to stop."""
@@ -75,8 +81,27 @@ class Health:
                 unled[replica.name.rpartition("-")[0] or replica.name] += 1
             elif replica.leader is not None:
                 reached.add(replica.leader)
+        unled.update(self._out_of_reach())
         for name, count in sorted(unled.items()):
             yield "nebula_partitions_without_leader", (name,), count
+
+    def _out_of_reach(self) -> Iterator[str]:
+        """Yield the topic of each partition whose replicas are all on unreachable nodes, for no node with a replica reports those."""
+        state = self._cluster.state
+        down = {name for name in state.nodes if not self._cluster.is_there(name)}
+        for name, topic in state.topics.topics.items() if down and self._cluster.caught_up else ():
+            yield from (name for info in topic.partitions if down.issuperset(info.hosts))
+
+    def tick(self) -> None:
+        """Log which voters a starting node is waiting for."""
+        now = self._clock.seconds()
+        if self._cluster.caught_up or self._stopping or now < self._warn_at:
+            return
+        missing = self._without_controller()
+        if missing:
+            self._warn_at = now + WARN_EVERY_S
+            text = "{node} cannot serve clients yet ({missing}). Start these nodes with their data directories"
+            self.log.warn(text, node=self._cluster.me.node, missing=missing)
 
     def alive(self) -> str:
         """Empty if the node works; otherwise why it does not. The reactor's loop runs, or there would be no answer."""
@@ -102,7 +127,7 @@ class Health:
         if not self._cluster.formed:
             return [f"it belongs to no cluster yet: {self._awaited()}"]
         if not self._cluster.caught_up:
-            return ["it is not registered with the cluster yet"]
+            return [self._without_controller() or "it is not registered with the cluster yet"]
         goals, missing = await self._goals()
         missing += self._refusals()
         behind, unfit = list(goals.items()), await self._unfit()
@@ -122,6 +147,22 @@ class Health:
                     + self._why(unfit)
                 )
             await pause(self._clock, STEP_S)
+
+    def _without_controller(self) -> str:
+        """Name the controller's missing voters if it has no leader for lack of them; otherwise return an empty string."""
+        controller = self._replicas.groups.get(CONTROLLER)
+        if controller is None or self._cluster.live_leader(CONTROLLER)[0] is not None:
+            return ""
+        absent = self._absent(controller)
+        return f"no leader: {controller.name}; voters missing: {_voters(absent)}" if absent else ""
+
+    def _is_lost(self, group: GroupID) -> bool:
+        """Whether this node has the partition's only replica, on a new disk. Waiting does not help it, so readiness ignores it."""
+        replica = self._replicas.groups.get(group)
+        if replica is None or replica.members.voters or replica.log.quarantine is not None:
+            return False
+        info = self._cluster.partition(group)
+        return info is not None and info.hosts == (self._cluster.me.node,)
 
     def _behind(self, group: GroupID, goal: Offset) -> bool:
         replica = self._replicas.groups.get(group)
@@ -162,7 +203,7 @@ class Health:
             return "stopped for damage"
         if replica.log.quarantine is not None:
             return "damaged, the leader sends it again"
-        return "" if self._cluster.me in replica.members.voters else "does not vote yet"
+        return "" if self._cluster.me in replica.members.voters or self._is_lost(group) else "does not vote yet"
 
     async def _goals(self) -> tuple[dict[GroupID, Offset], list[str]]:
         """How far the leaders of the local replicas are, and what is known to be wrong.
@@ -184,7 +225,7 @@ class Health:
         missing = ["the disk is full: publishes are refused until there is room"] if self._space.full else []
         if leaderless:
             absent = {name: why for replica in leaderless.values() for name, why in self._absent(replica).items()}
-            voters = ", ".join(f"{name} ({why})" for name, why in sorted(absent.items()))
+            voters = _voters(absent)
             names = _some([replica.name for replica in leaderless.values()])
             missing.append(f"no leader: {names}" + (f"; voters missing: {voters}" if voters else ""))
         return goals, missing + [
@@ -196,7 +237,12 @@ class Health:
         be thousands without, for long."""
         waiting, pace = list(groups), Pace(Turns(self._clock))
         while waiting:
-            if waiting[-1] not in self._replicas.groups or self._cluster.live_leader(waiting[-1])[0] is not None:
+            group = waiting[-1]
+            if (
+                group not in self._replicas.groups
+                or self._cluster.live_leader(group)[0] is not None
+                or self._is_lost(group)
+            ):
                 waiting.pop()
                 if pace.spend(UNITS):
                     await pace.rest()
@@ -212,7 +258,7 @@ class Health:
         async for group in Pace(Turns(self._clock)).through(groups, UNITS):
             replica = self._replicas.groups.get(group)
             leader = self._cluster.live_leader(group)[0] if replica is not None else self._cluster.me.node
-            if replica is not None and leader is None:
+            if replica is not None and leader is None and not self._is_lost(group):
                 leaderless[group] = replica
             elif leader is not None and leader != self._cluster.me.node:
                 asks.setdefault(leader, []).append(group)
@@ -251,6 +297,10 @@ class Health:
             if group in groups
         ]
         return [f"not caught up: {_some(rows)}"]
+
+
+def _voters(absent: dict[str, str]) -> str:
+    return ", ".join(f"{name} ({why})" for name, why in sorted(absent.items()))
 
 
 def _some(rows: list[str]) -> str:

@@ -6,11 +6,18 @@ from typing import Any
 
 from nebula.cluster.access.acls import AclCommand, Acls, AddRules, RemoveRules
 from nebula.cluster.access.quotas import AlterQuotas, Quotas
-from nebula.cluster.access.tokens import DelegationTokens, EndToken, MakeToken, TokenCommand
+from nebula.cluster.access.tokens import (
+    DelegationTokens,
+    EndToken,
+    JoinTokenCommand,
+    JoinTokens,
+    MakeToken,
+    TokenCommand,
+)
 from nebula.cluster.access.users import DropCredential, UserCommand, Users
 from nebula.cluster.results import Result
 
-AccessCommand = UserCommand | AclCommand | AlterQuotas | TokenCommand
+AccessCommand = UserCommand | AclCommand | AlterQuotas | TokenCommand | JoinTokenCommand
 """Commands that change who may do what."""
 
 
@@ -22,12 +29,15 @@ class Access:
         self.acls = Acls()
         self.quotas = Quotas()
         self.tokens = DelegationTokens()
+        self.join_tokens = JoinTokens()
         self.version = 0
         """Grows with every change. What was concluded from an older version has to be looked up again."""
 
     def apply(self, command: AccessCommand) -> Result:
         if isinstance(command, MakeToken | EndToken):
             return self.tokens.apply(command)  # they change nobody's rights, and everybody may make them
+        if isinstance(command, JoinTokenCommand):
+            return self.join_tokens.apply(command)
         self.version += 1
         if isinstance(command, AddRules | RemoveRules):
             return self.acls.apply(command)
@@ -42,6 +52,7 @@ class Access:
         return {
             "version": self.version, "users": self.users.to_json(), "acls": self.acls.to_json(),
             "quotas": self.quotas.to_json(), "tokens": self.tokens.to_json(),
+            **({"join_tokens": self.join_tokens.to_json()} if self.join_tokens.rows else {}),
         }  # fmt: skip
 
     @classmethod
@@ -53,4 +64,5 @@ class Access:
         access.acls = Acls.from_json(fields.get("acls", []))
         access.quotas = Quotas.from_json(fields.get("quotas", []))
         access.tokens = DelegationTokens.from_json(fields.get("tokens", []))
+        access.join_tokens = JoinTokens.from_json(fields.get("join_tokens", []))
         return access

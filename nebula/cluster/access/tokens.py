@@ -2,12 +2,14 @@
 
 Only a token's id and its times are kept. The nodes compute its password from the cluster's secret. The time comes with the commands,
 since all nodes must come to the same result.
+
+Join tokens, with which a new node gets the cluster's secret, are at the end of this module.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from dataclasses import dataclass
+from dataclasses import astuple, dataclass, field
 from typing import Any, NamedTuple
 
 from nebula.cluster.json_forms import from_json
@@ -95,4 +97,52 @@ class DelegationTokens:
     def from_json(cls, rows: Any) -> DelegationTokens:
         tokens = cls()
         tokens.rows = {token.id: token for token in (from_json(DelegationToken, row) for row in rows)}
+        return tokens
+
+
+MAX_JOIN_TOKENS = 100
+"""When a cluster has this many, a new one replaces the oldest."""
+
+
+@dataclass(frozen=True, slots=True)
+class AddJoinToken:
+    """Let new nodes join with the token that has this id and digest. The token itself is stored nowhere."""
+
+    token_id: str
+    digest: str = field(repr=False)
+    secret: str
+    """The name of the cluster secret that the token hands out. The token is void once another secret is in use."""
+    expires_ms: int
+
+
+@dataclass(frozen=True, slots=True)
+class RevokeJoinToken:
+    token_id: str
+
+
+JoinTokenCommand = AddJoinToken | RevokeJoinToken
+
+
+class JoinTokens:
+    """The tokens of `nebula token create`, oldest first. Expired ones stay until newer ones displace them."""
+
+    def __init__(self) -> None:
+        self.rows: dict[str, AddJoinToken] = {}
+
+    def apply(self, command: JoinTokenCommand) -> Result:
+        self.rows.pop(command.token_id, None)
+        if isinstance(command, AddJoinToken):
+            if len(self.rows) >= MAX_JOIN_TOKENS:
+                del self.rows[next(iter(self.rows))]
+            self.rows[command.token_id] = command
+        return {}
+
+    def to_json(self) -> Any:
+        return [astuple(token) for token in self.rows.values()]
+
+    @classmethod
+    def from_json(cls, rows: Any) -> JoinTokens:
+        tokens = cls()
+        for row in rows:
+            tokens.apply(from_json(AddJoinToken, row))
         return tokens

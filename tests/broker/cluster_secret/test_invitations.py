@@ -3,38 +3,72 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Coroutine
+from typing import Any
 
+from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.cluster_secret.node_security import MAX_INVITATIONS, Invitations
+from nebula.broker.cluster_secret.node_security import Invitations
 from nebula.broker.trust.secret import Secret
 from nebula.broker.trust.token import LASTS_S, JoinToken, NoToken, authority_of, digest_of
+from nebula.cluster.access.tokens import MAX_JOIN_TOKENS
+from nebula.cluster.state import ClusterState
+from nebula.levels import FIFTH, FOURTH
+from tests.simulator.broker import BrokerInHand
 
 
 class TokensTests(SynchronousTestCase):
     """One node's tokens, with time in the test's hand."""
 
+    def setUp(self) -> None:
+        self.node = BrokerInHand()
+        self.now_ms = 0
+        self.secret = "first"
+        self.token = JoinToken.make(authority_of(Secret(b"s")))
+        self.tokens = self.start()
+
+    def start(self) -> Invitations:
+        return Invitations(self.node.cluster, lambda: self.now_ms, lambda: self.secret)
+
+    def do(self, change: Coroutine[Any, Any, None]) -> None:
+        done = Deferred.fromCoroutine(change)
+        self.node.run()
+        self.successResultOf(done)
+
     def test_who_is_invited(self) -> None:
-        """If this failed, somebody could join with an old, revoked or guessed token."""
-        now = [0.0]
-        tokens, token = Invitations(lambda: now[0]), JoinToken.make(authority_of(Secret(b"s")))
-        self.assertFalse(tokens.admits(token.id, token.digest))
-        tokens.add(token.id, token.digest)
-        self.assertTrue(tokens.admits(token.id, token.digest))
-        self.assertFalse(tokens.admits(token.id, JoinToken.make(token.authority).digest))
-        now[0] = LASTS_S
-        self.assertFalse(tokens.admits(token.id, token.digest))
-        tokens.add(token.id, token.digest)
-        self.assertTrue(tokens.revoke(token.id))
-        self.assertFalse(tokens.admits(token.id, token.digest))
-        for number in range(MAX_INVITATIONS + 5):
-            tokens.add(str(number), token.digest)
-        self.assertEqual(len(tokens.rows()), MAX_INVITATIONS)
+        """If this failed, somebody could join with an expired, revoked or guessed token, or with one for a replaced secret."""
+        tokens, token = self.tokens, self.token
+        for level in (FOURTH, FIFTH):
+            self.node.cluster.state.level = level
+            self.assertFalse(tokens.admits(token.id, token.digest))
+            for revoke in (
+                lambda: setattr(self, "now_ms", self.now_ms + LASTS_S * 1000),
+                lambda: setattr(self, "secret", self.secret + "'"),
+                lambda: self.do(tokens.revoke(token.id)),
+            ):
+                self.do(tokens.add(token.id, token.digest))
+                self.assertTrue(tokens.admits(token.id, token.digest))
+                self.assertFalse(tokens.admits(token.id, JoinToken.make(token.authority).digest))
+                revoke()
+                self.assertEqual((tokens.admits(token.id, token.digest), tokens.rows()), (False, []))
+        for number in range(MAX_JOIN_TOKENS + 5):
+            self.do(tokens.add(str(number), token.digest))
+        self.assertEqual(len(tokens.rows()), MAX_JOIN_TOKENS)
+
+    def test_restart(self) -> None:
+        """If this failed, a restart would void a token, or revive one that was revoked while the node was down."""
+        token, view = self.token, self.node.cluster
+        self.do(self.tokens.add(token.id, token.digest))
+        view.state.access = ClusterState.decode(view.state.encode()).access
+        self.assertTrue(self.start().admits(token.id, token.digest))
+        view.caught_up = False
+        self.assertFalse(self.start().admits(token.id, token.digest))
 
     def test_what_strangers_show(self) -> None:
         """If this failed, whoever reaches the port for nodes could write a traceback into the log with every attempt."""
         shown = json.loads('"\\ud800"')
-        self.assertFalse(Invitations(lambda: 0.0).admits(shown, digest_of(shown)))
+        self.assertFalse(self.tokens.admits(shown, digest_of(shown)))
 
     def test_its_text(self) -> None:
         """If this failed, a token that was copied in part would be taken, or a whole one would not."""

@@ -54,7 +54,8 @@ class StandIn(SynchronousTestCase):
         self.space: Any = SimpleNamespace(full=False)
         self.cluster: Any = SimpleNamespace(
             me=VOTERS[0], formed=True, caught_up=True, live_leader=lambda group: (self.leaders[group], 1),
-            state=SimpleNamespace(topics=SimpleNamespace(topics={"t": topic})), topic={"t": topic}.get,
+            state=SimpleNamespace(topics=SimpleNamespace(topics={"t": topic}), nodes=both), topic={"t": topic}.get,
+            is_there=lambda name: name == "n1" or name in self.others,
             still_meant=lambda _name, _row: True, up=lambda: {"n1": VOTERS[0].incarnation, **self.others},
         )  # fmt: skip
         self.held: Any = SimpleNamespace(
@@ -161,6 +162,14 @@ class ReadinessTests(StandIn):
         self.leaders = dict.fromkeys(self.replicas)
         found = [each[1:] for each in self.health.samples() if each[0] == name]
         self.assertEqual(found, [(("controller",), 1), (("t",), 2)])
+
+    def test_partitions_of_a_node_that_is_down(self) -> None:
+        """If this failed, no alert would fire for a partition whose only replica is on a node that is down."""
+        self.cluster.state.topics.topics = {
+            "alone": SimpleNamespace(partitions=[SimpleNamespace(hosts=("n2",)), SimpleNamespace(hosts=("n1", "n2"))])
+        }
+        self.others = {}
+        self.assertIn(("nebula_partitions_without_leader", ("alone",), 1), list(self.health.samples()))
 
     def test_the_controller_comes_first(self) -> None:
         """Broken: that the whole cluster has no leader is hidden behind "and 18 more", if its log was opened last."""

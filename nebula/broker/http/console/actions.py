@@ -15,6 +15,7 @@ from nebula.broker.http.console.permissions import operation_of, principal_of, r
 from nebula.broker.http.console.responses.changes import ActionResponse, ChangedValue
 from nebula.broker.http.console.tables import ActionBody, ActionOutcome, BadQuestion, near, text, whole
 from nebula.broker.http.console.topics import no_topic
+from nebula.broker.kafka.apis.configs import BROKERS, ORDER
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.publish import InProcessPublisher
 from nebula.cluster.access.acls import ANYWHERE, CLUSTER_NAME, Filter, Operation, Pattern, Resource, Rule, told
@@ -24,6 +25,7 @@ from nebula.cluster.groups.records import TOPIC
 from nebula.cluster.placement import drained
 from nebula.errors.rights import user
 from nebula.errors.words import counted
+from nebula.levels import FIFTH
 from nebula.model import NodeName, Offset
 
 TIMEOUT_MS = 10_000
@@ -387,7 +389,9 @@ class NodeRemoval:
             for topic in state.topics.topics.values()
             for index, info in enumerate(topic.partitions)
         }
-        others = [other for other in self._snapshot.news if other != name and other in self._snapshot.heard]
+        others = [
+            other for other in self._snapshot.news if other != name and other in self._snapshot.heard - state.drained
+        ]
         moves, stuck = drained(places, name, others, bool(body.get("fewer")), state.racks)
         if stuck:
             names = ", ".join(f"{topic}-{index}" for topic, index in stuck[:3])
@@ -395,6 +399,15 @@ class NodeRemoval:
             raise BadQuestion(
                 said, "Start one more node first, or let these partitions have fewer replicas: fewer.", 409
             )
+        if doing and state.finalized(FIFTH):
+            order = {"name": f"{ORDER}drain", "config_operation": 0, "value": name}
+            me = {
+                "resource_type": BROKERS,
+                "resource_name": str(self._snapshot.id_of(self._snapshot.me)),
+                "configs": [order],
+            }
+            ask = {"resources": [me], "validate_only": False}
+            await self._internal_calls.run("IncrementalAlterConfigs", ask, reader, "responses")
         rows = list(moves.items())
         for first in range(0, len(rows) if doing else 0, AT_ONCE):
             await self._move(rows[first : first + AT_ONCE], reader)

@@ -4,18 +4,19 @@ from __future__ import annotations
 
 import time
 from collections import Counter
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from datetime import UTC, datetime
 from itertools import chain
 from typing import NamedTuple, cast
 
 from nebula.broker.control.links import Links
 from nebula.broker.http.console.cluster_snapshot import ClusterSnapshot, per_s
-from nebula.broker.http.console.node_report import NodeGauges
-from nebula.broker.http.console.partition_health import PartitionHealth, partitions_in_words
+from nebula.broker.http.console.node_report import NodeGauges, ReplicaRow
+from nebula.broker.http.console.partition_health import ExpectedPartition, PartitionHealth, partitions_in_words
 from nebula.broker.http.console.responses.cluster import (
     ClusterHealth,
     DifferentSetting,
+    LostPartition,
     NodeDetails,
     NodeNumbers,
     NodeRow,
@@ -28,7 +29,7 @@ from nebula.broker.http.console.traffic_history import percentile_ms
 from nebula.broker.monitoring.health_checks import filling
 from nebula.broker.monitoring.types import HealthProblem, VerdictStatus
 from nebula.cluster.topics import INTERNAL
-from nebula.errors.words import NEXT_UPGRADE_STEP, counted, listed, upgrade_in_progress
+from nebula.errors.words import NEXT_UPGRADE_STEP, counted, listed, lost_advice, upgrade_in_progress
 from nebula.levels import FIRST, NEWEST, level_of
 from nebula.model import NodeName
 
@@ -47,7 +48,8 @@ class ClusterHandlers:
     def seen(self) -> list[NodeSeen]:
         """The nodes of the cluster, and whether they are there."""
         snapshot = self._snapshot  # its news may be of before a node was removed
-        return [self._one(name) for name in snapshot.news if name in snapshot.state.nodes or name == snapshot.me]
+        names = [name for name in snapshot.news if name in snapshot.state.nodes or name == snapshot.me]
+        return [self._one(name)._replace(drained=name in snapshot.state.drained) for name in names]
 
     def _one(self, name: NodeName) -> NodeSeen:
         news = self._snapshot.news[name]
@@ -63,7 +65,7 @@ class ClusterHandlers:
             ended = self._links.ended(name)  # what another node said of it a moment ago may be older
             cut_from = self._snapshot.me if not ended and self._snapshot.reached(name) else None
             places = [health.place for health in self._snapshot.health.values() if name in health.place.hosts]
-            # One that is drained keeps its vote for the controller until it is removed. Then another node has to take it.
+            # A node without replicas may still vote for the controller. When it is removed, another node has to take that vote.
             empty = not places or (len(self._snapshot.heard) > 2 and all(place.topic is None for place in places))
             return NodeSeen(name, "away", since, ended=ended, empty=empty, cut_from=cut_from)
         now = news.now
@@ -73,7 +75,7 @@ class ClusterHandlers:
         name, up = seen.name, seen.state == "up"
         return {
             "node": name, "id": self._snapshot.id_of(name), "state": seen.state, "since": seen.since, "age_s": self._snapshot.age(name),
-            "todo": None if up else remedy([seen]), **(self._numbers(seen) if up else UNKNOWN),
+            "todo": None if up else remedy([seen]), "drained": seen.drained, **(self._numbers(seen) if up else UNKNOWN),
         }  # fmt: skip
 
     def _numbers(self, seen: NodeSeen) -> NodeNumbers:
@@ -134,6 +136,25 @@ class ClusterHandlers:
                 found.setdefault((each["kind"], each["about"], "" if each["kind"] == "clock" else each["text"]), each)
         return sorted(found.values(), key=lambda each: (each["status"] != "bad", each["kind"] in ASIDE))
 
+    def _lost(self) -> list[LostPartition]:
+        """Find the leaderless partitions whose voters have no majority even when all nodes run."""
+        snapshot = self._snapshot
+        hellos = self._links.hellos()
+        unregistered = {
+            name
+            for name, info in snapshot.state.nodes.items()
+            if name in hellos and hellos[name]["incarnation"] != info.incarnation
+        }
+        found = []
+        for group, health in sorted(snapshot.totals.dead.items()):
+            rows = {
+                name: snapshot.news[name].replicas[group]
+                for name in snapshot.heard
+                if group in snapshot.news[name].replicas
+            }
+            found.append(lost_partition(health.place, rows, unregistered))
+        return [each for each in found if each is not None]
+
     def _with_upgrade(self, said: Verdict) -> Verdict:
         """Mention a rolling upgrade in the verdict on a healthy cluster. The status stays, for playbooks check it between nodes."""
         hellos = self._links.hellos()
@@ -149,12 +170,14 @@ class ClusterHandlers:
         seen, snapshot = self.seen(), self._snapshot
         totals = snapshot.totals
         states, troubles = totals.states, self._troubles()
-        said = verdict(seen, [*totals.dead.values()], [*totals.tight.values()], [*totals.few.values()], troubles)
+        lost = self._lost()
+        said = verdict(seen, [*totals.dead.values()], [*totals.tight.values()], [*totals.few.values()], troubles, lost)
         rate = snapshot.rate()
         acks = [news.histograms["ack"] for news in snapshot.news.values() if "ack" in news.histograms]
         return {
             "verdict": self._with_upgrade(said),
             "troubles": troubles,
+            "lost": lost,
             "nodes": [self._node(node) for node in seen],
             "partitions": {
                 "total": sum(len(topic.partitions) for name, topic in snapshot.state.topics.topics.items() if name not in INTERNAL),
@@ -199,6 +222,30 @@ class NodeSeen(NamedTuple):
     """It runs the first release, which does not tell how its replicas are."""
     cut_from: NodeName | None = None
     """The node that does not reach it, though another one does."""
+    drained: bool = False
+
+
+def lost_partition(
+    place: ExpectedPartition, rows: Mapping[NodeName, ReplicaRow], unregistered: Collection[NodeName] = ()
+) -> LostPartition | None:
+    """Decide whether a leaderless partition has lost too many disks to hold an election.
+
+    :param rows: the replicas on the nodes that are heard.
+    :param unregistered: nodes with a new disk that the controller could not register.
+    """
+    voters = max((row.voters for row in rows.values()), key=len, default=()) or place.hosts
+    blank = {name for name, row in rows.items() if row.sound and not row.voters and not row.end}
+    learners = {name for name, row in rows.items() if row.role == "learner"}  # a voter's name, but not its disk
+    new_disks = sorted({*blank, *learners, *unregistered}.intersection(voters))
+    left = len(voters) - len(new_disks)
+    goes_on_alone = len(voters) == 2 and left == 1 and place.settled and place.topic is not None  # see `LoneReplicas`
+    if not new_disks or left > len(voters) // 2 or goes_on_alone:
+        return None
+    return {
+        "name": place.name,
+        "new_disks": new_disks,
+        "empty": place.topic is not None and blank.issuperset(place.hosts),
+    }
 
 
 def verdict(
@@ -207,11 +254,13 @@ def verdict(
     tight: Sequence[PartitionHealth],
     few: Sequence[PartitionHealth] = (),
     troubles: Sequence[HealthProblem] = (),
+    lost: Sequence[LostPartition] = (),
 ) -> Verdict:
     """The most urgent cause.
 
     :param dead: partitions that nobody leads. :param tight: those that one more failure stops.
     :param few: those that stop with a node, for they have fewer than three replicas. :param troubles: the most urgent first.
+    :param lost: those of `dead` that no election can help.
     """
     older = [node.name for node in nodes if node.is_older]
     if older:
@@ -220,6 +269,8 @@ def verdict(
     gone = ", ".join(_absent(node) for node in missing)
     start = remedy(missing)
     full = [node.name for node in nodes if node.disk_full]
+    if lost and (not missing or len(lost) == len(dead)):
+        return _said("bad", *lost_advice(**min(lost, key=lambda each: each["empty"]), more=len(lost) - 1))
     if dead:
         text = f"Nobody leads {some(dead)}: {'they take' if len(dead) > 1 else 'it takes'} no records."
         return _said(
@@ -241,6 +292,9 @@ def verdict(
     if trouble is not None and (trouble["status"] == "bad" or not missing):
         works = "Everything works. " if trouble["kind"] == "disk" else ""
         return _said(trouble["status"], works + trouble["text"], trouble["todo"])
+    if missing and not tight and all(node.drained and node.empty for node in missing):
+        text = f"Everything works. {listed([node.name for node in missing])} {'are' if len(missing) > 1 else 'is'} drained and stopped."
+        return _said("warn", text, start)
     if missing:
         what = "publishing" if any(each.place.topic for each in tight) else "the controller"
         harm = f"stops {what}" if tight else _stops(few) or "does no harm"
@@ -280,7 +334,9 @@ def _absent(node: NodeSeen) -> str:
 
 
 def remedy(missing: Sequence[NodeSeen]) -> str:
-    """What brings missing nodes back."""
+    """Say what brings missing nodes back, or removes those that are drained."""
+    retired = [node.name for node in missing if node.drained and node.empty]
+    missing = [node for node in missing if node.name not in retired]
     silent = [node.name for node in missing if node.state != "away"]
     cut = [node for node in missing if node.state == "away" and node.cut_from]
     ended = [node.name for node in missing if node.state == "away" and node.ended and not node.cut_from]
@@ -289,6 +345,7 @@ def remedy(missing: Sequence[NodeSeen]) -> str:
     if unsure:
         runs = "they run, mend their network" if len(unsure) > 1 else "it runs, mend its network"
         parts.append(f"Start {' and '.join(unsure)}; if {runs}.")
+    parts += [f"Remove {name}: nebula members remove {name} --yes." for name in retired]
     for node in missing:
         if node.empty:
             parts.append(f"Or take {node.name} off, for it has no replicas: nebula members remove {node.name}.")

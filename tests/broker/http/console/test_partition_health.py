@@ -10,7 +10,7 @@ from typing import Any, cast
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.http.console.cluster import ClusterHandlers, NodeSeen, may_stop, remedy, verdict
+from nebula.broker.http.console.cluster import ClusterHandlers, NodeSeen, lost_partition, may_stop, remedy, verdict
 from nebula.broker.http.console.node_report import ReplicaRow
 from nebula.broker.http.console.partition_health import (
     ExpectedPartition,
@@ -166,7 +166,7 @@ class VerdictTests(SynchronousTestCase):
         """Broken: whoever takes a node off, as the manual says, is told to start it again, and that publishing is in danger."""
         controller = health(HERE._replace(name="controller", topic=None), n1=None)
         snapshot: Any = SimpleNamespace(
-            state=SimpleNamespace(nodes={"n1"}),
+            state=SimpleNamespace(nodes={"n1"}, drained=set()),
             health={0: controller},
             me="n2",
             news={"n1": None},
@@ -189,6 +189,23 @@ class VerdictTests(SynchronousTestCase):
         status, text, todo = self.said(nodes, health(n1=None, n2=None))
         self.assertEqual((status, todo), ("bad", "Start n1. Look at the process of n2."))
         self.assertEqual(text, "Nobody leads orders-3: it takes no records. n1 is away, n2 does not answer.")
+
+    def test_lost_disks(self) -> None:
+        """If this failed, the operator would wait for an election that cannot end, or be told to give up a partition that can recover."""
+        old, blank = replica("precandidate"), replica("follower", voters=(), end=0)
+        learner, pair = replica("learner"), replica("precandidate", voters=("n1", "n2"))
+        for hosts, rows, expected in (
+            (("n1",), {"n1": blank}, (["n1"], True)),
+            (("n1",), {}, None),
+            (("n1",), {"n1": blank._replace(sound=False)}, None),
+            (("n1", "n2"), {"n1": pair, "n2": blank}, None),
+            (("n1", "n2"), {"n1": blank, "n2": blank}, (["n1", "n2"], True)),
+            (NODES, {"n1": old, "n2": old, "n3": blank}, None),
+            (NODES, {"n1": old, "n2": learner, "n3": blank}, (["n2", "n3"], False)),
+            (NODES, {"n2": blank, "n3": blank}, (["n2", "n3"], False)),
+        ):
+            lost = lost_partition(HERE._replace(hosts=tuple(hosts)), rows)
+            self.assertEqual(lost and (lost["new_disks"], lost["empty"]), expected, rows)
 
     def test_an_upgrade(self) -> None:
         """Broken: whoever upgrades the first node is told that the others hang, and looks at their processes."""
@@ -214,7 +231,7 @@ class VerdictTests(SynchronousTestCase):
     def test_since_when(self) -> None:
         """Broken: a node that died a minute ago is said to be away since somebody last looked at the console, which may be days."""
         snapshot: Any = SimpleNamespace(
-            state=SimpleNamespace(nodes={"n2"}),
+            state=SimpleNamespace(nodes={"n2"}, drained=set()),
             health={},
             me="n1",
             news={"n2": None},
@@ -233,7 +250,7 @@ class VerdictTests(SynchronousTestCase):
     def test_killed_or_cut_off(self) -> None:
         """Broken: right after a node was killed the network is blamed, for another node's news still say that it reaches it."""
         snapshot: Any = SimpleNamespace(
-            state=SimpleNamespace(nodes={"n2"}),
+            state=SimpleNamespace(nodes={"n2"}, drained=set()),
             health={},
             me="n1",
             news={"n2": None},

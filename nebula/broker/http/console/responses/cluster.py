@@ -51,6 +51,7 @@ class NodeRow(NodeNumbers):
     since: Annotated[float | None, "when it started, or since when it is not heard"]
     age_s: Annotated[float | None, "how old its latest numbers are"]
     todo: Annotated[str | None, "what brings it back"]
+    drained: Annotated[bool, "whether it is drained, and so gets no replicas"]
 
 
 class NodeDetails(NodeRow):
@@ -87,6 +88,14 @@ class PartitionCounts(TypedDict):
     leaderless: Annotated[int, "those that nobody leads: they take no records"]
     behind: Annotated[int, "those with a replica that is behind, or is not heard"]
     moving: Annotated[int, "those with a replica that moves"]
+
+
+class LostPartition(TypedDict):
+    """A partition that cannot elect a leader, because too many of its nodes have new disks."""
+
+    name: Annotated[str, "`orders-3`, or `controller`"]
+    new_disks: Annotated[list[NodeName], "the nodes whose copies are gone"]
+    empty: Annotated[bool, "whether no copy is left, so that `nebula topic recreate` applies"]
 
 
 class ClusterRates(TypedDict):
@@ -152,6 +161,7 @@ class ClusterHealth(TypedDict):
     troubles: Annotated[list[HealthProblem], "the most urgent first; the verdict may say the same as one of them"]
     nodes: Annotated[list[NodeRow], "by their numbers"]
     partitions: Annotated[PartitionCounts, "how many, and how they are"]
+    lost: Annotated[list[LostPartition], "the partitions that no election can give a leader"]
     rates: Annotated[ClusterRates, "the traffic of now"]
 
 

@@ -1,0 +1,60 @@
+"""Maintenance: the operator's orders that drain a node, put it back, and recreate a partition whose replicas are all lost."""
+
+from __future__ import annotations
+
+from nebula.broker.control.change_refusals import ClusterChangeRefused, UnknownTopic, judged
+from nebula.broker.control.links import Links
+from nebula.broker.control.view import ClusterView
+from nebula.broker.replicas.environment import ServeCall
+from nebula.broker.replicas.replicas import Replicas
+from nebula.cluster.commands import RecreatePartition, SetDrained
+from nebula.levels import FIFTH
+from nebula.model import START, GroupID, NodeName
+
+ORDERS = {"drain": "Drain node", "undrain": "Undrain node", "recreate": "Recreate partition"}
+"""The orders, and their names in the audit log."""
+TERM_MARGIN = 1000
+"""How far a recreated partition's terms begin above the last one known. Nodes that have restarted since do not know the last one."""
+
+
+class Maintenance:
+    def __init__(self, view: ClusterView, replicas: Replicas, links: Links) -> None:
+        self._view = view
+        self._replicas = replicas
+        self._links = links
+
+    def serve_peers(self, serve: ServeCall) -> None:
+        serve("is_blank", self.is_blank, int)
+
+    def is_blank(self, group: GroupID) -> bool:
+        """Whether this node's replica is open and has never been a member of its group, as on a new disk."""
+        replica = self._replicas.groups.get(group)
+        if replica is None or replica.log.quarantine is not None:
+            return False
+        return not replica.members.voters and replica.end == START
+
+    async def order(self, name: str, subject: str) -> None:
+        """Carry out one of `ORDERS` for a node or a partition. :raises NebulaError: it was refused."""
+        if name == "recreate":
+            await self._recreate(subject)
+        else:
+            judged(await self._view.submit(SetDrained(subject, name == "drain")))
+
+    async def _recreate(self, partition: str) -> None:
+        name, _, number = partition.rpartition("-")
+        topic = self._view.topic(name)
+        if topic is None or not number.isdecimal() or int(number) >= len(topic.partitions):
+            raise UnknownTopic(f"There is no partition {partition}.")
+        info = topic.partitions[int(number)]
+        for host in info.hosts if self._view.finalized(FIFTH) else ():  # below that level the controller refuses
+            if not await self._is_blank_at(host, info.group):
+                raise ClusterChangeRefused(
+                    f"{host} may still have records of {partition}. Only a partition that has lost all its replicas can be recreated."
+                )
+        term = max(info.term, self._view.leader(info.group)[1]) + TERM_MARGIN
+        judged(await self._view.submit(RecreatePartition(info.group, info.hosts, term)))
+
+    async def _is_blank_at(self, host: NodeName, group: GroupID) -> bool:
+        if host == self._view.me.node:
+            return self.is_blank(group)
+        return self._view.is_there(host) and await self._links.call(host, "is_blank", group) is True
