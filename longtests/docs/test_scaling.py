@@ -33,7 +33,8 @@ class RunbookCase(SynchronousTestCase):
         self.terminal = Terminal(Path(self.mktemp()))
         self.addCleanup(self.terminal.close)
         self.bootstrap = self.terminal.environ["NEBULA_BROKERS"]
-        self.terminal.environ["XDG_CONFIG_HOME"] = self.terminal.environ["XDG_CACHE_HOME"] = str(self.terminal.folder)
+        home = str(self.terminal.folder / "home")  # not the folder itself, where `nebula` is a link to the source
+        self.terminal.environ |= {"XDG_CONFIG_HOME": home, "XDG_CACHE_HOME": home}
 
     def three_nodes(self, **options: Any) -> ProcessCluster:
         settings = {"LEADER_RETURN": "0", "OFFSETS_PARTITIONS": "1"}
