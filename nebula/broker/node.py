@@ -260,7 +260,7 @@ class NebulaNode(MultiService):
             self.gossip.samples, self.coordinators.samples, self.broker.shares.samples, self.lag.samples,
             self.upkeep.samples, troubles.samples, self.long_turns.samples,
             lambda: [("nebula_insecure", (), int(bool(open_to(self.settings, self.identity))))],
-            self.broker.samples,
+            self.broker.samples, self.drain.samples,
         )  # fmt: skip
 
     def _serve_peers(self) -> None:

@@ -59,6 +59,11 @@ _SLOT = struct.Struct(">IIqqq")
 MAX_GROUPS = 1 << 20
 """Groups with a higher number have no mark, so that the file stays below 32 MiB. Numbers are not used again: this allows a million
 partitions over time."""
+SLOTS_PER_BLOCK = 4096 // _SLOT.size
+
+
+def _encode_mark(group: GroupID, generation: int, place: Position) -> bytes:
+    return checksummed(_SLOT.pack(0, generation, group, *place)[4:])
 
 
 def read_mark(pread: Callable[[int, int], bytes], group: GroupID) -> tuple[int, Position] | None:
@@ -75,10 +80,10 @@ def read_mark(pread: Callable[[int, int], bytes], group: GroupID) -> tuple[int, 
 class SyncMarks:
     """How far each log of a node is known to be synced. They are in one small file, which nobody waits for.
 
-    A log's mark is written at the first tick after the sync round. So after a crash it may be old, but never too high. It tells bit rot
-    from a torn tail (durability rule 4, scenario 6): a batch before the mark was whole on this disk once. Only a truncation lowers a
-    mark, and that is durable before the log is cut. A mark must not be written in the same sync round as its batch: it could survive a
-    power cut that tears the batch. If that happened on all nodes, none could be elected.
+    A log's mark is written within a second after the sync round. So after a crash it may be old, but never too high. It tells bit rot
+    from a torn tail (durability rule 4, scenario 6): a batch before the mark was whole on this disk once, in its segment or in the journal.
+    Only a truncation lowers a mark, and that is durable before the log is cut. A mark must not be written in the same sync round as its
+    batch: it could survive a power cut that tears the batch. If that happened on all nodes, none could be elected.
 
     The file has slots of 32 bytes, one for each group at its number, so that none crosses the border of a sector. A torn slot counts as
     no mark. The node syncs the file about once a second in the background. A start believes that what lies before a mark is durable, and
@@ -137,9 +142,8 @@ class SyncMarks:
             self._held[group] = generation, place
             return
         self._moved.pop(group, None)
-        body = _SLOT.pack(0, generation, group, *place)[4:]
         try:
-            self._file.pwritev([checksummed(body)], group * _SLOT.size)
+            self._file.pwritev([_encode_mark(group, generation, place)], group * _SLOT.size)
         except OSError as error:
             if sync or not is_full(error):
                 raise
@@ -162,9 +166,25 @@ class SyncMarks:
         background.submit(self._file.sync, done)
 
     def write_moved(self) -> None:
-        """Write the marks that have moved up since the last call."""
-        for group, (generation, place) in list(self._moved.items()):
-            self.write(group, generation, place)
+        """Write the marks that have moved up since the last call, by one write for each block of the file."""
+        blocks: dict[int, list[GroupID]] = {}
+        moved, self._moved = self._moved, {}
+        for group in moved:
+            if 0 <= group < MAX_GROUPS:
+                blocks.setdefault(group // SLOTS_PER_BLOCK, []).append(group)
+        for groups in blocks.values():
+            first = min(groups)
+            size = (max(groups) + 1 - first) * _SLOT.size
+            slots = bytearray(self._file.pread(size, first * _SLOT.size).ljust(size, b"\0"))
+            for group in groups:
+                at = (group - first) * _SLOT.size
+                slots[at : at + _SLOT.size] = _encode_mark(group, *moved[group])
+            try:
+                self._file.pwritev([slots], first * _SLOT.size)
+            except OSError as error:
+                if not is_full(error):  # on a full disk the logs go on with their older marks
+                    raise
+            self._unsynced = True
 
     def close(self) -> None:
         """Make the marks durable, and close the file: logs without a new checkpoint have nothing else to tell rot from a torn tail."""

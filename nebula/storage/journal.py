@@ -259,8 +259,8 @@ class NodeJournal:
     def lease(self) -> JournalLease | None:
         """Let a foreign writer append frames until it calls `appended`. Return None if it may not write now.
 
-        The writer must keep rule 1: it may append only while no sync round is in flight (`GroupCommit.in_place`), only for logs whose
-        chain `is_handed_out`, and it syncs each frame before it writes the next.
+        The writer must keep rule 1: it may append only while no sync round is in flight (`GroupCommit.in_place`), only for logs with
+        no earlier unsynced bytes (`Drain.is_sync_assured`), and it syncs each frame before it writes the next.
         """
         if self._file is None or self.in_flight or self._stopped:
             return None

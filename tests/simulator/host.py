@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable
+from dataclasses import replace
 from typing import Any
 
 from twisted.internet.defer import Deferred
@@ -28,10 +29,12 @@ class ManualHost(ReplicaHost, SyncsAtOnce):
     def __init__(
         self, disk: Disk | None = None, me: Voter = ME, *, directory: str = "/d", space: DiskSpace | None = None,
         syncs: Syncer | None = None, turns: list[Callable[[], None]] | None = None, repairs: Repairs | None = None,
+        **environment_changes: Any,
     ) -> None:  # fmt: skip
         """
         :param syncs: syncs the logs' files. Without it every sync is done at once.
         :param turns: what to do at the end of the turn, for several hosts on one reactor.
+        :param environment_changes: fields of the `ReplicaEnvironment`.
         """
         self.disk = disk or SimulatedDisk()
         self.now = 0.0
@@ -47,6 +50,7 @@ class ManualHost(ReplicaHost, SyncsAtOnce):
             disk=self.disk, directory=directory, peers=self, log_syncs=syncs or self, ballot_syncs=self,
             at_turn_end=self.turns.append, clock=lambda: self.now, rng=random.Random(me.node), space=space or Unlimited(),
         )  # fmt: skip
+        environment = replace(environment, **environment_changes)
         settings = RaftSettings(election_timeout=1.0, heartbeat=0.1)
         gave_up = lambda replica, _error: self.broken.append(replica)  # noqa: E731
         super().__init__(me, environment, settings, self._failed, gave_up, repairs)

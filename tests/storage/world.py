@@ -172,6 +172,6 @@ def mark_on(disk: SimulatedDisk) -> SyncMark:
 
 
 def tick(log: NebulaLog) -> None:
-    """What a node does at each tick: marks that have moved are written."""
+    """What a node does once a second: marks that have moved are written."""
     assert log._mark is not None
     log._mark._marks.write_moved()

@@ -12,34 +12,25 @@ Rules:
    again until there is one.
 
 Small rounds on a quick disk are synced in place, which is cheaper than waking a thread; all others go to one thread of
-this object, so that a slow disk never stops the reactor. So does the rest of a round that has taken `QUICK_S` in place.
-On the thread, rounds of many files are `Syncs`' business.
+this object, so that a slow disk never stops the reactor. Most rounds have one file, the node's journal (`storage/journal.py`).
 """
 
 from __future__ import annotations
 
 import threading
 from collections.abc import Callable, Iterable, Sequence
-from concurrent.futures import Executor
 
 from twisted.logger import Logger
 
-from nebula.broker.disk.system import SYSTEM, System
+from nebula.broker.disk.system import SYNCFS_FROM_FILES, SYSTEM, FileSystemSync, SyncFileSystem, System
 from nebula.broker.process.counters import Histogram
 from nebula.broker.process.jobs import ThreadedReactor
 from nebula.model import DiskFailed
 from nebula.storage.background import ErrorCallback, Work
 from nebula.storage.disk import NONE_LEFT, PARKED, Syncable, has_none_left
 
-INLINE_FILES, MAX_INLINE_FILES = 8, 128
-"""Files of a small round. The reactor waits for one fdatasync after the other, so more of them are synced in place only while the disk
-gets through them in `QUICK_S`."""
-
-REGAINED = 8.0
-"""Files a second by which that limit grows again."""
-
-FEW_FILES = 2
-"""Files that the thread syncs one after the other; more of them go to `Syncs`."""
+INLINE_FILES = 16
+"""Maximum number of files in a small round. The reactor waits for one fdatasync after the other."""
 
 QUICK_S = 0.015
 """Small rounds are synced in place while most of the latest took less than this. Reads wait so long then; publishes would wait for the
@@ -60,7 +51,7 @@ less by the square after a shorter one."""
 class _Round:
     """Requests that are made durable together."""
 
-    __slots__ = ("_duplicates", "_sync", "_system", "done", "error", "files", "is_late", "nbytes", "seconds")
+    __slots__ = ("_duplicates", "_sync", "_system", "done", "error", "files", "nbytes", "seconds")
 
     def __init__(self, sync: Callable[[int], object], duplicates: int, system: System) -> None:
         self._sync = sync
@@ -73,8 +64,6 @@ class _Round:
         self.done: list[ErrorCallback] = []
         self.error: BaseException | None = None
         self.seconds = 0.0
-        self.is_late = False
-        """The reactor has waited long enough for its first files."""
 
     def add(self, files: Iterable[Syncable], nbytes: int, done: ErrorCallback) -> None:
         for file in files:
@@ -98,10 +87,8 @@ class _Round:
                     raise
         self._sync(fd)
 
-    def run(
-        self, sync: Callable[[int], object], many: Callable[[Sequence[int]], object], few: int, slower_s: float = 0.0
-    ) -> None:
-        """Sync every file, more than `few` by `many`. On whichever thread; never raises. It may be called again if it is `postponed`."""
+    def run(self, sync_all: Callable[[Sequence[int]], object], slower_s: float = 0.0) -> None:
+        """Sync every file, on whichever thread. This never raises, and may be called again if the round is `postponed`."""
         self.error = None
         began = self._system.monotonic()
         if slower_s:
@@ -110,12 +97,7 @@ class _Round:
             for file, fd in self.files.items():
                 if fd < 0:
                     file.sync()
-            fds = [fd for fd in self.files.values() if fd >= 0]
-            if len(fds) > few:
-                many(fds)
-            else:
-                for fd in fds:
-                    sync(fd)
+            sync_all([fd for fd in self.files.values() if fd >= 0])
         except BaseException as error:  # reported to every request; the thread must live on
             self.error = error
         self.seconds = self._system.monotonic() - began
@@ -144,7 +126,7 @@ class GroupCommit:
         reactor: ThreadedReactor,
         sync: Callable[[int], object] | None = None,
         inline_bytes: int = 4 << 20,
-        sync_system: Sync | None = None,
+        sync_system: SyncFileSystem | None = None,
         duplicates: int = 10_000,
         system: System = SYSTEM,
     ) -> None:
@@ -153,14 +135,12 @@ class GroupCommit:
         `duplicates` bounds the descriptors of one round; there are two at a time.
         """
         self._system = system
-        self._sync = sync = sync or system.files.fdatasync
+        self._sync = sync or system.files.fdatasync
         self._inline_bytes = inline_bytes
-        self.syncs = Syncs(sync, sync_system, system)
+        self._syncfs = FileSystemSync(sync_system, system.files)
         self._slow = 0
         """A bit for each of the latest small rounds: did it take `QUICK_S`?"""
         self._wary_until = float("-inf")
-        self._cut = float(MAX_INLINE_FILES), 0.0
-        """How many files a round in place might have, when the last one ran out of time; and when that was."""
         self._duplicates = duplicates
         self._waiting = self._round()
         self._busy = False
@@ -190,12 +170,9 @@ class GroupCommit:
             return
         files = list(files)
         if files and not (self._busy or self._waiting.done or self.slower_s) and self._is_quick(len(files), nbytes):
-            by_number = {file.fileno(): file for file in files}
-            if min(by_number) >= 0:
-                files = self._sync_at_once(by_number, done)
-                if not files:
-                    return
-                self._waiting.is_late = True
+            fds = {file.fileno() for file in files}
+            if min(fds) >= 0:
+                return self._sync_at_once(list(fds), done)
         try:
             self._waiting.add(files, nbytes, done)
         except OSError as error:  # no descriptor to sync by: whether the bytes are on disk is not knowable any more
@@ -206,47 +183,44 @@ class GroupCommit:
             self._run_rounds()
 
     def in_place(self) -> tuple[int, int, int]:
-        """What the lanes may sync by themselves now: so many files, -1 while a round runs (rule 1); less than so many bytes; and
-        until a round takes so many microseconds."""
-        quick = self._failed is None and not (self._stopped or self.slower_s) and self._is_quick(1, 0)
-        return -1 if self._busy else self._most_files() * quick, self._inline_bytes, int(QUICK_S * 1e6)
+        """Return the limits for a round that the fast path syncs by itself: files, bytes and microseconds.
 
-    def synced_in_place(self, rounds: Iterable[tuple[float, int]], cut_at: int, error: BaseException | None) -> None:
-        """Rounds were synced in place: so many seconds, so often; the slowest last. That one ran out of time after `cut_at` files, or 0."""
+        The number of files is 0 on a slow disk, and -1 while a round runs (rule 1).
+        """
+        quick = self._failed is None and not (self._stopped or self.slower_s) and self._is_quick(1, 0)
+        return -1 if self._busy else INLINE_FILES * quick, self._inline_bytes, int(QUICK_S * 1e6)
+
+    def synced_in_place(self, rounds: Iterable[tuple[float, int]], error: BaseException | None) -> None:
+        """Record rounds that were synced in place, as (seconds, count), the slowest last."""
         self._failed = self._failed or error
-        if cut_at:
-            self._cut = 0.75 * cut_at, self._system.monotonic()
         for seconds, count in rounds:
             self.rounds += count
             self.timing.observe(seconds, count)
-            # A round that took longer only because its files were many does not say that the disk is slow.
-            if cut_at <= INLINE_FILES or not QUICK_S <= seconds <= LONG_S:
-                for _ in range(min(count, LATEST)):
-                    self._expect(seconds)
+            for _ in range(min(count, LATEST)):
+                self._expect(seconds)
 
-    def _most_files(self) -> int:
-        files, at = self._cut
-        return max(INLINE_FILES, int(min(files + REGAINED * max(0.0, self._system.monotonic() - at), MAX_INLINE_FILES)))
-
-    def _sync_at_once(self, files: dict[int, Syncable], done: ErrorCallback) -> list[Syncable]:
-        """The commonest round: files that were written to, in place and by their own descriptors. Returns those for which there was
-        no time; then `done` is not called."""
-        error, began, count, seconds = None, self._system.monotonic(), len(files), 0.0
-        for fd in files if count > 1 else ():
-            self._system.hurry(fd)
+    def _sync_at_once(self, fds: Sequence[int], done: ErrorCallback) -> None:
+        """Run the commonest round: in place, and by the files' own descriptors."""
+        error = None
+        began = self._system.monotonic()
         try:
-            while files and seconds < QUICK_S:
-                self._sync(files.popitem()[0])
-                seconds = self._system.monotonic() - began
+            self._sync_all(fds)
         except BaseException as failed:  # reported to whoever asked
-            error, files = failed, {}
-        self.synced_in_place([(seconds, 1)], count - len(files) if seconds >= QUICK_S else 0, error)
-        if not files:
-            self._busy = True
-            self._call(done, error)
-            self._busy = False
-            self._run_rounds()
-        return list(files.values())
+            error = failed
+        self.synced_in_place([(self._system.monotonic() - began, 1)], error)
+        self._busy = True
+        self._call(done, error)
+        self._busy = False
+        self._run_rounds()
+
+    def _sync_all(self, fds: Sequence[int]) -> None:
+        """Make these files durable. Their write-back is begun together, so that the file system can join their commits."""
+        if len(fds) >= SYNCFS_FROM_FILES and self._syncfs.covers(fds):
+            return
+        for fd in fds if len(fds) > 1 else ():
+            self._system.hurry(fd)
+        for fd in fds:
+            self._sync(fd)
 
     def _expect(self, seconds: float) -> None:
         """A small round took so long."""
@@ -263,7 +237,7 @@ class GroupCommit:
         if self._waiting.done and not self._busy:
             last, self._waiting = self._waiting, self._round()
             self._run_inline(last)
-        self.syncs.stop()
+        self._syncfs.close()
 
     def _round(self) -> _Round:
         return _Round(self._sync, self._duplicates, self._system)
@@ -282,19 +256,18 @@ class GroupCommit:
                 self._thread.give(current)
 
     def _is_inline(self, current: _Round) -> bool:
-        few = len(current.files) <= INLINE_FILES and not current.is_late
-        return not current.files or (few and self._is_quick(len(current.files), current.nbytes))
+        return not current.files or self._is_quick(len(current.files), current.nbytes)
 
     def _is_quick(self, files: int, nbytes: int) -> bool:
         """Is so much expected to be on disk in a moment?"""
         if nbytes >= self._inline_bytes or 2 * self._slow.bit_count() > LATEST:
             return False
-        return self._system.monotonic() >= self._wary_until and (files <= INLINE_FILES or files <= self._most_files())
+        return self._system.monotonic() >= self._wary_until and files <= INLINE_FILES
 
     def _run_inline(self, current: _Round) -> None:
         self._busy = True
         if self._failed is None:
-            current.run(self._sync, self.syncs.run, INLINE_FILES, self.slower_s)
+            current.run(self._sync_all, self.slower_s)
             if current.postponed and not self._stopped:
                 self._thread.give(current)
                 return
@@ -303,10 +276,10 @@ class GroupCommit:
 
     def _run(self, current: _Round) -> None:
         """On the thread."""
-        current.run(self._sync, self.syncs.run, FEW_FILES, self.slower_s)
+        current.run(self._sync_all, self.slower_s)
         while current.postponed and not self._stopped:
             self._system.sleep(PAUSE_S)
-            current.run(self._sync, self.syncs.run, FEW_FILES)
+            current.run(self._sync_all)
 
     def _synced(self, current: _Round) -> None:
         """The thread has finished a round."""
@@ -416,94 +389,3 @@ class FileWorker:
         except Exception as error:  # a bug: nobody knows what the work left behind
             self.log.failure("work in the background failed")
             self._failed(error)
-
-
-PARALLEL = 8
-"""Threads: from there on more of them gain nothing, for the file system joins what waits."""
-WHOLE_FROM = 4
-"""Files before `syncfs` is worth a thought."""
-EXPLORE = 64
-"""Every so many rounds the way that seems slower is tried: disks and neighbours change."""
-WEIGHT = 0.25
-"""Of the newest round in the averages: a change is believed after some ten rounds."""
-
-Sync = Callable[[int], object]
-
-
-class Syncs:
-    """Making many files durable in one round: in parallel, or the whole file system at once, whichever is quicker here.
-
-    One fdatasync after the other costs as many journal commits as there are files; in parallel the file system joins them.
-    `syncfs` is one call however many files there are, but it also waits for what others left in the page cache. Which is
-    quicker depends on disk and neighbours, so both are measured all the time.
-
-    Rules:
-
-    1. Every file's own fdatasync decides, except where `syncfs` said that all is well: `system.py` says where that is known to include
-       failed writes of any file. If it fails, somebody else's file may be the reason: the round goes on with its own files, whose
-       failures their own fdatasync reports, and `syncfs` is not used again.
-    2. All calls of a round are over before its result is known: the descriptors are closed then.
-
-    To be used by one thread at a time.
-    """
-
-    def __init__(
-        self,
-        sync: Sync,
-        whole: Sync | None = None,
-        system: System = SYSTEM,
-        clock: Callable[[], float] | None = None,
-        device: Callable[[int], int] | None = None,
-    ) -> None:
-        """`whole` makes durable all of the file system that a descriptor is in; None: there is no such call."""
-        self._sync = sync
-        self._whole = whole
-        self._system = system
-        self._clock = clock or system.monotonic
-        self._device = device or (lambda fd: system.files.fstat(fd).st_dev)
-        self._pool: Executor | None = None
-        self._file_s = self._whole_s = 0.0
-        """Recent averages: for each file in parallel, and for the whole; 0 while it was never tried."""
-        self.rounds = self.whole_rounds = 0
-
-    def run(self, fds: Sequence[int]) -> None:
-        """:raises OSError: one of them is not durable."""
-        self.rounds += 1
-        whole = self._whole
-        if whole is not None and len(fds) >= WHOLE_FROM and self._prefers_whole(len(fds)):
-            began = self._clock()
-            try:
-                for fd in {self._device(fd): fd for fd in fds}.values():
-                    whole(fd)
-            except OSError:
-                self._whole = None
-            else:
-                self.whole_rounds += 1
-                self._whole_s = self._average(self._whole_s, self._clock() - began)
-                return
-        began = self._clock()
-        self._each(fds)
-        self._file_s = self._average(self._file_s, (self._clock() - began) / len(fds))
-
-    def _prefers_whole(self, files: int) -> bool:
-        if not self._file_s or not self._whole_s:
-            return bool(self._file_s)
-        return (self._whole_s < self._file_s * files) != (self.rounds % EXPLORE == 0)
-
-    @staticmethod
-    def _average(known: float, newest: float) -> float:
-        return known + (newest - known) * WEIGHT if known else newest
-
-    def _each(self, fds: Sequence[int]) -> None:
-        if self._pool is None:
-            self._pool = self._system.pool(PARALLEL, "nebula-sync")
-        running = [self._pool.submit(self._sync, fd) for fd in fds]
-        errors = [error for error in [future.exception() for future in running] if error is not None]
-        if errors:
-            raise errors[0]
-
-    def stop(self) -> None:
-        self._whole = None  # it has a descriptor of its own
-        if self._pool is not None:
-            self._pool.shutdown()
-            self._pool = None

@@ -67,7 +67,7 @@ class DataDirectory:
         self.log_syncs = GroupCommit(
             reactor, sync_system=system.syncfs_from_now(path), duplicates=duplicates(system.allowed()), system=system
         )
-        """Sync rounds of the replicas' logs."""
+        """Sync rounds of the replicas' logs, and of the node's journal."""
         self.ballot_syncs = GroupCommit(reactor, system=system)
         """Sync rounds of the journal of terms and votes."""
         self.background = FileWorker(reactor, failed, system)
@@ -96,4 +96,5 @@ class DataDirectory:
     def release(self) -> None:
         """Let another process have the directory."""
         self.disk.descriptors.release_reserve()
+        self.disk.syncfs.close()
         self._lock.release()

@@ -13,7 +13,7 @@ from contextlib import contextmanager, suppress
 from typing import ParamSpec, TypeVar
 
 from nebula.broker.disk.descriptors import KEPT_BACK, Descriptors, derived
-from nebula.broker.disk.system import SYSTEM, FileCalls, SyncFileSystem, System
+from nebula.broker.disk.system import SYNCFS_FROM_FILES, SYSTEM, FileCalls, FileSystemSync, SyncFileSystem, System
 from nebula.model import Buffer, StartRefused
 from nebula.storage.disk import NONE_LEFT, PARKED
 from nebula.storage.layout import NodeLayout
@@ -25,9 +25,6 @@ IOV_MAX = 1024
 
 TRIES, PAUSE_S = 500, 0.02
 """For a descriptor, where the process has no more: ten seconds on a thread that may wait."""
-
-SYNCFS_FROM_FILES = 32
-"""From this many files on, one syncfs is used where it is trusted. It also waits for the dirty pages of other programs."""
 
 LEAST_FILES = 100
 """Files that a disk must still take to count as one with room: a few partitions' worth. It is full of files, too, with none."""
@@ -183,7 +180,7 @@ class RealDisk:
         :param descriptors: holds those of the files that are kept open. The default allows half of what this process may have.
         :param syncfs: syncs the whole file system and reports every failure since it was made (`System.syncfs_from_now`).
         """
-        self._syncfs = syncfs
+        self.syncfs = FileSystemSync(syncfs, system.files)
         self.sync_error: OSError | None = None
         """The error of a failed sync of a log's file. Another sync of that file could succeed and would prove nothing."""
         self.system = system
@@ -347,19 +344,14 @@ class RealDisk:
         return missing
 
     def _sync_file_system(self, paths: Sequence[str]) -> bool:
-        """Try syncfs. Its failure may be another program's, so then each file's own fdatasync decides, now and in future."""
-        syncfs = self._syncfs
-        if syncfs is None:
-            return False
+        """Try to cover all files by syncfs. Return False if each has to be synced by itself."""
         devices = {}
         for path in paths:
             with suppress(FileNotFoundError):
                 devices[self.system.files.stat(path).st_dev] = path
-        try:
-            return bool(devices) and not self._for_each(devices.values(), syncfs)
-        except OSError:
-            self._syncfs = None
-            return False
+        covered = []
+        missing = self._for_each(devices.values(), lambda fd: covered.append(self.syncfs.covers([fd])))
+        return bool(covered) and all(covered) and not missing
 
     def _sync_deletions(self, paths: Iterable[str]) -> None:
         """Make sure that no crash brings back these files, which were deleted alone or with their directories."""

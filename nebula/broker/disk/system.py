@@ -17,8 +17,7 @@ import sys
 import threading
 import time
 import weakref
-from collections.abc import Callable, Sequence
-from concurrent.futures import Executor, ThreadPoolExecutor
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Protocol, TypeVar
 
 from nebula.broker.process.jobs import JobRunner, JobThread, ThreadedReactor, Worker
@@ -85,6 +84,39 @@ def syncfs_from_now(path: str) -> SyncFileSystem | None:
 
     weakref.finalize(call, os.close, first)
     return call
+
+
+SYNCFS_FROM_FILES = 32
+"""From this many files on, one syncfs is cheaper than their own syncs. It also waits for the dirty pages of other programs."""
+
+
+class FileSystemSync:
+    """Syncs many files by one syncfs where that is trusted.
+
+    A failure may be that of another program's file. So it is not raised: each file's own fdatasync decides, from then on.
+    """
+
+    def __init__(self, call: SyncFileSystem | None, files: FileCalls) -> None:
+        """`call` is the result of `syncfs_from_now`."""
+        self._call = call
+        self._files = files
+
+    def covers(self, fds: Iterable[int]) -> bool:
+        """Try to make the files durable. Return False if the caller has to sync each of them."""
+        call = self._call
+        if call is None:
+            return False
+        try:
+            for fd in {self._files.fstat(fd).st_dev: fd for fd in fds}.values():
+                call(fd)
+        except OSError:
+            self.close()
+            return False
+        return True
+
+    def close(self) -> None:
+        """Use syncfs no more, and release its descriptor."""
+        self._call = None
 
 
 _begin_writing = getattr(LIBC, "sync_file_range", lambda *_: 0)
@@ -194,8 +226,6 @@ class System(Protocol):
     def jobs(self, reactor: Any) -> StoppableJobRunner:
         """A new thread for long work in short steps."""
 
-    def pool(self, threads: int, name: str) -> Executor: ...
-
 
 class RealSystem:
     """The one that this process runs on."""
@@ -217,9 +247,6 @@ class RealSystem:
 
     def jobs(self, reactor: Any) -> JobThread:
         return JobThread(reactor)
-
-    def pool(self, threads: int, name: str) -> ThreadPoolExecutor:
-        return ThreadPoolExecutor(threads, thread_name_prefix=name)
 
 
 SYSTEM: System = RealSystem()

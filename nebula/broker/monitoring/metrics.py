@@ -69,6 +69,20 @@ METRICS: dict[str, MetricInfo] = {
     "nebula_log_files_reopened": MetricInfo(
         "counter", (), "How often a log file had to be opened again. If this grows fast, let the node open more files."
     ),
+    "nebula_journal_size_bytes": MetricInfo(
+        "gauge", (), "Size of the journal's ring; 0 while the journal is not in use."
+    ),
+    "nebula_journal_used_bytes": MetricInfo(
+        "gauge", (), "Bytes of the journal that a restart after a crash would replay."
+    ),
+    "nebula_journal_frames": MetricInfo("counter", (), "Frames written to the journal, one for each sync."),
+    "nebula_journal_written_bytes": MetricInfo("counter", (), "Bytes written to the journal, padding included."),
+    "nebula_journal_bypasses": MetricInfo(
+        "counter", (), "Sync rounds that bypassed the journal because the writes were large or the ring was full."
+    ),
+    "nebula_journal_checkpoints": MetricInfo(
+        "counter", (), "Checkpoints that synced the segments and freed the journal."
+    ),
     "nebula_gossip_members": MetricInfo(
         "gauge", ("state",), "Nodes by what gossip believes of them: alive, suspect, dead, left."
     ),

@@ -24,10 +24,11 @@ Links, sync rounds and the end-of-turn hook are the environment's (`environment.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any, Protocol
 
 from nebula.broker.disk.space import with_room
+from nebula.broker.process.counters import Sample
 from nebula.broker.replicas.environment import CONTROLLER, ReplicaEnvironment
 from nebula.model import GroupID, InvariantBroken, NebulaError, Position, Voter
 from nebula.storage import DamagedLog
@@ -166,6 +167,10 @@ class Drain:
         before = self._writes[replica][1] if replica in self._writes else 0
         self._writes[replica] = end, before + nbytes, replica.raft.cuts
 
+    def is_sync_assured(self, replica: Replica) -> bool:
+        """Will all that `replica` has written be durable by the time that no sync round is in flight?"""
+        return replica.log.chain.is_handed_out or (self.journal.in_flight and replica in self._writes)
+
     def cached(self, replica: Replica, end: Position, nbytes: int) -> None:
         """Record that a replica with write.caching wrote up to `end`. Nobody waits for its sync."""
         self._cached[replica] = end, nbytes, replica.raft.cuts
@@ -285,7 +290,10 @@ class Drain:
                 self.cached(replica, end, nbytes)
                 self.guard(replica, replica.cached, end)
                 self._peers.flush()
-        if self._writes and not self.journal.in_flight:
+        self._sync_awaited()
+
+    def _sync_awaited(self) -> None:
+        if self._writes and not (self.journal.in_flight or self.stopped):
             writes, self._writes = self._writes, {}
             self._request_sync(writes, sum([row[1] for row in writes.values()]), _persisted)
 
@@ -317,8 +325,20 @@ class Drain:
             return self.disk_failed(error)
         if self._cached_due:
             self.sync_cached()
-        if self._writes:
-            self.soon()
+        if not self._running:
+            self._sync_awaited()
+        elif self._writes:
+            self.soon()  # the turn's messages have to leave first
+
+    def samples(self) -> Iterator[Sample]:
+        """Yield the metrics of the journal."""
+        journal = self.journal
+        yield "nebula_journal_size_bytes", (), journal.ring.size
+        yield "nebula_journal_used_bytes", (), journal.ring.used
+        yield "nebula_journal_frames", (), journal.frames
+        yield "nebula_journal_written_bytes", (), journal.written_bytes
+        yield "nebula_journal_bypasses", (), journal.bypasses
+        yield "nebula_journal_checkpoints", (), journal.checkpoints
 
     def disk_failed(self, error: BaseException) -> None:
         """Stop for good: a write or fsync failed, and nothing may be acknowledged after it (durability rule 3)."""

@@ -198,7 +198,7 @@ class FastPath:
             return
         if not (raft.tail.idle and raft.is_settled(term) and end.term == term and isinstance(file, RealFile)):
             return
-        if not (replica.caching or chain.is_handed_out):
+        if not (replica.caching or self._drain.is_sync_assured(replica)):
             return  # a sync of this one file would not cover all that is written
         room, fed, lead = chain.segment_bytes - segment.size, dict[int, Progress](), raft.lead
         peers: list[tuple[int, ...]] | None
@@ -416,7 +416,7 @@ class FastPath:
         heard: list[tuple[int, float]],
         answered: list[tuple[float, int]],
         synced: list[tuple[float, int]],
-        cut_at: int,
+        _cut_at: int,
         errno: int,
     ) -> None:
         """Make Python's state true again (invariant 1). Only then do what the kernel has left."""
@@ -429,7 +429,7 @@ class FastPath:
         if not (rows or left or errno):
             return
         error = OSError(errno, os.strerror(errno)) if errno else None
-        self._syncs.synced_in_place(synced, cut_at, error)
+        self._syncs.synced_in_place(synced, error)
         found = [(what, number, self._lent[number][0], data) for what, number, data in left]
         rests = [(connection, self._release(number)) for what, number, connection, _ in found if what == RETURNED]
         for what, number, connection, data in found:

@@ -344,10 +344,6 @@ class Replicas(ReplicaListener):
             self._visits.popleft()()
         for replica in list(self.active.values()):
             self._drain.guard(replica, replica.tick, now)
-        try:
-            self._files.write_marks()
-        except OSError as error:
-            self._drain.disk_failed(error)
 
     @property
     def is_changing(self) -> bool:
@@ -497,7 +493,10 @@ class Replicas(ReplicaListener):
 
     def checkpoint(self, at_least: int = CHECKPOINT_BYTES) -> None:
         """Write checkpoints of a few replicas to which `at_least` bytes came since the last one; the others have their turn later."""
-        self._files.sync_marks()
+        try:
+            self._files.sync_marks()
+        except OSError as error:
+            return self._drain.disk_failed(error)
         saved = 0
         for replica in self._to_save.some():
             if replica.log.behind_checkpoint >= at_least:
@@ -765,12 +764,9 @@ class ReplicaFiles:
         with self._marks.held(), self._disk.together(self._layout.partitions):
             yield
 
-    def write_marks(self) -> None:
-        """Write the marks that have moved."""
-        self._marks.write_moved()
-
     def sync_marks(self) -> None:
-        """Make the marks durable, in the background."""
+        """Write the marks that have moved, and make them durable in the background."""
+        self._marks.write_moved()
         self._marks.sync_soon(self._environment.background)
 
     def close(self) -> None:

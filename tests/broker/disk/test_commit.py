@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import tempfile
 import threading
 from collections.abc import Callable
 from queue import SimpleQueue
@@ -12,7 +11,7 @@ from typing import cast
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.disk.commit import LATEST, LONG_S, MAX_INLINE_FILES, QUICK_S, WARY_S, GroupCommit
+from nebula.broker.disk.commit import LATEST, LONG_S, QUICK_S, WARY_S, GroupCommit
 from nebula.broker.disk.system import SYSTEM, System
 from nebula.broker.process.jobs import Worker
 from nebula.model import DiskFailed
@@ -125,30 +124,6 @@ class CommitTests(SynchronousTestCase):
         now[0] += WARY_S
         commit.request([file], 1, self.results.append)
         self.assertEqual([name == "nebula-commit" for name in file.syncs], [True, False])
-
-    def test_a_round_in_place_runs_out_of_time(self) -> None:
-        """If this failed, the reactor would wait for one file after the other however long they take, or the rest would never be synced."""
-        system = SimpleNamespace(**{name: getattr(SYSTEM, name) for name in dir(SYSTEM) if name[0] != "_"})
-        now, threads = [1000.0], list[str]()
-        system.monotonic = lambda: now[0]
-
-        def sync(_fd: int) -> None:
-            threads.append(threading.current_thread().name)
-            now[0] += QUICK_S / 19.5
-
-        commit = GroupCommit(self.reactor, sync, system=cast(System, system))
-        self.addCleanup(commit.stop)
-        files = cast(list[CountingFile], [self.enterContext(tempfile.TemporaryFile()) for _ in range(22)])
-        for count, in_place in ((19, 19), (22, 20), (19, 0), (15, 15)):
-            threads.clear()
-            commit.request(files[:count], 1, self.results.append)
-            if in_place < count:
-                self.assertEqual(self.results, [])
-                self.reactor.turn()
-            self.assertEqual((len(threads), threads.count(threading.current_thread().name)), (count, in_place))
-            self.assertEqual(self.results.pop(), None)
-        now[0] += 60
-        self.assertEqual(commit.in_place()[0], MAX_INLINE_FILES)
 
     def test_failure_is_final(self) -> None:
         """Broken: a second fdatasync after a failed one "succeeds", and lost bytes are acknowledged (durability rule 3)."""

@@ -1,97 +1,70 @@
-"""Many files in one round: by the quicker way, and never less durable than one by one."""
+"""Many files in one round: by one syncfs where that is trusted, and never less durable than one by one."""
 
 from __future__ import annotations
 
 import errno
 import gc
 import os
-import threading
+import tempfile
+from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.disk import system as module
-from nebula.broker.disk.commit import EXPLORE, Syncs
+from nebula.broker.disk.commit import GroupCommit
+from nebula.broker.disk.system import SYNCFS_FROM_FILES
+from tests.broker.disk.test_commit import CalledReactor
 
 
-class SyncsTests(SynchronousTestCase):
-    """Over calls that take a given time."""
+class ManyFilesTests(SynchronousTestCase):
+    """Sync rounds of real files, with an fdatasync and a syncfs that only count."""
 
     def setUp(self) -> None:
-        self.now = 0.0
-        self.each_s, self.whole_s = 0.001, 0.002
         self.synced: list[int] = []
-        self.wholes = 0
-        self.broken: set[int] = set()
-        self.lock = threading.Lock()
-        self.failure: OSError | None = None
-        self.disks = 1
-        self.syncs = Syncs(self.sync, self.whole, clock=lambda: self.now, device=lambda fd: fd % self.disks)
-        self.addCleanup(self.syncs.stop)
+        self.syncfs_calls = 0
+        self.syncfs_error: OSError | None = None
+        self.sync_error: OSError | None = None
+        self.files = [self.enterContext(tempfile.TemporaryFile()) for _ in range(SYNCFS_FROM_FILES)]
+        self.reactor = CalledReactor()
+        self.commit = GroupCommit(self.reactor, self.sync, inline_bytes=0, sync_system=self.syncfs)
+        self.addCleanup(self.commit.stop)
 
     def sync(self, fd: int) -> None:
-        with self.lock:
-            self.synced.append(fd)
-            self.now += self.each_s
-        if fd in self.broken:
-            raise OSError(errno.EIO, "by this test")
+        self.synced.append(fd)
+        if self.sync_error is not None:
+            raise self.sync_error
 
-    def whole(self, fd: int) -> None:
-        if self.failure is not None:
-            raise self.failure
-        self.wholes += 1
-        self.now += self.whole_s
+    def syncfs(self, _fd: int) -> None:
+        self.syncfs_calls += 1
+        if self.syncfs_error is not None:
+            raise self.syncfs_error
 
-    def test_the_quicker_way(self) -> None:
-        """Broken: fifty partitions are acknowledged five times slower than one."""
-        for _ in range(200):
-            self.syncs.run(range(50))
-        self.assertGreater(self.wholes, 180)
-        self.each_s, self.whole_s = 0.001, 1.0  # a neighbour fills the page cache
-        before = self.wholes
-        for _ in range(200):
-            self.syncs.run(range(50))
-        self.assertLess(self.wholes - before, 8 + 200 // EXPLORE)
-        self.assertGreater(self.wholes - before, 0)  # but it is looked at now and then
-        self.whole_s = 0.002
-        before = self.wholes
-        for _ in range(20 * EXPLORE):
-            self.syncs.run(range(50))
-        self.assertGreater(self.wholes - before, 10 * EXPLORE)
+    def round(self, files: list[Any]) -> BaseException | None:
+        results: list[BaseException | None] = []
+        self.commit.request(files, 1, results.append)
+        self.reactor.turn()
+        return results[0]
+
+    def test_many_files_share_one_syncfs(self) -> None:
+        """If this failed, a cluster without the journal would wait for one fdatasync for each partition."""
+        self.assertEqual((self.round(self.files), self.syncfs_calls, self.synced), (None, 1, []))
 
     def test_few_files_are_synced_themselves(self) -> None:
-        """Broken: two partitions wait for everything on the disk."""
-        for _ in range(10):
-            self.syncs.run([1, 2, 3])
-        self.assertEqual((self.wholes, len(self.synced)), (0, 30))
+        """If this failed, a few partitions would wait for everything on the disk."""
+        self.assertEqual((self.round(self.files[:3]), self.syncfs_calls, len(self.synced)), (None, 0, 3))
 
     def test_two_disks(self) -> None:
-        """Broken: a directory on another disk is reported durable when this one is."""
-        self.disks = 2
-        for _ in range(10):
-            self.syncs.run(range(20))
-        self.assertEqual((self.wholes, self.syncs.whole_rounds), (18, 9))
-
-    def test_a_failure_is_told_when_all_are_over(self) -> None:
-        """Broken: a failed fdatasync among many is overlooked; or descriptors are closed under a running one."""
-        self.broken = {3}
-        syncs = Syncs(self.sync)
-        self.addCleanup(syncs.stop)
-        self.assertRaises(OSError, syncs.run, list(range(20)))
-        self.assertEqual(sorted(self.synced), list(range(20)))
+        """If this failed, a file on another disk would be reported durable when this one is."""
+        self.round([*self.files, self.enterContext(open("/proc/self/status", "rb"))])
+        self.assertEqual(self.syncfs_calls, 2)
 
     def test_a_file_system_that_reports_a_failure(self) -> None:
-        """Broken: a neighbour's failed write ends the node; or a failure of our own files is overlooked."""
-        self.syncs.run(range(10))
-
-        self.failure = OSError(errno.EIO, "somebody's")
-        self.synced.clear()
-        self.syncs.run(range(10))  # our own are fine
-        self.assertEqual(sorted(self.synced), list(range(10)))
-        self.failure = None
-        self.syncs.run(range(10))
-        self.assertEqual(self.wholes, 0)  # not asked again
-        self.broken = {4}
-        self.assertRaises(OSError, self.syncs.run, range(10))
+        """If this failed, another program's failed write would end the node, or a failure of our own files would be overlooked."""
+        self.syncfs_error = OSError(errno.EIO, "another program's")
+        self.assertEqual((self.round(self.files), len(self.synced)), (None, len(self.files)))
+        self.syncfs_error = None
+        self.sync_error = OSError(errno.EIO, "our own")
+        self.assertEqual((self.round(self.files), self.syncfs_calls), (self.sync_error, 1))
 
 
 class FromNowTests(SynchronousTestCase):

@@ -81,9 +81,9 @@ class ReplicasTests(SynchronousTestCase):
     def test_marks_that_cannot_be_written(self) -> None:
         """Broken: a node whose disk is dead logs that once a second, and does not end."""
         node = self.begin(SimulatedDisk(), [10])
-        self.patch(SyncMarks, "write", failing)
+        self.patch(SyncMarks, "write_moved", failing)
         with self.assertRaises(OSError):
-            node.replicas.tick()
+            node.replicas.checkpoint()
         self.assertEqual([type(error) for error in node.failures], [OSError])
 
     def checkpoints_of(self, disk: SimulatedDisk, groups: int) -> list[int]:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable
-from concurrent.futures import Executor
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from twisted.internet.defer import Deferred, succeed
@@ -12,7 +11,7 @@ from twisted.internet.defer import Deferred, succeed
 from nebula.broker.disk.system import FileCalls
 from tests.simulator.cluster.files import PowerLost, SimulatedFiles
 from tests.simulator.cluster.reactor import SimulatedReactor
-from tests.simulator.cluster.system import Ended, PoolAtOnce, SimulatedJobs, SimulatedThread
+from tests.simulator.cluster.system import Ended, SimulatedJobs, SimulatedThread
 
 if TYPE_CHECKING:
     from tests.simulator.clock import SimulatedClock
@@ -154,9 +153,6 @@ class Process:
 
     def jobs(self, _reactor: Any) -> SimulatedJobs:
         return SimulatedJobs(self)
-
-    def pool(self, _threads: int, _name: str) -> Executor:
-        return PoolAtOnce()
 
 
 class Machine:

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
-from concurrent.futures import Executor, Future
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from nebula.broker.process.jobs import Job, JobCallback, R
@@ -120,15 +119,3 @@ class SimulatedJobs:
 
     def stop(self) -> None:
         self._stopped = True
-
-
-class PoolAtOnce(Executor):
-    """Threads whose work happens when it is given."""
-
-    def submit(self, fn: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Future[Any]:
-        future: Future[Any] = Future()
-        try:
-            future.set_result(fn(*args, **kwargs))
-        except Exception as error:
-            future.set_exception(error)
-        return future

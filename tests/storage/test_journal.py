@@ -1,0 +1,550 @@
+"""The node's journal under a host of replicas: each of its rules, with power cuts at every operation."""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import random
+from collections.abc import Callable
+from dataclasses import replace
+from typing import Any
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.broker.disk.space import Space
+from nebula.broker.replicas.replica import Replica
+from nebula.levels import FOURTH, FinalizedLevel
+from nebula.model import START, GroupID, Position, StartRefused, Voter
+from nebula.raft import messages
+from nebula.records.entries import Entry, Run
+from nebula.storage import DamagedLog
+from nebula.storage.journal import JournalSettings
+from nebula.storage.journal_format import BLOCK_BYTES, ENTRY, HEADER_POSITIONS, RING_START, encode_frame
+from nebula.storage.layout import LogLayout, NodeLayout
+from tests.simulator.disk import SimulatedDisk
+from tests.simulator.host import ME, ManualHost
+from tests.simulator.threads import SyncsWhenTold
+from tests.storage.world import ByHand, PowerCut, StoppableDisk, content, data, joined, mark
+
+LAYOUT = NodeLayout("/d")
+LEADER = Voter("n2", "disk-2")
+VOTERS = ME, LEADER, Voter("n3", "disk-3")
+LARGE = 2000
+"""Bytes of a record that bypasses the journal."""
+SETTINGS = JournalSettings(
+    initial_bytes=16 * BLOCK_BYTES, max_bytes=16 * BLOCK_BYTES, bypass_bytes=LARGE, bypass_bytes_per_log=LARGE // 2
+)
+
+
+class LoseAll(random.Random):
+    """For a power cut that keeps nothing that was not synced."""
+
+    def random(self) -> float:
+        return 1.0
+
+
+class Follower(ManualHost):
+    """A node that follows some groups, with its journal in use. The test is their leader."""
+
+    def __init__(self, disk: SimulatedDisk, groups: int = 1, segment_bytes: int = 1 << 20, **changes: Any) -> None:
+        super().__init__(disk, **{"journal": SETTINGS, "rng": random.Random(sum(disk.operations.values())), **changes})
+        self.journal = self.drain.journal
+        self.segment_bytes = segment_bytes
+        self.sent: dict[GroupID, list[Entry]] = {}
+        for group in range(1, groups + 1):
+            self.follow(group)
+        self.drain.tick()
+
+    def follow(self, group: GroupID) -> Replica:
+        self.sent[group] = []
+        return self.replicas.open(group, f"t-{group}", VOTERS, None, self.segment_bytes)
+
+    def send_to(self, group: GroupID, size: int = 50, term: int = 1, keep: int | None = None) -> None:
+        """Let one batch arrive in this turn, behind the first `keep` entries that were sent."""
+        sent = self.sent[group] = self.sent[group][:keep]
+        before = sent[-1].end if sent else START
+        entries = [] if before.term == term else [mark(term, before)]
+        entries.append(data(Position(term, before.offset), 1, size, tag=b"%d" % ((len(sent) + term) % 10)))
+        sent += entries
+        run = Run(tuple(entry.data for entry in entries), entries[-1].end, len(joined(entries)))
+        self.replicas.step(LEADER, group, messages.Append(term, before, run, START, 1))
+
+    def write(self, *groups: GroupID, **batch: Any) -> None:
+        """Play one turn in which each of `groups` gets a batch."""
+        for group in groups:
+            self.send_to(group, **batch)
+        self.run()
+
+    def acknowledged(self, group: GroupID) -> bytes:
+        end = self.replicas.groups[group].raft.persisted_end
+        return joined([entry for entry in self.sent[group] if entry.end <= end])
+
+    def content(self, group: GroupID) -> bytes:
+        return content(self.replicas.groups[group].log)
+
+
+class JournalTestCase(SynchronousTestCase):
+    def setUp(self) -> None:
+        self.disk = StoppableDisk()
+
+    def syncs(self) -> int:
+        return sum(self.disk.operations.get(kind, 0) for kind in ("sync", "sync_dir", "replace"))
+
+    def assert_survives(self, node: Follower, rng: random.Random | None = None) -> Follower:
+        """Cut the power, start again, and check that exactly the batches that were sent are there."""
+        self.disk.crash(rng or LoseAll())
+        again = Follower(self.disk, len(node.sent), node.segment_bytes)
+        for group, sent in node.sent.items():
+            self.assertEqual(node.acknowledged(group), joined(sent))
+            self.assertEqual((again.content(group), again.replicas.groups[group].log.quarantine), (joined(sent), None))
+        again.sent = node.sent
+        return again
+
+
+class FrameTests(JournalTestCase):
+    """Rules 1 and 4: what a turn syncs, and what counts as durable."""
+
+    def test_one_sync_for_each_turn(self) -> None:
+        """If this failed, the latency of an acknowledgement would grow with the number of partitions."""
+        node = Follower(self.disk, 100, journal=JournalSettings())
+        node.write(*node.sent)
+        before = self.syncs()
+        for _ in range(5):
+            node.write(*node.sent)
+        self.assertEqual(self.syncs() - before, 5)
+        self.assert_survives(node)
+
+    def test_large_writes_bypass_it(self) -> None:
+        """If this failed, large batches would be written twice, or acknowledged without any sync."""
+        node = Follower(self.disk)
+        for size in (50, LARGE, 50, LARGE):
+            node.write(1, size=size)
+        self.assertEqual((node.journal.frames, node.journal.bypasses), (2, 2))
+        self.assert_survives(node)
+
+    def test_a_full_ring_is_bypassed(self) -> None:
+        """If this failed, a slow checkpoint would let new frames overwrite acknowledged ones."""
+        background = ByHand()
+        node = Follower(self.disk, 20, background=background)
+        background.run()
+        for group in node.sent:
+            node.write(group)
+        self.assertEqual((node.journal.frames, node.journal.bypasses), (16, 4))
+        self.assert_survives(node)
+
+    def test_new_segments(self) -> None:
+        """If this failed, a power cut would take the name of a segment whose batches were acknowledged."""
+        node = Follower(self.disk, segment_bytes=300)
+        for _ in range(6):
+            node.write(1)
+        self.assertEqual((node.journal.bypasses, len(node.replicas.groups[1].log.rows()) > 2), (0, True))
+        self.assert_survives(node)
+
+    def test_one_frame_is_in_flight(self) -> None:
+        """If this failed, a power cut could tear a frame before an intact one, which a start takes for corruption."""
+        rounds = SyncsWhenTold()
+        node = Follower(self.disk, 2, syncs=rounds)
+        for group in (1, 2, 1, 2):
+            node.write(group)
+        self.assertEqual((node.journal.frames, node.journal.lease(), node.acknowledged(1)), (1, None, b""))
+        rounds.end()
+        self.assertEqual((node.journal.frames, node.acknowledged(2)), (2, b""))
+        rounds.end()
+        self.assert_survives(node)
+
+    def test_a_torn_frame(self) -> None:
+        """If this failed, a torn frame would damage the one before it, or its garbage would be replayed."""
+        for seed in range(10):
+            self.disk = StoppableDisk()
+            node = Follower(self.disk)
+            node.write(1)
+            acknowledged = node.acknowledged(1)
+            self.disk.fail = _cut_power_at("sync")
+            self.assertRaises(PowerCut, node.write, 1, size=LARGE - 200)
+            self.disk.fail = lambda _kind: None
+            self.disk.crash(random.Random(seed))
+            again = Follower(self.disk)
+            self.assertIn(again.content(1), (acknowledged, joined(node.sent[1])))
+            self.assertIsNone(again.replicas.groups[1].log.quarantine)
+
+    def test_freed_frames_are_not_replayed(self) -> None:
+        """If this failed, a frame from an earlier lap of the ring would bring back a batch that was truncated."""
+        node = Follower(self.disk, 2)
+        for _ in range(4):
+            node.write(1)
+        node.journal.checkpoint()
+        node.write(1, term=2, keep=2, size=LARGE)
+        node.write(2)
+        self.assert_survives(node)
+
+    def test_a_foreign_writer(self) -> None:
+        """If this failed, the frames of the C extension would be overwritten, or freed before their segments are synced."""
+        for checkpoint in (False, True):
+            self.disk = StoppableDisk()
+            node = Follower(self.disk, 2)
+            node.write(1, 2)
+            node.journal.checkpoint()
+            lease, chain = node.journal.lease(), node.replicas.groups[1].log.chain
+            assert lease is not None
+            entry, row = data(chain.end), chain.rows[-1]
+            table = ENTRY.pack(1, chain.files.generation, len(entry.data), *row.base, row.size, *entry.end)
+            chain.append([entry])
+            ring = self.disk.open(LAYOUT.journal)
+            frame = encode_frame(lease.salt, lease.number, table, lease.repeated, [bytes(entry.data)])
+            node.journal.appended(lease, ring.pwritev(frame, lease.position), 1, table)
+            ring.sync()
+            node.drain.lanes = LazyReports(lambda chain=chain, row=row: chain.journaled(row.size))
+            node.write(2)
+            if checkpoint:
+                node.journal.checkpoint()
+            self.disk.crash(LoseAll())
+            again = Follower(self.disk, 2)
+            self.assertEqual([again.content(1), again.content(2)], [joined([*node.sent[1], entry]), node.content(2)])
+
+
+class LazyReports:
+    """Stands for a fast path that reports its logs only when the journal asks."""
+
+    def __init__(self, report: Callable[[], None]) -> None:
+        self.report_progress = report
+
+    def __getattr__(self, _name: str) -> Callable[..., None]:
+        return lambda *_args: None
+
+
+def _cut_power_at(wanted: str) -> Callable[[str], None]:
+    def fail(kind: str) -> None:
+        if kind == wanted:
+            raise PowerCut(kind)
+
+    return fail
+
+
+class CheckpointTests(JournalTestCase):
+    """Rules 2 and 7: when the ring's start moves."""
+
+    def test_segments_are_synced_first(self) -> None:
+        """If this failed, a checkpoint would free the only durable copy of acknowledged batches."""
+        node = Follower(self.disk, 3)
+        for turn in range(50):
+            node.write(1 + turn % 3)
+        self.assertEqual((node.journal.bypasses, node.journal.checkpoints), (0, 6))
+        self.assert_survives(node)
+
+    def test_writes_during_a_checkpoint(self) -> None:
+        """If this failed, a checkpoint would free frames that came after it had synced the segments."""
+        background = ByHand()
+        node = Follower(self.disk, 2, background=background)
+        background.run()
+        node.write(1)
+        node.journal.checkpoint()
+        job = background.work()
+        node.write(1, 2)
+        job.done(None)
+        background.run()
+        self.assertEqual((node.journal.checkpoints, node.journal.ring.used), (1, BLOCK_BYTES))
+        self.assert_survives(node)
+
+    def test_it_waits_for_rounds_in_flight(self) -> None:
+        """If this failed, a bypass could consume the error of a segment, and the checkpoint would take that segment for synced."""
+        rounds = SyncsWhenTold()
+        node = Follower(self.disk, syncs=rounds)
+        node.write(1)
+        rounds.end()
+        node.write(1, size=LARGE)
+        node.journal.checkpoint()
+        self.assertEqual(node.journal.checkpoints, 0)
+        rounds.end()
+        self.assertEqual(node.journal.checkpoints, 1)
+
+    def test_an_idle_journal_is_emptied(self) -> None:
+        """If this failed, compaction would wait for ever on a quiet node."""
+        node = Follower(self.disk, segment_bytes=300)
+        for _ in range(6):
+            node.write(1)
+        log = node.replicas.groups[1].log
+        log.committed(log.end())
+        log.checkpoint()
+        node.drain.tick()
+        self.assertEqual(log.compaction.candidates(log.end()), [], "a replay would overwrite the compacted segments")
+        node.now += SETTINGS.min_age_s
+        node.drain.tick()
+        self.assertEqual(log.compaction.candidates(log.end()), log.rows()[:-1])
+
+    def test_a_failed_checkpoint_is_final(self) -> None:
+        """If this failed, a second sync would succeed without the dropped pages, and the journal would be freed (durability rule 3)."""
+        node = Follower(self.disk)
+        node.write(1)
+        self.disk.failing = True
+        self.assertRaises(OSError, node.journal.checkpoint)
+        self.disk.failing = False
+        node.replicas.close()
+        restarted = Follower(self.disk)  # with the page cache, in which the segment looks intact
+        self.assertEqual(restarted.journal.ring.used, 0)
+        self.assert_survives(node)
+
+    def test_a_failure_elsewhere_keeps_the_journal(self) -> None:
+        """If this failed, a stop would empty the journal after a bypass had lost the segment's journaled pages."""
+        node = Follower(self.disk)
+        node.write(1)
+        self.disk.failing = True
+        self.assertRaises(OSError, node.write, 1, size=LARGE)
+        self.disk.failing = False
+        node.replicas.close()
+        node.sent[1].pop()
+        self.assert_survives(node)
+
+    def test_no_descriptor_for_a_checkpoint(self) -> None:
+        """If this failed, too many connections would end the node, or the next checkpoint would forget the first one's segments."""
+        node = Follower(self.disk, 2)
+        node.write(1)
+        patch = self.patch(self.disk, "sync_files", _raises(errno.EMFILE))
+        node.journal.checkpoint()
+        patch.restore()
+        node.write(2)
+        node.journal.checkpoint()
+        self.assertEqual((node.journal.checkpoints, node.journal.ring.used), (1, 0))
+        self.assert_survives(node)
+
+    def test_sealed_segments_stay_open(self) -> None:
+        """If this failed, the kernel could forget a failed write-back of a closed segment, or descriptors would leak."""
+        node = Follower(self.disk)
+        node.write(1)
+        log = node.replicas.groups[1].log
+        file = log.chain.active.file
+        log.roll()
+        self.assertGreater(file.size(), 0)
+        node.journal.checkpoint()
+        self.assertRaises(OSError, file.size)
+
+
+def _raises(number: int) -> Callable[..., None]:
+    def fail(*_args: Any) -> None:
+        raise OSError(number, "by this test")
+
+    return fail
+
+
+class CrashTests(JournalTestCase):
+    """Rules 3 and 6: power cuts at every operation of a replay and of a truncation."""
+
+    def test_during_a_replay(self) -> None:
+        """If this failed, a second power cut would find the journal closed and the segments not synced."""
+        for stop in range(1, 30):
+            self.disk = StoppableDisk()
+            node = Follower(self.disk, 2, segment_bytes=400)
+            for _ in range(4):
+                node.write(1, 2)
+            node.replicas.checkpoint()  # with marks, recovery itself syncs nothing
+            self.disk.crash(random.Random(stop))
+            self.disk.stop_at = self.disk.count + stop
+            with contextlib.suppress(PowerCut):
+                Follower(self.disk, 2, segment_bytes=400)
+            self.disk.stop_at = -1
+            self.assert_survives(node, random.Random(stop))
+
+    def test_during_a_truncation(self) -> None:
+        """If this failed, a replay would bring truncated batches back, or a fence would drop the batches before the cut."""
+        for stop in range(1, 22):
+            self.disk = StoppableDisk()
+            node = Follower(self.disk, segment_bytes=400)
+            for _ in range(6):
+                node.write(1)
+            old = node.sent[1]
+            self.disk.stop_at = self.disk.count + stop
+            with contextlib.suppress(PowerCut):
+                node.write(1, term=2, keep=5, size=LARGE)
+            finished = self.disk.count < self.disk.stop_at
+            self.disk.stop_at = -1
+            if finished:
+                self.assert_survives(node)
+                continue
+            self.disk.crash(LoseAll())
+            found = Follower(self.disk).content(1)
+            self.assertTrue(found.startswith(joined(old[:5])), stop)
+            self.assertTrue(joined(old).startswith(found) or joined(node.sent[1]).startswith(found), stop)
+        self.assertTrue(finished)
+
+    def test_a_fence_of_an_earlier_journal(self) -> None:
+        """If this failed, a fence would hide the entries of a new journal, whose frame numbers begin again."""
+        node = Follower(self.disk)
+        for _ in range(4):
+            node.write(1)
+        node.write(1, term=2, keep=2)
+        node.replicas.close()
+        self.disk.unlink(LAYOUT.journal)
+        again = Follower(self.disk)
+        again.sent = node.sent
+        again.write(1, term=2)
+        self.assert_survives(again)
+
+    def test_a_replica_that_returns(self) -> None:
+        """If this failed, a replica that was moved away and back would get the batches of its former log."""
+        node = Follower(self.disk)
+        for _ in range(3):
+            node.write(1)
+        node.replicas.delete(1)
+        node.follow(1)
+        node.write(1, term=2, size=LARGE)
+        self.assert_survives(node)
+
+    def test_a_replica_that_is_repaired(self) -> None:
+        """If this failed, a replay would write old batches into a log that a repair has cut and a leader has filled again."""
+        node = Follower(self.disk)
+        for _ in range(3):
+            node.write(1)
+        replica, sent = node.replicas.groups[1], node.sent[1]
+        (segment,) = self.disk.durable_files(LAYOUT.log(1, "t-1"), ".log")
+        segment.flip(len(joined(sent)) - 1, 0)
+        node.drain.stop_replica(replica, DamagedLog("by this test"))
+        node.follow(1)
+        node.sent[1] = sent[:-1]
+        node.write(1, term=2, size=LARGE)
+        self.assertEqual(len(self.flushLoggedErrors()), 0)
+        self.assert_survives(node)
+
+
+class CorruptionTests(JournalTestCase):
+    """Rule 5: bit rot in the journal itself, found after a power cut."""
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.node = Follower(self.disk, 3)
+        for group in (1, 2, 3, 3):
+            self.node.write(group)
+        self.disk.crash(LoseAll())
+
+    def corrupt(self, *frames: int) -> None:
+        for frame in frames:
+            self.disk.damage(LAYOUT.journal, RING_START + frame * BLOCK_BYTES + 250)
+
+    def test_one_frame(self) -> None:
+        """If this failed, a replica would vote although it has lost acknowledged batches, or later frames would be dropped."""
+        self.corrupt(1)
+        again = Follower(self.disk, 3)
+        found = [again.replicas.groups[group].log.quarantine for group in (1, 2, 3)]
+        self.assertEqual(found, [None, self.node.sent[2][-1].end, None])
+        self.assertEqual(
+            [again.content(group) for group in (1, 3)], [self.node.acknowledged(1), self.node.acknowledged(3)]
+        )
+
+    def test_two_frames_in_a_row(self) -> None:
+        """If this failed, a node would start without knowing which logs have lost records."""
+        self.corrupt(0, 1)
+        for _ in range(2):
+            self.assertIn("NEB-1303", str(self.assertRaises(StartRefused, Follower, self.disk, 3)))
+
+    def test_the_header(self) -> None:
+        """If this failed, one bad sector would stop the node, or a journal without a header would count as empty."""
+        for at in HEADER_POSITIONS:
+            self.disk.damage(LAYOUT.journal, at + 10)
+        self.assertRaises(StartRefused, Follower, self.disk, 3)
+        self.disk.damage(LAYOUT.journal, HEADER_POSITIONS[1] + 10)
+        self.assert_survives(self.node)
+
+    def test_a_fence(self) -> None:
+        """If this failed, a corrupt fence would let a replay guess which entries are obsolete."""
+        self.disk.replace_file(LogLayout(LAYOUT.log(2, "t-2")).fence, b"corrupt")
+        self.assertEqual(Follower(self.disk, 3).replicas.groups[2].log.quarantine, self.node.sent[2][-1].end)
+
+
+class DiskSpaceTests(JournalTestCase):
+    """Rule 8, and the size of the ring."""
+
+    def test_a_write_without_space(self) -> None:
+        """If this failed, a batch that found no space would be acknowledged by its frame."""
+        node = Follower(self.disk, space=Space(self.disk, "/d"))
+        node.write(1)
+        self.disk.capacity = self.disk.used() + 30
+        node.write(1)
+        self.assertEqual((node.journal.frames, node.drain.space.full), (1, True))
+        node.sent[1].pop()
+        self.disk.capacity *= 2
+        self.assert_survives(node)
+
+    def test_a_frame_without_space(self) -> None:
+        """If this failed, a full copy-on-write file system would end the node."""
+        node = Follower(self.disk)
+        self.patch(node.journal._file, "pwritev", _raises(errno.ENOSPC))
+        node.write(1)
+        self.assert_survives(node)
+
+    def test_a_replay_without_space(self) -> None:
+        """If this failed, a start on a full disk would drop the journal, or would not use the ballast."""
+        node = Follower(self.disk)
+        for _ in range(3):
+            node.write(1, size=1000)
+        self.disk.crash(LoseAll())
+        space = Space(self.disk, "/d", ballast=10_000)
+        space.hold()
+        self.disk.capacity = self.disk.used()
+        self.assertEqual(self.assertRaises(OSError, Follower, self.disk).errno, errno.ENOSPC)
+        self.assertEqual(Follower(self.disk, space=space).content(1), joined(node.sent[1]))
+
+    def test_a_small_disk(self) -> None:
+        """If this failed, the ring would take the space of a small disk."""
+        self.disk.capacity = 8 * SETTINGS.initial_bytes
+        node = Follower(self.disk)
+        node.write(1)
+        self.assertFalse(self.disk.exists(LAYOUT.journal))
+        self.assert_survives(node)
+
+    def test_the_ring_grows_with_the_load(self) -> None:
+        """If this failed, every start would write the largest ring, or a busy node would checkpoint all the time."""
+        node = Follower(self.disk, journal=replace(SETTINGS, initial_bytes=2 * BLOCK_BYTES))
+        sizes = {node.journal.ring.size // BLOCK_BYTES}
+        for _ in range(30):
+            node.write(1)
+            sizes.add(node.journal.ring.size // BLOCK_BYTES)
+        self.assertEqual(sizes, {2, 8, 16})
+        self.assert_survives(node)
+
+
+class CachingAndLevelTests(JournalTestCase):
+    """Rules 9 and 10."""
+
+    def test_write_caching_is_switched_off(self) -> None:
+        """If this failed, a replay would leave a hole before the first batch that waited for the disk."""
+        node = Follower(self.disk)
+        replica = node.replicas.groups[1]
+        replica.configure(segment_bytes=1 << 20, min_durable=1, caching=True)
+        node.write(1)
+        node.write(1)
+        self.assertEqual((node.journal.frames, node.acknowledged(1)), (0, joined(node.sent[1])))
+        replica.configure(segment_bytes=1 << 20, min_durable=1, caching=False)
+        node.write(1)
+        self.assertEqual(node.journal.frames, 1)
+        self.assert_survives(node)
+
+    def test_cached_writes_are_not_starved(self) -> None:
+        """If this failed, a topic with write.caching would never be synced while other topics keep a frame in flight."""
+        rounds = SyncsWhenTold()
+        node = Follower(self.disk, 2, syncs=rounds)
+        replica = node.replicas.groups[1]
+        replica.configure(segment_bytes=1 << 20, min_durable=1, caching=True)
+        node.write(1, 2)
+        node.drain.tick()
+        for _ in range(2):
+            node.write(2)
+            rounds.end()
+        self.assertEqual(replica.log.persisted, replica.log.end())
+
+    def test_below_its_level(self) -> None:
+        """If this failed, a node that goes back to its earlier release would lose acknowledged records."""
+        level = FinalizedLevel(FOURTH)
+        node = Follower(self.disk, level=level)
+        node.write(1)
+        self.assertFalse(self.disk.exists(LAYOUT.journal))
+        level.now += 1
+        node.drain.tick()
+        node.write(1)
+        self.assertEqual(node.journal.frames, 1)
+        self.assert_survives(node)
+
+    def test_a_clean_stop(self) -> None:
+        """If this failed, the segments of a stopped node would not be complete by themselves."""
+        node = Follower(self.disk, 2)
+        node.write(1, 2)
+        node.replicas.close()
+        self.disk.unlink(LAYOUT.journal)
+        self.assert_survives(node)
