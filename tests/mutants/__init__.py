@@ -4,6 +4,7 @@ A mutant breaks one rule, in one line. If nothing notices it, the net has a hole
 the net: a test, an invariant, a kind of world. Do not change the mutant.
 
     table.py        all mutants, each with what catches it
+    journal.py      those of the node's journal
     mutation.py     breaks a line of the product for a while
     catchers.py     tests, and kinds of simulated worlds (`tests/simulator/kinds.py`)
     __main__.py     the command

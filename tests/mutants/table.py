@@ -53,6 +53,7 @@ from nebula.storage.log import Compaction, LogStart
 from nebula.storage.recovery import Recovery
 from nebula.storage.rewriting import CompactionPlan
 from tests.mutants.catchers import Seeds, Test
+from tests.mutants.journal import JOURNAL
 from tests.mutants.mutation import Mutant
 
 PAPER = "raft.test_paper"
@@ -451,4 +452,16 @@ OTHERS = (
 )
 # fmt: on
 
-MUTANTS = (*ELECTIONS, *REPLICATION, *MEMBERS, *DISK, *DELETION, *PRODUCERS, *READERS, *GROUPS, *TRANSACTIONS, *OTHERS)
+MUTANTS = (
+    *ELECTIONS,
+    *REPLICATION,
+    *MEMBERS,
+    *DISK,
+    *JOURNAL,
+    *DELETION,
+    *PRODUCERS,
+    *READERS,
+    *GROUPS,
+    *TRANSACTIONS,
+    *OTHERS,
+)

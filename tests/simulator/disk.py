@@ -16,6 +16,10 @@ from nebula.model import Buffer
 SECTOR = 512
 
 
+class PowerLost(BaseException):
+    """The power went in the middle of what the process did. Nothing that it tries from now on happens."""
+
+
 class Inode:
     """One file's two images."""
 
@@ -186,11 +190,17 @@ class SimulatedDisk:
         """If a name was given to another file and not synced, a crash may leave it with either file."""
         self.failing = False
         """All syncs fail."""
+        self.fuse = 0
+        """The power fails at this many operations from now on; 0: it does not."""
         self.later = False
         """Syncs do nothing now, because `together` syncs everything at its end."""
 
     def operation(self, kind: str) -> None:
-        """Count one call."""
+        """Count one call. :raises PowerLost: the fuse has run out."""
+        if self.fuse:
+            self.fuse -= 1
+            if not self.fuse:
+                raise PowerLost
         self.operations[kind] = self.operations.get(kind, 0) + 1
 
     def crash(self, rng: random.Random) -> None:

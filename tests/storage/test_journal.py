@@ -20,6 +20,7 @@ from nebula.records.entries import Entry, Run
 from nebula.storage import DamagedLog
 from nebula.storage.journal import JournalSettings
 from nebula.storage.journal_format import BLOCK_BYTES, ENTRY, HEADER_POSITIONS, RING_START, encode_frame
+from nebula.storage.journal_replay import JournalContents
 from nebula.storage.layout import LogLayout, NodeLayout
 from tests.simulator.disk import SimulatedDisk
 from tests.simulator.host import ME, ManualHost
@@ -102,7 +103,7 @@ class JournalTestCase(SynchronousTestCase):
 
 
 class FrameTests(JournalTestCase):
-    """Rules 1 and 4: what a turn syncs, and what counts as durable."""
+    """What a turn syncs, and what counts as durable."""
 
     def test_one_sync_for_each_turn(self) -> None:
         """If this failed, the latency of an acknowledgement would grow with the number of partitions."""
@@ -221,7 +222,7 @@ def _cut_power_at(wanted: str) -> Callable[[str], None]:
 
 
 class CheckpointTests(JournalTestCase):
-    """Rules 2 and 7: when the ring's start moves."""
+    """When the ring's start moves."""
 
     def test_segments_are_synced_first(self) -> None:
         """If this failed, a checkpoint would free the only durable copy of acknowledged batches."""
@@ -326,7 +327,7 @@ def _raises(number: int) -> Callable[..., None]:
 
 
 class CrashTests(JournalTestCase):
-    """Rules 3 and 6: power cuts at every operation of a replay and of a truncation."""
+    """Power cuts at every operation of a replay and of a truncation."""
 
     def test_during_a_replay(self) -> None:
         """If this failed, a second power cut would find the journal closed and the segments not synced."""
@@ -373,6 +374,7 @@ class CrashTests(JournalTestCase):
         node.write(1, term=2, keep=2)
         node.replicas.close()
         self.disk.unlink(LAYOUT.journal)
+        self.disk.sync_dir(LAYOUT.root)
         again = Follower(self.disk)
         again.sent = node.sent
         again.write(1, term=2)
@@ -405,7 +407,7 @@ class CrashTests(JournalTestCase):
 
 
 class CorruptionTests(JournalTestCase):
-    """Rule 5: bit rot in the journal itself, found after a power cut."""
+    """Bit rot in the journal itself, found after a power cut."""
 
     def setUp(self) -> None:
         super().setUp()
@@ -449,7 +451,7 @@ class CorruptionTests(JournalTestCase):
 
 
 class DiskSpaceTests(JournalTestCase):
-    """Rule 8, and the size of the ring."""
+    """Full disks, and the size of the ring."""
 
     def test_a_write_without_space(self) -> None:
         """If this failed, a batch that found no space would be acknowledged by its frame."""
@@ -477,7 +479,7 @@ class DiskSpaceTests(JournalTestCase):
         self.disk.crash(LoseAll())
         space = Space(self.disk, "/d", ballast=10_000)
         space.hold()
-        self.disk.capacity = self.disk.used()
+        self.disk.capacity = self.disk.used() + 2000
         self.assertEqual(self.assertRaises(OSError, Follower, self.disk).errno, errno.ENOSPC)
         self.assertEqual(Follower(self.disk, space=space).content(1), joined(node.sent[1]))
 
@@ -501,7 +503,7 @@ class DiskSpaceTests(JournalTestCase):
 
 
 class CachingAndLevelTests(JournalTestCase):
-    """Rules 9 and 10."""
+    """Topics with write.caching, cluster levels and clean stops."""
 
     def test_write_caching_is_switched_off(self) -> None:
         """If this failed, a replay would leave a hole before the first batch that waited for the disk."""
@@ -546,5 +548,7 @@ class CachingAndLevelTests(JournalTestCase):
         node = Follower(self.disk, 2)
         node.write(1, 2)
         node.replicas.close()
+        self.assertEqual(JournalContents.read(self.disk.open(LAYOUT.journal)).groups, {})
         self.disk.unlink(LAYOUT.journal)
+        self.disk.sync_dir(LAYOUT.root)
         self.assert_survives(node)

@@ -128,6 +128,17 @@ ROWS = (WELL, PanelRow("Publish and read", (
     Panel("Background check of stored data", "Bps", (
         (f"rate(nebula_scrubbed_bytes_total{{{NODE}}}[$__rate_interval])", "{{instance}}"),
     ), "Old segments are read again and compared with their checksums."),
+    Panel("Journal size", "bytes", (
+        (f"nebula_journal_size_bytes{{{NODE}}}", "size: {{instance}}"), (f"nebula_journal_used_bytes{{{NODE}}}", "used: {{instance}}"),
+    ), "The ring grows with the load, up to 64 MiB. While it is full, each written segment is synced by itself."),
+    Panel("Journal throughput", "Bps", (
+        (f"rate(nebula_journal_written_bytes_total{{{NODE}}}[$__rate_interval])", "{{instance}}"),
+    ), "Each frame takes at least 4 KiB."),
+    Panel("Journal operations", "ops", (
+        (f"rate(nebula_journal_frames_total{{{NODE}}}[$__rate_interval])", "frames: {{instance}}"),
+        (f"rate(nebula_journal_bypasses_total{{{NODE}}}[$__rate_interval])", "bypasses: {{instance}}"),
+        (f"rate(nebula_journal_checkpoints_total{{{NODE}}}[$__rate_interval])", "checkpoints: {{instance}}"),
+    ), "Bypasses are normal for large writes."),
     Panel("Open log files", "short", (
         (f"nebula_log_files_open{{{NODE}}}", "open: {{instance}}"),
         (f"rate(nebula_log_files_reopened_total{{{NODE}}}[$__rate_interval])", "reopened per second: {{instance}}"),

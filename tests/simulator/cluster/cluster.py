@@ -27,11 +27,13 @@ from twisted.logger import LogLevel, globalLogPublisher
 from nebula.broker.control.controller import Controller
 from nebula.broker.kafka import client_sockets, connection_limits, quotas, server
 from nebula.broker.process.stalls import LONG_S, STEP_S, Stack, doing, interrupt, stack_of
+from nebula.broker.replicas.environment import ReplicaEnvironment
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.settings import NodeSettings
 from nebula.client.deferred import ReactorHost
 from nebula.cluster.state import ClusterState
 from nebula.model import GroupID, InvariantBroken, Offset
+from nebula.storage.journal import JournalSettings
 from nebula.storage.layout import LogLayout, NodeLayout
 from nebula.testing.history.recorder import History
 from nebula.testing.storm.timeline import Timeline
@@ -76,6 +78,7 @@ class SimulatedCluster:
         """How many replicas a new topic may have."""
         self.end = float("inf")
         """When users stop to begin something."""
+        self.journal = JournalSettings()
         self.events = self.acks = 0
         self.failure = ""
         self._event: FrameType | None = None
@@ -129,6 +132,8 @@ class SimulatedCluster:
         try:
             with ExitStack() as patched:
                 patched.enter_context(mock.patch.object(Controller.compact, "__defaults__", (SNAPSHOT_BYTES,)))
+                environment = partial(ReplicaEnvironment, journal=self.journal)
+                patched.enter_context(mock.patch("nebula.broker.node.ReplicaEnvironment", environment))
                 for module in MEASURING:
                     patched.enter_context(mock.patch.object(module, "perf_counter", lambda: self.clock.now))
                 wall_ms = lambda _client: int((EPOCH_S + self.clock.now) * 1000)  # noqa: E731

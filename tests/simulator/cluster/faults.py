@@ -112,7 +112,9 @@ class Faults:
         return True
 
     def cut_power(self, victim: Member) -> bool:
+        """Sometimes the power fails again during the next start, which replays the journal."""
         victim.cut_power()
+        victim.machine.files.fuse = self.rng.choice([0, 0, 4, 8, 16])
         return True
 
     def cut_power_soon(self, victim: Member) -> bool:

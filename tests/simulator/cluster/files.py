@@ -19,7 +19,7 @@ from types import SimpleNamespace
 from typing import Any
 
 from nebula.model import Buffer
-from tests.simulator.disk import Inode
+from tests.simulator.disk import Inode, PowerLost
 
 BLOCK = 4096
 """Bytes of a block, as `statvfs` counts."""
@@ -66,10 +66,6 @@ def _apply(entries: dict[str, Entry], names: dict[str, Entry | None]) -> None:
             entries.pop(name, None)
         else:
             entries[name] = entry
-
-
-class PowerLost(BaseException):
-    """The power went in the middle of what the process did. Nothing that it tries from now on happens."""
 
 
 class Opened:

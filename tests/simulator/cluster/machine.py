@@ -9,9 +9,10 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from twisted.internet.defer import Deferred, succeed
 
 from nebula.broker.disk.system import FileCalls
-from tests.simulator.cluster.files import PowerLost, SimulatedFiles
+from tests.simulator.cluster.files import SimulatedFiles
 from tests.simulator.cluster.reactor import SimulatedReactor
 from tests.simulator.cluster.system import Ended, SimulatedJobs, SimulatedThread
+from tests.simulator.disk import PowerLost
 
 if TYPE_CHECKING:
     from tests.simulator.clock import SimulatedClock

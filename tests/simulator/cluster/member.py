@@ -7,8 +7,9 @@ from typing import TYPE_CHECKING
 from nebula.broker.node import NebulaNode
 from nebula.broker.settings import NodeSettings
 from nebula.model import StartRefused
-from tests.simulator.cluster.files import PowerLost, SimulatedFiles
+from tests.simulator.cluster.files import SimulatedFiles
 from tests.simulator.cluster.machine import Machine
+from tests.simulator.disk import PowerLost
 
 if TYPE_CHECKING:
     from tests.simulator.cluster.cluster import SimulatedCluster
@@ -62,7 +63,10 @@ class Member:
             return self.start_soon()
         self.disks[node.identity.incarnation] = self.machine.files
         self.node = node
-        node.startService()
+        try:
+            node.startService()
+        except PowerLost:
+            self.cut_power()
 
     def join(self) -> None:
         """Start for the first time, in a cluster that is there already."""

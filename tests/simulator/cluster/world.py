@@ -21,6 +21,7 @@ from tests.simulator.cluster.queue_users import Inspector, TaskWriter, Worker
 from tests.simulator.cluster.settled import unsettled
 from tests.simulator.cluster.transactors import Auditor, Transactor, make_ledger
 from tests.simulator.cluster.users import GroupReader, PartitionReader, Writer
+from tests.simulator.journal import tiny_journal
 
 ASLEEP_S = 1.5
 """Seconds after which idle partitions sleep."""
@@ -45,6 +46,7 @@ class WholeWorld(SimulatedCluster):
         self.queue = RecordedTasks() if queueing else None
         self.network.delay = self.rng.choice([0.0003, 0.003, 0.02])
         self.network.loss = self.rng.choice([0.0, 0.0, 0.1])
+        self.journal = tiny_journal(random.Random(f"{seed} journal"))
         self.faults = Faults(self)
         self.copies = dice.choice([(3,), (2, 3)] if self.faults.lose_records else [(3,), (1, 2, 3)])
 

@@ -18,7 +18,7 @@ from nebula.raft import codec
 from nebula.storage import DamagedLog
 from nebula.storage.disk import is_full
 from nebula.storage.layout import NodeLayout
-from tests.simulator.disk import SimulatedDisk
+from tests.simulator.disk import PowerLost, SimulatedDisk
 from tests.simulator.invariants import SimulationFailed
 from tests.simulator.partition.background import SimulatedBackground
 from tests.simulator.partition.fullness import BALLAST, ROOM
@@ -51,12 +51,15 @@ class SimulatedNode:
         """A durable bit has flipped. `rotting`: the running node does not know it yet. `rotten`: it waits for the leader's copy."""
 
     def start(self) -> None:
-        """Start the node. If its disk is too full for that, try again later."""
+        """Start the node. If its disk is too full for that, or the power fails meanwhile, try again later."""
         self.boot += 1
         self.up = True
         self.rotten, self.rotting = self.rotten or self.rotting, False
         try:
             self._start()
+        except PowerLost:
+            self.crash()
+            self.world.clock.later(0.01, lambda: None if self.up else self.start())
         except OSError as error:
             if not is_full(error):
                 raise
@@ -75,7 +78,11 @@ class SimulatedNode:
             space=self._space, background=SimulatedBackground(world.clock, world.rng.random(), self._guarded),
             journal=world.journal, verify=world.rot,
         )  # fmt: skip
-        self.host = ReplicaHost(self.voter, environment, world.settings, self._failed, self._broken)
+        disk.fuse = world.rng.choice([0, 0, 0, 1, 3, 9, 27]) if world.faults_on else 0  # the host replays the journal
+        try:
+            self.host = ReplicaHost(self.voter, environment, world.settings, self._failed, self._broken)
+        finally:
+            disk.fuse = 0
         if world.cleaning is not None:
             world.cleaning.attend(self)
         replica = self.host.replicas.open(GROUP, "p", world.voters, world.place, world.segment_bytes)
