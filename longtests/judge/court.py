@@ -121,7 +121,7 @@ class Court:
         self.tally = Tally()
         self.differing = Counter[str]()
         self.unsteady: list[str] = []
-        """Each program whose difference did not repeat: its name, and the kind."""
+        """Each program whose difference did not repeat: its name, the kind, and both values."""
         self.stuck: list[str] = []
         """Each program that did not come to its end: its name, the broker and the step."""
         self._kafka, self._nebula, self._memory, self._abreast = kafka, nebula, memory, abreast
@@ -220,7 +220,9 @@ class Court:
         if first is None or first.kind in self.differing:
             return first
         if (finding := await self.repeated(program)) is None:
-            self.unsteady.append(f"{name}, {first.kind}")
+            self.unsteady.append(
+                f"{name}, {first.kind} (step {first.at + 1}: {first.kafka!s:.200} / {first.nebula!s:.200})"
+            )
         return finding
 
     async def shrunk(

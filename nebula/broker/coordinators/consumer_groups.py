@@ -54,6 +54,7 @@ from nebula.cluster.groups.records import TOPIC
 from nebula.cluster.groups.share import NewState, ShareGroup, ShareGroupSettings
 from nebula.cluster.groups.streams import StreamsGroup, StreamsGroupSettings
 from nebula.cluster.transactions import ProducerEpoch
+from nebula.levels import FIFTH, Level
 from nebula.model import DecodeError, TopicPartition
 from nebula.wire import errors
 
@@ -216,6 +217,8 @@ class GroupShard(Shard):
             body = classic_record(group, self.wall_ms())
             made = self._begin(Group(group.name, self.settings, self), running=True)
             restore(made, body, self.now())
+            if self._owner.topics.finalized(FIFTH):  # an older coordinator would load it and never rebalance
+                self.persist(made, lambda _refused: None)
             text = "no member of the consumer protocol is left"
             made.prepare(Cause.OTHER, text, self.now())
 
@@ -743,6 +746,9 @@ class GroupTopics:
         """The topic of this name, if it exists."""
         topic = self._cluster.topic(name) if self._cluster is not None else None
         return ConsumedTopic(bytes.fromhex(topic.topic_id), len(topic.partitions)) if topic is not None else None
+
+    def finalized(self, level: Level) -> bool:
+        return self._cluster is None or self._cluster.finalized(level)
 
     def version(self) -> int:
         """Another number whenever a topic is made, is deleted or gets partitions."""

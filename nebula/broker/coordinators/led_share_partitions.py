@@ -397,7 +397,11 @@ class LedSharePartition:
             self.moved()
         if now - self._written_at > STAMP_S and now - self.used_at < UNUSED_S:
             machine.version += 1
-        if machine.version != self._stored_version and not self._writing:
+        self.store_changes()
+
+    def store_changes(self) -> None:
+        """Begin to store the state if it has changed, unless a write is in flight."""
+        if self.machine is not None and self.machine.version != self._stored_version and not self._writing:
             self.settle()
 
 

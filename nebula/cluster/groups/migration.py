@@ -43,7 +43,10 @@ def upgraded_members(before: Group, group: ConsumerGroup, now: float) -> list[Co
 
 
 def classic_record(group: ConsumerGroup, wall_ms: int) -> dict[str, Any]:
-    """The group as the record of a classic one, if all of its members speak that protocol."""
+    """The group as the record of a classic one, if all of its members speak that protocol.
+
+    It has no leader, which tells a coordinator that loads it that the members have yet to rebalance.
+    """
     members = [(member, member.classic) for member in group.roster if member.classic is not None]
     known = [[name for name, _metadata in classic.protocols] for _member, classic in members]
     protocol = next(filter(set(known[0]).intersection(*known).__contains__, known[0]))
@@ -57,7 +60,7 @@ def classic_record(group: ConsumerGroup, wall_ms: int) -> dict[str, Any]:
     ]  # fmt: skip
     return {
         "protocol_type": CONSUMER, "generation": max(member.epoch for member, _classic in members), "protocol": protocol,
-        "leader": members[0][0].member_id, "current_state_timestamp": wall_ms, "members": rows,
+        "leader": None, "current_state_timestamp": wall_ms, "members": rows,
     }  # fmt: skip
 
 

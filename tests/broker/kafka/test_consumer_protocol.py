@@ -285,6 +285,22 @@ class CallsTests(SynchronousTestCase):
         (row,) = self.ask("ConsumerGroupDescribe", 1, {"group_ids": ["g"]})["groups"]
         self.assertEqual(row["error_code"], errors.GROUP_ID_NOT_FOUND)
 
+    def test_next_coordinator_after_a_downgrade(self) -> None:
+        """If this failed, a fail-over would undo the group's conversion, or nobody would read the partitions of the member that left."""
+        self.beat("a", 0)
+        old = self.join_classic()
+        self.sync(old)
+        self.beat("a", -1)
+        self.node.step_on(1)
+        self.node.step_on()
+        self.node = BrokerInHand(self.node.disk)
+        for _ in range(10):
+            self.node.step_on()
+        (listed,) = self.ask("ListGroups", 5, {"states_filter": [], "types_filter": []})["groups"]
+        self.assertEqual((listed["group_type"], listed["group_state"]), ("classic", "Stable"))
+        self.assertEqual(self.beat_classic(old), errors.REBALANCE_IN_PROGRESS)
+        self.assertEqual(self.join_classic(old["member_id"])["leader"], old["member_id"])
+
     def test_upgrade_and_downgrade_in_place(self) -> None:
         """Broken: a running group has to stop to change its protocol."""
         old = self.join_classic()

@@ -9,7 +9,8 @@ from nebula.broker.http.console.group_reports import GroupReports
 from nebula.cluster.commands import DeleteTopic
 from nebula.levels import SECOND
 from nebula.model import TopicPartition
-from nebula.records.batch import walk
+from nebula.records.batch import read_header, walk
+from nebula.records.compaction import filler
 from nebula.records.record import read_records
 from nebula.wire import errors
 from tests.broker.kafka.share_group_case import ShareGroupTestCase
@@ -348,6 +349,16 @@ class CallsTests(ShareGroupTestCase):
         self.assertEqual(row["error_code"], errors.GROUP_ID_NOT_FOUND)
         self.ask("OffsetCommit", 9, {"group_id": "plain", **commit, "topics": topics})
         self.assertEqual(self.beat("a", 0, ["t"], "plain")["error_code"], errors.GROUP_ID_NOT_FOUND)
+
+    def test_lag_after_a_gap(self) -> None:
+        """If this failed, offsets without a record that a fetch has passed would count as lag until the next tick."""
+        self.beat("a", 0, ["t"])
+        self.publish("one")
+        gap = bytearray(filler(1, 3, 0))
+        self.node.replicas.by_name[TopicPartition("t", 0)].append_then(gap, read_header(gap), lambda *_outcome: None)
+        self.publish("two")
+        self.assertEqual(self.got(self.fetch("a", 0)), [("one", 1), ("two", 1)])
+        self.assertEqual(self.offsets("t"), [("t", 0, 2)])
 
     def test_next_leader(self) -> None:
         """Broken: a fail-over loses what was out, gives again what was answered for, or forgets the members."""

@@ -248,6 +248,7 @@ class ShareFetchAttempts:
         except (DamagedLog, OSError) as error:
             led.replica.damaged(error)
             return self._refused(place, AcknowledgementOutcome(errors.KAFKA_STORAGE_ERROR)), NOTHING
+        led.store_changes()  # skipped markers and aborted records no longer count as lag
         if not given.rows:
             return None, given
         row = blank(place)

@@ -149,7 +149,9 @@ class Group(OffsetsOwner):
         if self.state == PREPARING:
             self._update(member, ask, reply)
             self._complete_if_ready(now)
-        elif unchanged and (self.state == COMPLETING or (self.state == STABLE and member.member_id != self.leader)):
+        elif unchanged and (
+            self.state == COMPLETING or (self.state == STABLE and self.leader not in (None, member.member_id))
+        ):
             reply(self._joined(member))
         else:
             why = self._why(member, unchanged or self._asks_the_same(member, ask), ask.reason)
@@ -393,6 +395,8 @@ class Group(OffsetsOwner):
     def heartbeat(self, member_id: str, instance_id: str | None, generation: int, now: float) -> None:
         """Handle a heartbeat. :raises GroupError: the member is not of this generation, or has to join again."""
         self._current(member_id, instance_id, generation).heard_at = now
+        if self.state == STABLE and self.leader is None:
+            self.prepare(Cause.OTHER, "it was converted from the consumer protocol", now)
         if self.state == PREPARING:
             raise GroupError(errors.REBALANCE_IN_PROGRESS)
 
