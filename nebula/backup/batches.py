@@ -42,6 +42,11 @@ def kept(
         yield header, _without_producer(data[at : at + header.size], header)
 
 
+def epoch_at(data: memoryview, offset: Offset) -> int | None:
+    """The leader epoch of the batch with this offset; None if there is none among these."""
+    return next((each.leader_epoch for _at, each in walk(data) if each.base_offset <= offset < each.end_offset), None)
+
+
 def _without_producer(batch: Buffer, header: Header) -> bytearray:
     changed = bytearray(batch)
     if header.producer_id >= 0 or header.is_transactional:

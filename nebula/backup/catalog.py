@@ -32,6 +32,8 @@ class KeptTopic:
     """Those that were set for it."""
     partitions: list[tuple[Offset, Offset]]
     """Of each partition: its first offset, and its end."""
+    epochs: dict[str, int] = field(default_factory=dict)
+    """By partition number: the leader epoch of the batch with its last offset. It tells whether the cluster still has that batch."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,7 +97,11 @@ class Catalog:
                 raise DecodeError(f"a backup's catalog of form {form}; this release of Nebula reads forms up to {FORM}")
             topics = {
                 name: KeptTopic(
-                    row["id"], row["replicas"], row["configs"], [(first, end) for first, end in row["partitions"]]
+                    row["id"],
+                    row["replicas"],
+                    row["configs"],
+                    [(first, end) for first, end in row["partitions"]],
+                    row.get("epochs", {}),
                 )
                 for name, row in fields.pop("topics").items()
             }

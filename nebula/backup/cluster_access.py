@@ -7,12 +7,14 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from typing import Any, NamedTuple, TypeVar
 
+from nebula.backup.batches import epoch_at
 from nebula.client import NebulaClient
 from nebula.client.core.admin import BROKER, GROUP, SET, TOPIC, Config
 from nebula.client.core.apis import ALTER_CONFIGS, ALTER_SHARE_OFFSETS, DESCRIBE_SHARE_OFFSETS, PRODUCE
 from nebula.client.core.commits import CommittedOffset, CoordinatorForOutsiders, commit
 from nebula.client.core.loop import Loop
 from nebula.client.core.offsets import COMMITTED, EARLIEST, LATEST, Fetched, fetch_batches, list_offsets
+from nebula.client.core.positions import whole
 from nebula.cluster.shares.partition import StoredSpan
 from nebula.cluster.shares.records import pack_spans, unpack_spans
 from nebula.errors.client import ClientError, ConnectError, TimedOut, UnsupportedByBroker, from_kafka
@@ -97,6 +99,15 @@ class ClusterAccess:
     def fetch(self, place: TopicPartition, offset: Offset) -> Fetched:
         """Batches from the one with `offset` on. :raises nebula.errors.OffsetOutOfRange: the partition begins behind it."""
         return self._run(lambda deadline: fetch_batches(self._core.cluster, place, offset, FETCHED, deadline))
+
+    def epoch_at(self, place: TopicPartition, offset: Offset) -> int | None:
+        """The leader epoch of the batch with this offset; None if the cluster cannot say."""
+        with suppress(ClientError):
+            data = self._run(
+                lambda deadline: fetch_batches(self._core.cluster, place, offset, 1, deadline), LAST_TRY_S
+            ).data
+            return epoch_at(data[: whole(data)[0]], offset)
+        return None
 
     def put_back(self, place: TopicPartition, batches: bytes) -> None:
         """Send batches to a topic that is being restored. They say themselves where they belong. After an error some may be there."""

@@ -11,7 +11,7 @@ from datetime import UTC, datetime
 from itertools import islice
 from typing import TypeVar
 
-from nebula.backup.batches import kept
+from nebula.backup.batches import epoch_at, kept
 from nebula.backup.catalog import BackupFailed, Catalog, KeptCommit, KeptTopic
 from nebula.backup.cluster_access import LAST_TRY_S, ClusterAccess, is_transient, side_by_side
 from nebula.backup.places import Place
@@ -165,6 +165,7 @@ class Making:
             for name, (topic, _configs) in found.items()
         }
         offsets = self._cluster.available_offsets([each for row in places.values() for each in row])
+        side_by_side(lambda place: self._check_continues(found[place.topic][0], place, *offsets[place]), offsets)
         for name, (topic, configs) in found.items():
             topic.partitions[:] = [self._span(topic, place, offsets.get(place)) for place in places[name]]
             self.catalog.topics[name] = topic = replace(topic, id=self._folder(name, topic, configs))
@@ -190,15 +191,25 @@ class Making:
                 if "compact" in topic.configs.get("cleanup.policy", usual)
             }
 
+    def _check_continues(self, topic: KeptTopic, place: TopicPartition, first: Offset, end: Offset) -> None:
+        """Note a partition as diverged if it is shorter than its copy, or has another batch where the copy ends."""
+        have = self._chunks.get((self._copies.get(topic.id, topic.id), place.partition))
+        diverged = bool(have and have[-1].end > end)
+        previous = self._previous_copy(topic, place)
+        if previous is not None and (epoch := previous.epochs.get(str(place.partition))) is not None:
+            copied = previous.partitions[place.partition][1]
+            if copied == end:
+                topic.epochs[str(place.partition)] = epoch
+            elif first < copied < end:
+                diverged |= self._cluster.epoch_at(place, copied - 1) not in (None, epoch)
+        if diverged and (key := f"{topic.id}/{place.partition}") not in self.catalog.diverged:
+            self.catalog.diverged.append(key)
+
     def _span(
         self, topic: KeptTopic, place: TopicPartition, span: tuple[Offset, Offset] | None
     ) -> tuple[Offset, Offset]:
         """The offsets that the backup will have of a partition: `span`, or those of the previous backup if it cannot be copied."""
-        key = f"{topic.id}/{place.partition}"
-        have = self._chunks.get((self._copies.get(topic.id, topic.id), place.partition))
-        if span is not None and have and have[-1].end > span[1] and key not in self.catalog.diverged:
-            self.catalog.diverged.append(key)
-        if key in self.catalog.diverged:
+        if f"{topic.id}/{place.partition}" in self.catalog.diverged:
             why = "the cluster has lost records that this backup has; keep it, and begin another one in a new place"
         elif span is None:
             why = "it has no leader"
@@ -206,6 +217,8 @@ class Making:
             return span
         previous = self._previous_copy(topic, place)
         first, end = previous.partitions[place.partition] if previous is not None else (0, 0)
+        if previous is not None and str(place.partition) in previous.epochs:
+            topic.epochs[str(place.partition)] = previous.epochs[str(place.partition)]
         self._unread.add(place)
         self.catalog.incomplete.append([place.topic, f"{place} from offset {end} on ({why})"])
         return first, end
@@ -369,7 +382,7 @@ class Making:
                     if place in self._unread:
                         self._carry_over(topic, place)
                     elif (begin := self._begin(topic.id, number, first)) < end:
-                        topic.partitions[number] = self._partition(topic.id, place, first, begin, end, told)
+                        topic.partitions[number] = self._partition(topic, place, first, begin, end, told)
             except NoSuchTopic:
                 self.notes.append(f"{name} was deleted meanwhile, and is left out")
                 del self.catalog.topics[name]
@@ -386,7 +399,13 @@ class Making:
                 )
 
     def _partition(
-        self, topic: str, place: TopicPartition, first: Offset, at: Offset, end: Offset, told: Callable[[int], object]
+        self,
+        topic: KeptTopic,
+        place: TopicPartition,
+        first: Offset,
+        at: Offset,
+        end: Offset,
+        told: Callable[[int], object],
     ) -> tuple[Offset, Offset]:
         """Copy a partition from `at` to `end`. Returns its first offset, which retention may have moved, and how far the copy reaches."""
         begun, data = at, bytearray()
@@ -396,7 +415,7 @@ class Making:
             except NoSuchTopic:
                 raise
             except ClientError as failed:
-                self._keep(KeptChunk(topic, place.partition, begun, at), data)
+                self._keep(KeptChunk(topic.id, place.partition, begun, at), data)
                 low = self._cluster.offsets([place])[place][0] if isinstance(failed, OffsetOutOfRange) else at
                 if low <= at:
                     self._client.nodes()  # raises if the whole cluster is unreachable
@@ -410,11 +429,13 @@ class Making:
             size, behind = whole(fetched.data)
             for _header, batch in kept(fetched.data[:size], fetched.aborted, at, end):
                 data += batch
+            if (epoch := epoch_at(fetched.data[:size], end - 1)) is not None:
+                topic.epochs[str(place.partition)] = epoch
             if behind > at:
                 told(min(behind, end) - at)
                 at = min(behind, end)
             if len(data) >= CHUNK or at >= end:
-                self._keep(KeptChunk(topic, place.partition, begun, at), data)
+                self._keep(KeptChunk(topic.id, place.partition, begun, at), data)
                 begun, data = at, bytearray()
         return first, end
 

@@ -112,6 +112,19 @@ class PartialTests(SynchronousTestCase):
         self.assertEqual((ran.code, "orders-0 from offset 5 on (the cluster has lost records" in ran.err), (1, True))
         self.assertEqual(chosen(self.place, None).topics["orders"].partitions, [(0, 5), (0, 8)])
 
+    def test_partition_that_has_grown_again(self) -> None:
+        """If this failed, the new records of a recreated partition would continue its old ones in the backup, without a word."""
+        back_up(self.client, self.place, now=DAY)
+        self.publish(3)
+        catalog = back_up(self.client, self.place, now=DAY + timedelta(days=1)).catalog
+        self.assertEqual(catalog.incomplete, [])
+        catalog.topics["orders"].epochs["0"] -= 1  # a recreated partition has higher terms than the lost one had
+        self.rewrite(catalog)
+        back_up(self.client, self.place, now=DAY + timedelta(days=2))
+        self.publish(3)
+        self.assertIn("except orders-0 from offset 8 on (the cluster has lost records", self.create().err)
+        self.assertEqual(chosen(self.place, None).topics["orders"].partitions, [(0, 8), (0, 11)])
+
     def test_group_without_a_coordinator(self) -> None:
         """If this failed, a group whose coordinator is down would stop the backup, or be missing from it without a word."""
         self.client.reset_group("billing", "orders", 2)
