@@ -354,8 +354,11 @@ def resend(topic: str, yes: bool, brokers: list[tuple[str, int]]) -> None:
     for where, count in sorted(done.topics.items()):
         click.echo(f"{counted(count, 'record')} {'sent' if yes else 'would go'} back to {where}", err=True)
     if done.left:
-        click.echo(f"{counted(done.left, 'record')} of {topic} left alone: no header dead.topic", err=True)
-    if not done.topics:
+        click.echo(
+            f"{counted(done.left, 'record')} of {topic} left alone: no header dead.topic, or the letter of a job that is deleted",
+            err=True,
+        )
+    if not done.topics and not done.left:
         click.echo(f"there are no dead letters in {topic} that were not sent back yet", err=True)
-    elif not yes:
+    elif done.topics and not yes:
         click.echo("nothing was changed; add --yes to do it", err=True)

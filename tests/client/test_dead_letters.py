@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import sqlite3
+from itertools import islice
 
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -12,6 +13,7 @@ from nebula.client.core.dead_letters import Resent
 from nebula.errors.client import ConnectionRefused, InvalidArgument
 from nebula.model import TopicPartition
 from nebula.testing import Broker
+from nebula.testing.processes import eventually
 
 
 class LetterTests(SynchronousTestCase):
@@ -125,3 +127,24 @@ class LetterTests(SynchronousTestCase):
         )
         self.assertEqual([row[2:] for row in every[:3]], sorted(row[2:] for row in every[3:6]))
         self.assertEqual([row[2:] for row in every[6:]], [(b"d", b"later", (("kind", b"x"),))] * 2)
+
+    def test_letters_of_a_queue_go_back(self) -> None:
+        """If this failed, `topic resend` would leave the jobs that a share group gave up, or publish empty ones in their place."""
+        client = self.client
+        client.create_topic("jobs", 1)
+        configs = {"errors.deadletterqueue.group.enable": True, "max.message.bytes": 2000, "cleanup.policy": "compact"}
+        client.create_topic("dlq.jobs", 1, configs=configs)
+        client.alter_group_configs(
+            "workers",
+            {"errors.deadletterqueue.topic.name": "dlq.jobs", "errors.deadletterqueue.copy.record.enable": True},
+        )
+        jobs = [(b"gone", b"x" * 3000, ()), (None, b"copied", (("h", b"1"),)), (b"k", b"y" * 3000, (("h", b"2"),))]
+        client.publish_many("jobs", jobs)
+        with client.consume("jobs", group="workers", protocol="share", timeout=60) as taken:
+            for job in islice(taken, 3):
+                taken.reject(job)
+        eventually("three letters", lambda: client.offsets("dlq.jobs")[0][1] == 3)
+        client.delete_records("jobs", 0, 2)
+        self.assertEqual(client.resend_dead_letters("dlq.jobs"), Resent({"jobs": 2}, 1))
+        again = [(each.key, each.value, each.headers) for each in client.consume("jobs", offset=3, until_end=True)]
+        self.assertEqual(again, jobs[1:])

@@ -8,10 +8,13 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from nebula.client.core.building import Message
+from nebula.client.core.building import Message, read
 from nebula.client.core.client import Consume, Core
+from nebula.client.core.offsets import fetch_batches
+from nebula.client.core.positions import whole
 from nebula.client.core.transactions import TransactionPhase
-from nebula.errors.client import ClientError, DeliveryError, TimedOut
+from nebula.errors.client import ClientError, DeliveryError, NoSuchTopic, OffsetOutOfRange, TimedOut
+from nebula.model import TopicPartition
 
 if TYPE_CHECKING:
     from nebula.client.core.positions import ReadPosition
@@ -22,6 +25,10 @@ PAUSE_S, MAX_PAUSE_S = 0.5, 30.0
 OF_THE_RECORD = ValueError, TypeError, LookupError, ArithmeticError, AttributeError
 """Errors that come again with each try, because something is wrong with the record."""
 HEADER = "dead."
+QUEUE_HEADER = "__dlq.errors."
+"""The prefix of the headers in a letter that the broker has written for a share group."""
+MAX_CLOCK_SKEW_MS = 5_000
+"""A record that is this much newer than a letter is not its job: the topic was deleted and created again."""
 MAX_ERROR_LENGTH = 2000
 """Of an error, in letters: some quote all that they were about."""
 AT_ONCE = 500
@@ -88,7 +95,7 @@ class Resent(NamedTuple):
     topics: dict[str, int]
     """How many went to each topic."""
     left: int
-    """Records that do not say where they came from. They stay where they are."""
+    """Records that do not say where they came from, and letters without a copy whose job is deleted. They stay where they are."""
 
 
 async def resend(core: Core, topic: str, seconds: float, dry: bool) -> Resent:
@@ -108,7 +115,7 @@ async def resend(core: Core, topic: str, seconds: float, dry: bool) -> Resent:
             letters = await reader.records(AT_ONCE, seconds)
             if not letters and not reader.at_end:
                 raise reader.outage.error or TimedOut(f"no record of {topic} came within {seconds:g} s")
-            ways = [_way_back(letter) for letter in letters]
+            ways = [await _queue_way_back(core, letter, seconds) or _way_back(letter) for letter in letters]
             if not dry:
                 await _publish(core, [way for way in ways if way is not None], seconds)
                 done = {place: each.handed for place, each in reader.positions.items() if each.handed >= 0}
@@ -133,6 +140,34 @@ def _way_back(letter: Message) -> tuple[str, tuple[Any, ...]] | None:
     partition = where.get(HEADER + "partition")
     record = letter.key, letter.value, letter.headers[:first], None, None if partition is None else int(partition)
     return (where[HEADER + "topic"] or b"").decode(), record
+
+
+async def _queue_way_back(core: Core, letter: Message, seconds: float) -> tuple[str, tuple[Any, ...]] | None:
+    """As `_way_back`, for the letter of a share group (KIP-1191). If it has no copy of its job, the job is read from its topic.
+
+    None: it is no such letter, or the job is gone.
+    """
+    origin = {
+        name.removeprefix(QUEUE_HEADER): value or b"" for name, value in letter.headers if name.startswith(QUEUE_HEADER)
+    }
+    try:
+        place = TopicPartition(origin["topic"].decode(), int(origin["partition"]))
+        offset = int(origin["offset"])
+        made_up_key = b":".join(origin[name] for name in ("group", "topic", "partition", "offset"))
+    except (KeyError, ValueError):
+        return None
+    key = None if letter.key == made_up_key else letter.key  # a compacted topic needs one
+    headers = tuple(header for header in letter.headers if not header[0].startswith(QUEUE_HEADER))
+    if key is not None or letter.value or headers:
+        return place.topic, (key, letter.value, headers, None, place.partition)
+    try:
+        data = (await fetch_batches(core.cluster, place, offset, 1, core.loop.now + seconds)).data
+    except (NoSuchTopic, OffsetOutOfRange):
+        return None
+    for job in read(data[: whole(data)[0]], offset, place):
+        if job.offset == offset and job.timestamp <= letter.timestamp + MAX_CLOCK_SKEW_MS:
+            return place.topic, (job.key, job.value, job.headers, None, place.partition)
+    return None
 
 
 async def _publish(core: Core, ways: list[tuple[str, tuple[Any, ...]]], seconds: float) -> None:
