@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.simulator.kinds import STEADY
 from tests.simulator.partition.plots import FigureEight, ForgottenVote
 from tests.simulator.partition.world import World
 
@@ -13,6 +14,7 @@ lines of the product that no earlier one had run."""
 REGRESSIONS = (501, 1112)
 """Seeds of turmoil that found bugs. Both: a follower restarted in an idle term never learned the commit."""
 PLOT_SEEDS = 10
+STEADY_SEEDS = 5
 
 
 class SeedTests(SynchronousTestCase):
@@ -31,6 +33,12 @@ class SeedTests(SynchronousTestCase):
         """If this failed, contested elections with deaths in their worst moments give two leaders or lose a commit."""
         for seed in (*TURMOIL_SEEDS, *REGRESSIONS):
             World(seed, seconds=4.0, turmoil=True).run()
+
+    def test_steady_groups_hold(self) -> None:
+        """If this failed, a group without timers would break a rule, or not recover from a fault, in some kind of world."""
+        for make in STEADY.values():
+            for seed in range(STEADY_SEEDS):
+                make(seed).run()
 
     def test_plots_hold(self) -> None:
         """If this failed, a vote would be forgotten by a crash, or an entry of an older term be committed too early (figure 8)."""

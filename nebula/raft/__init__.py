@@ -79,13 +79,15 @@ before it answers anything.
 *Evidence* is what the shell knows of a leader's process: its connections broke and new ones are refused, or gossip says
 that it is dead. Evidence shortens the wait before a pre-vote to a fraction of a heartbeat, with the voters taking turns,
 and allows other nodes to grant that pre-vote. It changes no vote, no term and no leader. False evidence causes at worst an
-orderly change of leaders. With true evidence a dead leader is replaced in tens of milliseconds.
+orderly change of leaders. With true evidence a dead leader is replaced in tens of milliseconds. If the first candidate's
+log is too short, the voter that refuses it stands at once.
 
 A node whose disk lost data that it had acknowledged is in *quarantine* until a leader has brought its log back to where it
 was: it does not stand, and votes only for logs that came as far as its own had.
 
-A group in which nothing happens need not be ticked. Its nodes agree to stop, and `resume` it later. The silence in between
-counts against nobody (`broker/replicas/dormancy.py`).
+A healthy group need not be ticked. Its nodes agree to stop, and `resume` it later. The silence in between counts against
+nobody (`broker/replicas/dormancy.py`). Appends and acknowledgements need no clock, so they go on meanwhile. The shell then does the
+timers' work: it notices a leader that is gone and an append that is lost (`broker/replicas/steady.py`).
 
 Replication
 ===========

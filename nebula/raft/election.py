@@ -89,6 +89,11 @@ class LeaderElector:
         soon = self._evident or self._deadline < raft.now + raft.settings.election_timeout / 4
         return raft.serving if raft.lead is not None else raft.leader is not None and not soon
 
+    @property
+    def silence(self) -> float:
+        """Seconds since a leader was last heard."""
+        return self._raft.now - self._heard_at
+
     def heard(self) -> None:
         """The leader was heard, so no election is needed."""
         self._heard_at = self._raft.now
@@ -185,13 +190,15 @@ class LeaderElector:
         If the leader itself asks, that is evidence too: it was restarted, and leads no more.
         """
         raft, timeout = self._raft, self._raft.settings.election_timeout
-        quiet = raft.now - self._heard_at >= timeout
+        quiet = self.silence >= timeout
         granted = (
             message.term > raft.term
             and message.last >= self._reached
             and raft.lead is None
             and (quiet or self._evident or sender == raft.leader)
         )
+        if self._evident and self.campaign is None and message.last < self._reached:
+            self.pre_vote_soon()  # the leader is gone, and the sender's log is too short to replace it
         raft.say(sender, m.PreVoteReply(message.term if granted else raft.term, granted))
 
     def pre_vote_reply(self, sender: Voter, message: m.PreVoteReply) -> None:

@@ -15,8 +15,6 @@ if TYPE_CHECKING:
 
 MAX_UNCOMMITTED = 64 << 20
 """Bytes that a leader accepts beyond the commit: a group that lost its majority must not grow (scenario 38)."""
-LONGEST_BEAT = 0.4
-"""Election timeouts between two heartbeats while records flow. Those have a link of their own, which may be slow."""
 
 
 class Leader:
@@ -26,7 +24,7 @@ class Leader:
         self.raft = raft
         self.peers: dict[Voter, Progress] = {}
         self.round = 0
-        self.beat_at = self._beaten = now
+        self.beat_at = now
         self.check_at = now + raft.settings.election_timeout
         self.target: Voter | None = None
         self.give_up_at = 0.0
@@ -89,25 +87,18 @@ class Leader:
         for progress in self.peers.values():
             progress.tick(now, raft.settings.heartbeat, raft.settings.election_timeout, raft.tail.start())
         if now >= self.beat_at:
-            self.beat_at, self._beaten = now + raft.settings.heartbeat, now
+            self.beat_at = now + raft.settings.heartbeat
             self.beat_now = True
         if now >= self.check_at:
             self._check_quorum(now)
         if self.target is not None and now > self.give_up_at:
             self.target = None
 
-    def spoke(self) -> None:
-        """Records were just sent. If every peer got them, they say that this leader lives, and the next heartbeat may wait."""
-        settings, end = self.raft.settings, self.raft.tail.end()
-        for progress in self.peers.values():
-            if progress.probing or progress.next != end:
-                return
-        latest = self._beaten + LONGEST_BEAT * settings.election_timeout
-        self.beat_at = max(self.beat_at, min(self.raft.now + settings.heartbeat, latest))
-
     def resume(self, now: float) -> None:
         """Ticks were left out by agreement: count the silence from now on (see `RaftNode.resume`)."""
-        self.beat_at, self.check_at = now, now + self.raft.settings.election_timeout
+        self.beat_now = True
+        self.beat_at = now
+        self.check_at = now + self.raft.settings.election_timeout
         for progress in self.peers.values():
             progress.heard = progress.moved = now
 
@@ -127,6 +118,16 @@ class Leader:
     def silence(self, voter: Voter) -> float:
         """How long a member was not heard, in election timeouts."""
         return (self.raft.now - self.peers[voter].heard) / self.raft.settings.election_timeout
+
+    def streams_to(self, voter: Voter) -> bool:
+        """Return whether a member has acknowledged this leader's marker, and was sent everything that is written."""
+        progress = self.peers[voter]
+        return not progress.probing and progress.match.term == self.raft.term and progress.next >= self.raft.tail.base
+
+    def lagging(self) -> list[Voter]:
+        """Return the members that have not acknowledged everything that is written."""
+        end = self.raft.tail.base
+        return [voter for voter, progress in self.peers.items() if progress.match < end]
 
     def durable(self, count: int) -> Position:
         """The place up to which at least `count` voters have the log on disk; the start of all logs if there are fewer voters."""
@@ -296,8 +297,8 @@ class Progress:
     """What a leader knows of one peer. As in etcd's tracker, it probes until the peer answers, and then streams."""
 
     __slots__ = (
-        "asking", "compacted", "heard", "in_flight", "installing", "match", "moved", "next", "probing", "round", "start", "unacked",
-        "vain", "waiting",
+        "asking", "compacted", "heard", "in_flight", "installing", "match", "moved", "next", "probing", "round", "stalled", "start",
+        "unacked", "vain", "waiting",
     )  # fmt: skip
 
     def __init__(self, next_: Position, now: float) -> None:
@@ -320,6 +321,8 @@ class Progress:
         """When it last answered anything."""
         self.moved = now
         """When `match` last grew or a probe was sent. If this stands still, an append was lost on the way."""
+        self.stalled: tuple[Position, float] | None = None
+        """The `match` that `is_stalled` saw last, and when it first saw it."""
         self.round = 0
         self.start = 0
         """Where its log begins for consumers, as far as that is known to be durable."""
@@ -359,6 +362,18 @@ class Progress:
         self.asking = False
         self.unacked.clear()
         self.in_flight = 0
+        self.stalled = None
+
+    def probe_empty(self, start: Position) -> None:
+        """Give up the appends in flight, and ask with an empty one how far the peer is. `start` is where the leader's log begins."""
+        self.probe(start)
+        self.asking = True
+
+    def is_stalled(self, now: float, timeout: float) -> bool:
+        """Return whether `match` is the same as in a call at least `timeout` ago. A leader without ticks calls this for a lagging peer."""
+        if self.stalled is None or self.stalled[0] != self.match:
+            self.stalled = self.match, now
+        return now - self.stalled[1] >= timeout
 
     def refused(self, place: Position, now: float) -> None:
         """The peer has `place`, and the run behind it arrived damaged: try again after a pause."""
@@ -376,8 +391,7 @@ class Progress:
                 self.asking, self.vain = not self.vain, self.vain + self.installing
                 self.waiting = self.installing = False
         elif self.unacked and stuck > timeout:
-            self.probe(start)
-            self.asking = True
+            self.probe_empty(start)
 
 
 def majority(size: int) -> int:

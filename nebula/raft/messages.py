@@ -125,3 +125,5 @@ RaftMessage = (
     PreVote | PreVoteReply | Vote | VoteReply | Append | AppendReply | AppendReject | Heartbeat | HeartbeatReply
     | Install | TimeoutNow
 )  # fmt: skip
+REPLICATION = frozenset((Append, AppendReply, Heartbeat, HeartbeatReply))
+"""The messages of a group in which all is well. Handling them needs no timer."""

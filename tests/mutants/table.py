@@ -20,7 +20,7 @@ from nebula.broker.kafka.server import ClientProtocol
 from nebula.broker.network import duplicate_names
 from nebula.broker.network.peers import Peers
 from nebula.broker.network.transport import FramedProtocol
-from nebula.broker.replicas.appends import ReplicaProducers
+from nebula.broker.replicas.appends import ReplicaProducers, StrictWaiters
 from nebula.broker.replicas.dormancy import Dormancy
 from nebula.broker.replicas.drain import Drain
 from nebula.broker.replicas.fast_path import FastPath
@@ -55,6 +55,7 @@ from nebula.storage.rewriting import CompactionPlan
 from tests.mutants.catchers import Seeds, Test
 from tests.mutants.journal import JOURNAL
 from tests.mutants.mutation import Mutant
+from tests.mutants.steady import STEADY
 
 PAPER = "raft.test_paper"
 SCENES = "simulation.test_scenes"
@@ -86,7 +87,7 @@ ELECTIONS = (
            LeaderElector._ask, "if self._won():", "if True:",
            (Test("raft.test_scripts"),)),
     Mutant("a pre-vote is granted while the leader is heard",
-           LeaderElector.pre_vote, "quiet = raft.now - self._heard_at >= timeout", "quiet = True",
+           LeaderElector.pre_vote, "quiet = self.silence >= timeout", "quiet = True",
            (Test(f"{PAPER}.ElectionTests.test_pre_vote_is_refused_while_the_leader_is_heard"),)),
     Mutant("a pre-vote is granted for a shorter log",
            LeaderElector.pre_vote, "message.last >= self._reached", "True",
@@ -352,7 +353,7 @@ PRODUCERS = (
            Appends.append_then, "waiters is self._waiters and known.end <= raft.commit", "True",
            (Seeds("producers"),)),
     Mutant("min.insync.replicas does not delay the answer",
-           Appends._advance_strict, "min(commit, lead.durable(self._replica.min_durable))", "commit",
+           StrictWaiters.advance_durable, "min(commit, lead.durable(wanted))", "commit",
            (Test("broker.replicas.test_min_insync.MinInsyncTests.test_the_answer_waits_for_all_three"),)),
     Mutant("publishes wait for a leader that was replaced",
            Replica._fail_waiting, "self.appends.fail()", "pass",
@@ -458,6 +459,7 @@ MUTANTS = (
     *MEMBERS,
     *DISK,
     *JOURNAL,
+    *STEADY,
     *DELETION,
     *PRODUCERS,
     *READERS,

@@ -5,6 +5,7 @@ from __future__ import annotations
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.simulator.cluster.world import WholeWorld
+from tests.simulator.kinds import STEADY
 from tests.simulator.partition import groups
 from tests.simulator.partition.compaction import CompactedWorld
 from tests.simulator.partition.observed import ObservedWorld
@@ -51,6 +52,12 @@ class SeedTests(SynchronousTestCase):
         """If this failed, a coordinator's crash loses a committed offset."""
         for seed in range(SEEDS // 2):
             groups.run(seed)
+
+    def test_steady_groups(self) -> None:
+        """If this failed, a group without timers would lose a record, or not recover from a lost message, a cut or a crash."""
+        for kind in ("plain", "clients", "deletions"):
+            for seed in range(SEEDS // 2):
+                STEADY[f"steady {kind}"](seed).run()
 
     def test_whole_nodes(self) -> None:
         """If this failed, what clients and operators ask of whole nodes is lost in the middle of ordinary faults."""

@@ -40,8 +40,9 @@ class CalmTests(SynchronousTestCase):
                 for _ in range(5):
                     scene.publish(topic)
                     scene.run_for(0.03)
-                self.assertEqual([node.host.pause for node in nodes], [TICK_CALM] * 3)
                 leader = scene.leads(topic)
+                pauses = [TICK_CALM if node.identity.node == leader else TICK_IDLE for node in nodes]
+                self.assertEqual([node.host.pause for node in nodes], pauses)
                 scene.members[leader].kill()
                 scene.run_for(0.1)
                 self.assertNotIn(scene.leads(topic), ("", leader))

@@ -8,16 +8,13 @@ from typing import Any
 from tests.simulator.cluster.world import BusyWorld, WholeWorld
 from tests.simulator.partition.compaction import CompactedWorld
 from tests.simulator.partition.groups import GroupWorld
+from tests.simulator.partition.links import steady
 from tests.simulator.partition.observed import ObservedWorld
 from tests.simulator.partition.plots import FigureEight, ForgottenVote
 from tests.simulator.partition.transacting import CompactedTransactionWorld, TransactionWorld
 from tests.simulator.partition.world import World
 
-WORLDS: dict[str, Callable[[int], Any]] = {
-    "whole nodes": lambda seed: WholeWorld(seed, 4.0),
-    "transactions of whole nodes": lambda seed: WholeWorld(seed, 4.0, transacting=True),
-    "queues of whole nodes": lambda seed: WholeWorld(seed, 4.0, queueing=True),
-    "busy nodes": BusyWorld,
+ONE_GROUP: dict[str, Callable[[int], World]] = {
     "plain": lambda seed: World(seed, seconds=8.0),
     "turmoil": lambda seed: World(seed, seconds=4.0, turmoil=True),
     "producers": lambda seed: World(seed, seconds=6.0, producing=True),
@@ -40,6 +37,22 @@ WORLDS: dict[str, Callable[[int], Any]] = {
     "compacted transactions and rot": lambda seed: CompactedTransactionWorld(seed, rot=True),
     "groups": lambda seed: GroupWorld(seed, seconds=8.0),
     "groups in turmoil": lambda seed: GroupWorld(seed, seconds=8.0, turmoil=True),
+}
+"""Worlds with a single Raft group. Each is played with a group that is always awake, and as "steady KIND" with one that becomes steady."""
+
+
+def _steady(make: Callable[[int], World]) -> Callable[[int], World]:
+    return lambda seed: steady(make(seed))
+
+
+STEADY = {f"steady {kind}": _steady(make) for kind, make in ONE_GROUP.items()}
+WORLDS: dict[str, Callable[[int], Any]] = {
+    "whole nodes": lambda seed: WholeWorld(seed, 4.0),
+    "transactions of whole nodes": lambda seed: WholeWorld(seed, 4.0, transacting=True),
+    "queues of whole nodes": lambda seed: WholeWorld(seed, 4.0, queueing=True),
+    "busy nodes": BusyWorld,
+    **ONE_GROUP,
+    **STEADY,
     "a forgotten vote": ForgottenVote,
     "figure eight": FigureEight,
 }

@@ -4,10 +4,10 @@ Begin with `replica`, then read the contract at the top of `drain`: once per tur
 of all replicas, in an order that must not change.
 
 - `replica`: one replica of one Raft group, and its everyday events. `appends` and `members` are its parts.
-- `replicas`: all replicas of this node, and their files.
+- `replicas`: all replicas of this node. `replica_files`: their files. `activity`: which of them have traffic.
 - `drain`: the turn's work. `fast_path`: everyday events in the kernel, while Python waits.
 - `dormancy`: thousands of idle groups that cost nothing, and how they find a new leader. `presence`: which nodes are there.
-  `rounds`: looks at all replicas, some at a time.
+  `steady`: groups that stay dormant while records flow. `rounds`: looks at all replicas, some at a time.
 - `repair`: damaged replicas come back. `samples`: figures for metrics.
 - `host`: all of this, joined once for the node, the simulator and the tests. `environment`: what they stand on, real or simulated.
 """

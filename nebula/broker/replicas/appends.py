@@ -13,6 +13,7 @@ from nebula.cluster.producers import ProducerState
 from nebula.levels import FinalizedLevel
 from nebula.model import DecodeError, NebulaError, NotLeading, Offset, Position
 from nebula.raft import RaftNode
+from nebula.raft.leader import Leader
 from nebula.records.batch import ATTRIBUTES_AT, NO_PRODUCER, PRODUCER_AT, TRANSACTIONAL, read_header
 from nebula.records.control import read_end
 from nebula.records.entries import DATA, TRANSACTION_END, Entry, StartRecord
@@ -84,6 +85,25 @@ class CommitWaiters:
         row, self.row = self.row, deque()
         for _, done, value in row:
             done(value, make_error())
+
+
+class StrictWaiters(CommitWaiters):
+    """Produce requests that wait for more voters than a majority, because min.insync.replicas is higher (acknowledgement rule 3)."""
+
+    def admit(self, lead: Leader, wanted: int, name: str) -> None:
+        """Check that `wanted` voters of the partition `name` are reachable.
+
+        :raises ReplicasUnreachable: they are not.
+        """
+        have = min(lead.reachable(), len(lead.raft.voters))
+        if have < wanted:
+            raise ReplicasUnreachable(f"{have} replicas of {name} can be reached, {wanted} are asked for")
+
+    def advance_durable(self, lead: Leader, wanted: int, commit: Position) -> None:
+        """Complete the requests that `wanted` voters have on disk. Fail the other committed ones if fewer voters are reachable."""
+        self.advance(min(commit, lead.durable(wanted)))
+        if lead.reachable() < wanted:
+            self.drop(commit, ReplicasLost)
 
 
 MAX_WAITS = 1000

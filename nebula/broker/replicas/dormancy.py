@@ -1,15 +1,18 @@
 """Dormancy: groups in which nothing happens cost nothing. No heartbeats, no ticks, until something does.
 
-A leader whose group has been still for a look asks the voters that it reaches whether they see it the same: same term, same
-end, all of it committed and on disk. If all of them agree, and with the leader they are a majority, the group is *dormant* on
-each of these nodes: nobody ticks it, so no heartbeat is sent and none is missed. (CockroachDB calls it quiescence.)
+A *dormant* replica is not ticked, so it sends no heartbeat and misses none. (CockroachDB calls it quiescence.) How a group gets there
+depends on the cluster's level:
+
+- From level 5 on, a group is dormant whenever its followers are in sync, also while records flow. `steady.py` has the rules.
+- Below level 5, and for topics whose min.insync.replicas exceeds a majority, only an idle group is. Its leader asks the voters that it
+  reaches whether they see the same term and end, with all of it committed and on disk. They must all agree, and be a majority.
 
 Rules that must not be broken:
 
 1. Dormancy is about time only. It changes no term, vote, log or commit; a dormant leader's reads are confirmed and its
    appends are counted like any other's. What a wrong guess costs is an election that waits a little longer.
-2. Whatever happens to a dormant group wakes it here first: a message, a publish, a transfer. Only reads are confirmed without that
-   (`host.py`).
+2. Whatever happens to a dormant group wakes it here first: a message, a publish, a transfer. The exceptions are reads (`host.py`), and
+   replication in a steady group.
 3. Somebody must still notice that a leader is gone. So each node says every heartbeat interval to every other, once for
    all groups, that it lives. The groups led by one that is silent for an election timeout, or known to be dead, find
    another leader in order (`dormancy.py`); those that it followed in sleep on, as long as a majority is left. A node that
@@ -24,14 +27,17 @@ Rules that must not be broken:
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from heapq import heappop, heappush
 from typing import Any
+
+from twisted.internet.defer import Deferred
 
 from nebula.broker.replicas.environment import CONTROLLER, ReplicaLinks
 from nebula.broker.replicas.presence import Presence
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import VISITED, Replicas
+from nebula.broker.replicas.steady import SteadyGroups
 from nebula.model import GroupID, NodeName, Position, Term, Voter
 from nebula.raft import RaftSettings
 from nebula.raft.leader import majority
@@ -39,10 +45,8 @@ from nebula.raft.messages import AppendReply
 
 SleepQuestion = tuple[GroupID, int, tuple[int, int], int]
 """A group as its leader sees it: number, term, end, where the log shall start."""
-UnchangedState = tuple[int, Position, Position, int]
 LOOK_S = 0.25
-"""A group sleeps after two looks without a change: long enough that one that is written to all the time does not fall asleep.
-One that was not used since its election needs but one: of thousands that were elected few are awake at a time."""
+"""Seconds between two attempts to make awake groups dormant. A group is idle if nothing was appended for so long."""
 AT_ONCE = 500
 """Groups of one question: some 30 kB, and a few milliseconds on either side."""
 
@@ -68,6 +72,7 @@ class Dormancy:
         self._heartbeat = settings.heartbeat
         self._beat_at = self._look_at = 0.0
         self.election_queue = ElectionQueue(replicas, presence, clock, settings.election_timeout)
+        self.steady = SteadyGroups(replicas, presence, others, clock, settings, self.election_queue.leaderless)
         presence.watch(self._presence_changed)
         self._greetings: dict[NodeName, deque[GroupID]] = {}
         """Nodes that came back, and the groups that they are still to be asked about."""
@@ -75,8 +80,6 @@ class Dormancy:
         """Nodes that were sent a question and have not answered yet."""
         self._given_up: dict[GroupID, tuple[Voter, ...]] = {}
         """Groups whose replica here broke, and their voters."""
-        self._still: dict[GroupID, UnchangedState] = {}
-        """The state of each active group that is led here, as of the last look."""
 
     def tick(self) -> None:
         """Called at every tick of the node."""
@@ -87,6 +90,7 @@ class Dormancy:
             self._presence.tick()
         for name in list(self._greetings):
             self._greet_some(name)
+        self.steady.tick()
         self.election_queue.tick()
 
     @property
@@ -151,10 +155,11 @@ class Dormancy:
             return
         for voter in replica.raft.voters:
             if voter.node == name and self._presence.lives(voter):
-                replica.led_by(voter, term)
+                replica.raft.follow(voter, term, replica.commit, replica.start_goal)
+                replica.recheck()
 
     def greet(self, name: NodeName) -> None:
-        """`name` is back: ask it about the sleeping groups that are led here and in which it votes."""
+        """`name` is back: ask it about the dormant groups that it follows here, and about the steady ones that it leads."""
         if name in self._presence.opening:
             return
         self._greetings[name] = deque(self._replicas.groups)
@@ -167,6 +172,7 @@ class Dormancy:
         if name in self._greeting or self._replicas.crowded:
             return
         groups, rows = self._greetings[name], list[SleepQuestion]()
+        followers: list[Replica] = []
         until = max(0, len(groups) - VISITED)
         while len(groups) > until and len(rows) < AT_ONCE:
             replica = self._replicas.groups.get(groups[0])
@@ -174,9 +180,16 @@ class Dormancy:
                 voter = next((voter for voter in replica.raft.voters if voter.node == name), None)
                 if voter is not None and not self._presence.reached(voter):
                     break  # its connection is not up yet, or its disk is another: then `ReplicaMover` sees to it
-                if voter is not None:
+                if voter is not None and replica.commit == replica.end:
                     rows.append(sleep_question(replica))
+                elif voter is not None:
+                    replica.wake()  # the question would declare the end committed
+            elif replica is not None and replica.steady and replica.leader is not None and replica.leader.node == name:
+                if self._presence.lives(replica.leader) and not self._presence.reached(replica.leader):
+                    break  # its connection is not up yet
+                followers.append(replica)
             groups.popleft()
+        self.steady.ask_leaders(followers)
         if rows:
             self._ask_greeted(name, rows)
         elif not groups:
@@ -185,12 +198,11 @@ class Dormancy:
     # ── falling asleep ──────────────────────────────────────────────────────────────────────────────────────────────
 
     def propose_sleep(self) -> None:
-        """Once in `LOOK_S`: ask the other members of groups that have not changed since the last look whether these may sleep."""
+        """Once in `LOOK_S`: make the groups dormant that are led here and need no ticks."""
         now = self._clock()
         if now < self._look_at:
             return
         self._look_at = now + LOOK_S
-        before, self._still = self._still, {}
         asked: dict[NodeName, list[SleepQuestion]] = {}
         unled: list[Replica] = []
         for group, replica in list(self._replicas.active.items()):
@@ -199,10 +211,11 @@ class Dormancy:
                 if group != CONTROLLER and raft.leader is None and not raft.busy:
                     unled.append(replica)
                 continue
-            still = (raft.term, raft.end(), raft.commit, raft.start_goal)
-            self._still[group] = still
-            calm = before.get(group) == still or (raft.lead is not None and raft.lead.unused)
-            if calm and self._may_sleep(replica):
+            idle = replica.appended_at <= now - LOOK_S
+            if self._replicas.allows_steady:
+                if idle or not replica.is_strict:
+                    self.steady.try_rest(replica)
+            elif idle and self._may_sleep(replica):
                 replica.rest()
                 row = sleep_question(replica)
                 for voter in self._listening(replica):
@@ -233,10 +246,10 @@ class Dormancy:
 
     def _ask(self, name: NodeName, rows: list[SleepQuestion]) -> None:
         def answered(refused: list[GroupID]) -> None:
-            self._wake(refused)
+            self._replicas.wake(refused)
 
         def failed(_gone: Any) -> None:
-            self._wake(row[0] for row in rows)
+            self._replicas.wake(row[0] for row in rows)
 
         self._others.call(name, "rest", [list(self._replicas.me), rows]).addCallbacks(answered, failed)
 
@@ -245,13 +258,15 @@ class Dormancy:
 
         def answered(refused: list[GroupID]) -> None:
             self._greeting.discard(name)
-            self._wake(refused)
+            self._replicas.wake(refused)
             disagree = set(refused)
             for group, term, end, _start in rows:
                 replica = self._replicas.groups.get(group)
                 if replica is not None and group not in disagree:
                     voter = next((voter for voter in replica.raft.voters if voter.node == name), self._replicas.me)
                     replica.raft.step(voter, AppendReply(term, Position(*end), 0))
+                    if replica.steady:
+                        replica.recheck()  # the fast path may feed this follower now
 
         def failed(_gone: Any) -> None:
             self._greeting.discard(name)
@@ -259,11 +274,11 @@ class Dormancy:
         self._greeting.add(name)
         self._others.call(name, "rest", [list(self._replicas.me), rows]).addCallbacks(answered, failed)
 
-    def _wake(self, groups: Iterable[GroupID]) -> None:
-        for group in groups:
-            replica = self._replicas.groups.get(group)
-            if replica is not None:
-                replica.wake()
+    def ask_follower(self, voter: Voter, replicas: Sequence[Replica]) -> Deferred[list[GroupID]]:
+        """Ask a voter whether it follows these dormant leaders in their terms. Fires with the groups that it refuses."""
+        if self._replicas.allows_steady:
+            return self.steady.ask_follower(voter, replicas)
+        return self._others.call(voter.node, "rest", [list(self._replicas.me), list(map(sleep_question, replicas))])
 
     def asked(self, leader: Voter, rows: Iterable[Any]) -> list[GroupID]:
         """Answer a leader's question with the groups that must stay awake, because this node sees them in another state."""
@@ -311,6 +326,9 @@ LATE_S, SLOWER = 0.3, 0.8
 where they are long its timeouts are missed."""
 SILENT = 2.0
 """Election timeouts more that a node is waited for whose process may run."""
+WITH_TRAFFIC = 0.25
+"""Election timeouts that a steady group with traffic waits for a silent leader, and for a voter whose turn comes first. The other
+followers have noticed the silence by then."""
 GREETED_S = 0.1
 """After a start the first choice waits this long for a leader that is there already and says so."""
 
@@ -326,8 +344,9 @@ class ElectionQueue:
 
     1. A sleeping group without a leader that can be heard stands in line; it leaves the line when it wakes, is led, or is gone.
     2. The line decides who is woken when, nothing else: what is woken asks for pre-votes like any other group (`raft/election.py`).
-    3. Groups that are awake, those with traffic, are not sent here: they have their elections before the line moves. Only where
-       hundreds of them have been without a leader for a while their own timers are not enough, and they stand in line too.
+    3. Groups that are awake are not sent here: they have their elections before the line moves. Only where hundreds of them have been
+       without a leader for a while their own timers are not enough, and they stand in line too.
+    4. Steady groups with traffic come first, in the order of their latest append.
     """
 
     def __init__(
@@ -337,8 +356,8 @@ class ElectionQueue:
         self._presence = presence
         self._clock = clock
         self._timeout = election_timeout
-        self._line: list[tuple[float, GroupID]] = []
-        """A heap: when its turn comes, and which group."""
+        self._line: list[tuple[float, float, GroupID]] = []
+        """A heap: when its turn comes, the negated time of its latest append, and the group."""
         self._due: dict[GroupID, float] = {}
         """When each group's turn comes. An entry of the heap with another time is out of date."""
         self._yielded: set[GroupID] = set()
@@ -362,26 +381,53 @@ class ElectionQueue:
         """Let a replica without a leader sleep until its turn to stand comes."""
         if replica.group not in self._standing:
             replica.rest()
-            self._enter(replica.group, self._clock() + self._timeout)
+            self._enter(replica, self._clock() + self._timeout)
+
+    def leaderless(self, replica: Replica) -> None:
+        """Queue a dormant follower whose leader is gone or has resigned. Without traffic it leaves that one time to stand again."""
+        raft = replica.raft
+        now = self._clock()
+        due = now if self._has_traffic(replica) else now + self._timeout
+        if raft.leader is not None:
+            others = [voter for voter in self._reachable(replica) if voter != raft.leader]
+            if others and others[replica.group % len(others)] != raft.me:
+                due += self._yield_s(replica)
+            self._yielded.add(replica.group)
+            raft.resume(now, heard=False)
+            replica.step_down()
+        self._enter(replica, due)
+
+    def _yield_s(self, replica: Replica) -> float:
+        """Return how long a replica waits for a voter whose turn comes first."""
+        return (WITH_TRAFFIC if self._has_traffic(replica) else 2) * self._timeout
+
+    def _reachable(self, replica: Replica) -> list[Voter]:
+        raft = replica.raft
+        return [voter for voter in raft.voters if voter == raft.me or self._presence.reached(voter)]
+
+    def _has_traffic(self, replica: Replica) -> bool:
+        return self._replicas.allows_steady and self._replicas.activity.has_traffic(replica)
 
     def first(self, replica: Replica) -> None:
         """Let a replica stand first, because it should lead its group."""
         if replica.dormant and self._unled(replica):
             self._yielded.add(replica.group)
-            self._enter(replica.group, self._clock() + GREETED_S)
+            self._enter(replica, self._clock() + GREETED_S)
 
     def lost(self, node: NodeName) -> None:
         """`node` is gone or silent, or has another disk: the sleeping groups that it led join the line. One that is only silent may be
         busy: elections of thousands of groups would make it and the others busier, so they wait for a while."""
-        now = self._clock() + (SILENT * self._timeout if self._presence.may_be_busy(node) else 0.0)
+        now = self._clock()
+        timeout = self._timeout if self._presence.may_be_busy(node) else 0.0
 
-        def look(lot: list[Replica]) -> None:
+        def enter(lot: list[Replica], due: float) -> None:
             for replica in lot:
                 leader = replica.raft.leader
                 if replica.dormant and leader is not None and leader.node == node and not self._presence.lives(leader):
-                    self._enter(replica.group, now)
+                    self._enter(replica, due)
 
-        self._replicas.visit(look)
+        enter(self._replicas.activity.steady_with_traffic(), now + WITH_TRAFFIC * timeout)
+        self._replicas.visit(lambda lot: enter(lot, now + SILENT * timeout))
 
     def tick(self) -> None:
         """Wake the groups whose turn has come, as many as may hold elections at a time."""
@@ -400,7 +446,7 @@ class ElectionQueue:
             new = sum(map(_is_new, active.values()))
             room = min(max(int(self._abreast), TRICKLE) - len(self._standing), UNLED - new)
         while room > 0 and self._line and self._line[0][0] <= now:
-            due, group = heappop(self._line)
+            due, _age, group = heappop(self._line)
             if self._due.get(group) != due:
                 continue
             del self._due[group]
@@ -408,7 +454,7 @@ class ElectionQueue:
             if replica is None or not replica.dormant or not self._unled(replica):
                 self._yielded.discard(group)
             elif self._is_others_turn(replica):
-                self._enter(group, now + 2 * self._timeout)
+                self._enter(replica, now + self._yield_s(replica))
             else:
                 self._stand(replica, now)
                 room -= 1
@@ -416,7 +462,7 @@ class ElectionQueue:
     def _is_others_turn(self, replica: Replica) -> bool:
         """Should this replica wait? Yes without a majority, and once for a voter that is to stand first."""
         raft, group = replica.raft, replica.group
-        there = [voter for voter in raft.voters if voter == raft.me or self._presence.reached(voter)]
+        there = self._reachable(replica)
         if len(there) < majority(len(raft.voters)):
             return True
         if group in self._yielded:
@@ -431,10 +477,10 @@ class ElectionQueue:
         replica.raft.campaign()
         replica.tick(now)
 
-    def _enter(self, group: GroupID, due: float) -> None:
-        if due < self._due.get(group, float("inf")):
-            self._due[group] = due
-            heappush(self._line, (due, group))
+    def _enter(self, replica: Replica, due: float) -> None:
+        if due < self._due.get(replica.group, float("inf")):
+            self._due[replica.group] = due
+            heappush(self._line, (due, -replica.appended_at, replica.group))
 
     def _stands(self, group: GroupID) -> bool:
         replica = self._replicas.groups.get(group)

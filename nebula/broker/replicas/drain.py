@@ -118,8 +118,8 @@ class Drain:
         )
 
     def mark(self, replica: Replica) -> None:
-        """Look at `replica` at the end of this turn: it may have something to do. A follower that sleeps is not to wake alone."""
-        if replica.dormant:
+        """Look at `replica` at the end of this turn: it may have something to do. A dormant group wakes, unless it is steady."""
+        if replica.dormant and not replica.steady:
             replica.wake()
             replica.raft.call_leader()
         replica.unusual = True

@@ -194,7 +194,7 @@ class FastPath:
         """Lend it, if nothing unusual happens there."""
         raft, chain = replica.raft, replica.log.chain
         end, term, (file, index), segment = raft.tail.base, raft.term, chain.active, chain.rows[-1]
-        if replica.stopped or replica.dormant or replica.group in self._drain.dirty or raft.quarantine is not None:
+        if replica.stopped or replica.group in self._drain.dirty or raft.quarantine is not None:
             return
         if not (raft.tail.idle and raft.is_settled(term) and end.term == term and isinstance(file, RealFile)):
             return
@@ -362,7 +362,7 @@ class FastPath:
         if self._back:
             back, self._back = self._back, {}
             for replica in back.values():
-                if not replica.unusual and replica.raft.tail.base.offset != replica.quiet_at:  # else no records come
+                if not replica.unusual and self._replicas.activity.expects_records(replica):
                     self._lend(replica)
         if self._offered:
             offered, self._offered = self._offered, {}
@@ -466,6 +466,7 @@ class FastPath:
             replica.log.chain.grew(end, row.nbytes, row.newest_ms, last, row.marks, durable)
             loan.file.used, loan.file.clean = True, loan.file.clean and durable
             raft.tail.wrote(end)
+            replica.appended()
             if not (durable or replica.caching):
                 self._drain.written(replica, end, row.nbytes)
                 self._drain.soon()
@@ -474,7 +475,6 @@ class FastPath:
                 replica.produced.add(row.end - before.offset, row.nbytes, row.batches)
                 for progress in loan.fed.values():
                     progress.sent(end, row.nbytes, raft.now)
-                lead.spoke()
             elif raft.following is not None:
                 raft.following.verified = end
                 raft.elector.heard()

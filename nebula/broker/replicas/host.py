@@ -6,7 +6,7 @@ sockets, or simulated ones. So what is simulated is what runs, joints included.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from itertools import islice
 from typing import Any
@@ -15,9 +15,9 @@ from twisted.internet.defer import Deferred, maybeDeferred
 
 from nebula.broker.disk.space import with_room
 from nebula.broker.process.clock import Clock, pause
-from nebula.broker.replicas.dormancy import Dormancy, sleep_question
+from nebula.broker.replicas.dormancy import Dormancy
 from nebula.broker.replicas.drain import Drain
-from nebula.broker.replicas.environment import CONTROLLER, ReplicaEnvironment, ReplicaLinks, ServeCall
+from nebula.broker.replicas.environment import CONTROLLER, ReplicaEnvironment, ServeCall
 from nebula.broker.replicas.presence import Presence
 from nebula.broker.replicas.repair import Repairs
 from nebula.broker.replicas.replica import Replica
@@ -75,7 +75,7 @@ class ReplicaHost:
             lambda asleep: self.doubted_leaders.doubt(asleep),
         )  # fmt: skip
         self.sleeping_reads = SleepingReads(
-            self.replicas, self.presence, environment.peers, environment.clock, environment.at_turn_end, sleep_question
+            self.replicas, self.presence, environment.clock, environment.at_turn_end, self.dormancy.ask_follower
         )
         self.doubted_leaders = DoubtedLeaders(
             self.presence, self.sleeping_reads.confirmed, self.dormancy.election_queue.wait, environment.clock,
@@ -91,7 +91,7 @@ class ReplicaHost:
             and not (self.presence.silent or replicas.is_changing or self.dormancy.has_work or self.doubted_leaders)
             and all(replica.raft.elector.is_calm for replica in active.values())
         ):
-            return self._idle_pause if len(active) == 1 else self._calm_pause
+            return self._idle_pause if len(active) == 1 and not replicas.activity.watched else self._calm_pause
         return min(TICK * (1 + len(active) / TICKED_EASILY), MAX_TICK_S)
 
     def tick(self, late: float = 0.0) -> None:
@@ -123,9 +123,10 @@ class ReplicaHost:
         rows = [(int, TERMS, (TERMS, OFFSETS), OFFSETS)]
         serve("rest", lambda leader, rows: dormancy.asked(Voter(*leader), rows), (voter, rows))
         serve("gave_up", lambda leader, group: dormancy.gone(Voter(*leader), group), (voter, int))
+        dormancy.steady.serve_peers(serve)
 
     def died(self, name: NodeName) -> None:
-        """The process of `name` has ended. Groups with traffic look for another leader at once, the others in line."""
+        """The process of `name` has ended. Groups that are awake look for another leader at once, the others in line."""
         self.replicas.suspect(name)
         self.presence.died(name)
 
@@ -212,7 +213,6 @@ class DoubtedLeaders:
 
 PATIENCE_S = 0.3
 """A node that has not answered by then may hang: the groups wake, and find out."""
-SleepingRow = tuple[GroupID, int, tuple[int, int], int]
 
 
 @dataclass(eq=False)
@@ -241,18 +241,16 @@ class SleepingReads:
         self,
         replicas: Replicas,
         presence: Presence,
-        others: ReplicaLinks,
         clock: Callable[[], float],
         at_turn_end: Callable[[Callable[[], None]], None],
-        row: Callable[[Replica], SleepingRow],
+        ask_follower: Callable[[Voter, Sequence[Replica]], Deferred[list[GroupID]]],
     ) -> None:
-        """:param row: a group as `Dormancy` asks about it."""
+        """:param ask_follower: see `Dormancy.ask_follower`."""
         self._replicas = replicas
         self._presence = presence
-        self._others = others
         self._clock = clock
         self._at_turn_end = at_turn_end
-        self._row = row
+        self._ask_follower = ask_follower
         self._new: dict[Replica, list[Deferred[None]]] = {}
         """Asked for in this turn."""
         self._open: set[Confirmation] = set()
@@ -274,30 +272,29 @@ class SleepingReads:
 
     def _ask(self) -> None:
         new, self._new = self._new, {}
-        asked: dict[NodeName, list[tuple[Confirmation, SleepingRow]]] = {}
+        asked: dict[Voter, list[Confirmation]] = {}
         me, until = self._replicas.me, self._clock() + PATIENCE_S
         for replica, waits in new.items():
             voters = replica.raft.voters
             others = [voter for voter in voters if voter != me and self._presence.reached(voter)]
             each = Confirmation(replica, replica.term, majority(len(voters)) - (me in voters), waits, until)
             self._open.add(each)
-            if not replica.dormant or len(others) < each.missing:
+            if not (replica.dormant and replica.leads) or len(others) < each.missing:
                 self._wake(each)
             elif not each.missing:
                 self._agreed(each)
             else:
-                row = self._row(replica)
                 for voter in others:
-                    asked.setdefault(voter.node, []).append((each, row))
-        for name, rows in asked.items():
+                    asked.setdefault(voter, []).append(each)
+        for voter, rows in asked.items():
             for first in range(0, len(rows), AT_ONCE):
-                self._ask_node(name, rows[first : first + AT_ONCE])
+                self._ask_node(voter, rows[first : first + AT_ONCE])
 
-    def _ask_node(self, name: NodeName, rows: list[tuple[Confirmation, SleepingRow]]) -> None:
+    def _ask_node(self, voter: Voter, rows: list[Confirmation]) -> None:
         def answered(refused: list[GroupID]) -> None:
             disagree = set(refused)
-            for each, row in rows:
-                if row[0] in disagree:
+            for each in rows:
+                if each.replica.group in disagree:
                     self._wake(each)
                 else:
                     each.missing -= 1
@@ -305,11 +302,10 @@ class SleepingReads:
                         self._agreed(each)
 
         def failed(_gone: Any) -> None:
-            for each, _row in rows:
+            for each in rows:
                 self._wake(each)
 
-        question = [list(self._replicas.me), [row for _each, row in rows]]
-        self._others.call(name, "rest", question).addCallbacks(answered, failed)
+        self._ask_follower(voter, [each.replica for each in rows]).addCallbacks(answered, failed)
 
     def _agreed(self, each: Confirmation) -> None:
         if each not in self._open:

@@ -115,5 +115,6 @@ class Members:
 
     def stand(self) -> None:
         """Ask for votes now; whoever hears a leader refuses."""
+        self._wake()
         self._raft.campaign()
         self._touch()

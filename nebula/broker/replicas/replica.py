@@ -19,8 +19,7 @@ from nebula.broker.replicas.appends import (
     CommitWaiters,
     LogStartAgreement,
     ReplicaProducers,
-    ReplicasLost,
-    ReplicasUnreachable,
+    StrictWaiters,
     Traffic,
 )
 from nebula.broker.replicas.drain import Drain
@@ -29,6 +28,7 @@ from nebula.broker.replicas.members import Members
 from nebula.broker.replicas.repair import CorruptionReports
 from nebula.cluster.admission import NOTHING_KNOWN, Admission
 from nebula.cluster.topics import INTERNAL
+from nebula.levels import STEADY_GROUPS
 from nebula.model import (
     Buffer,
     DiskFull,
@@ -42,11 +42,11 @@ from nebula.model import (
     Voter,
 )
 from nebula.raft import RaftNode
-from nebula.raft.leader import Leader, majority
-from nebula.raft.messages import Append, AppendReply, HeartbeatReply
+from nebula.raft.leader import majority
+from nebula.raft.messages import REPLICATION, Append, AppendReply, HeartbeatReply
 from nebula.records.batch import Header, read_header
 from nebula.records.control import read_end, without_voters
-from nebula.records.entries import TRANSACTION_END, Entry
+from nebula.records.entries import MARKER, TRANSACTION_END, Entry
 from nebula.storage import NebulaLog
 from nebula.storage.disk import is_full
 
@@ -68,6 +68,9 @@ class ReplicaListener:
 
     def start_lags(self, replica: Replica) -> None:
         """The replica's log begins before the place where its group wants it to. Repeated until it does not."""
+
+    def appended(self, replica: Replica) -> None:
+        """Records were appended to the replica's log. Only `Replicas` hears of this."""
 
     def rested(self, replica: Replica) -> None:
         """Nothing is expected to happen to the replica: it needs no ticks (see `dormancy.py`)."""
@@ -121,9 +124,9 @@ class Replica:
         self._seen_leader: tuple[int, Voter | None] = (0, None)
         self._seen_voters = raft.members.voters
         self.dormant = False
-        """The group sleeps, by agreement of its members, and is not ticked. `wake` comes before anything else that happens to it."""
-        self.quiet_at = log.end().offset
-        """Where the log ended when the replica was opened, or last fell asleep."""
+        """The replica is not ticked, by agreement of the group's members (`dormancy.py`)."""
+        self.appended_at = -math.inf
+        """When records were last appended, by the node's monotonic clock."""
         self.doubted = False
         """This replica led, and the group may have another leader by now (`host.py`)."""
         self.first_choice = False
@@ -235,7 +238,7 @@ class Replica:
             raise NotLeading(f"{self.name} is not served by this node yet")
         done = self.start_agreement.wait(before)
         self.raft.follow_start(before)
-        self._drain.mark(self)
+        self.touch()
         return done
 
     def watch(self, wake: Callable[[], None]) -> None:
@@ -259,7 +262,7 @@ class Replica:
         changed = (self.log.segment_bytes, self.min_durable, self.caching) != (segment_bytes, min_durable, caching)
         self.log.segment_bytes, self.min_durable, self.caching = segment_bytes, min_durable, caching
         self.raft.may_lose = self.raft.may_lose or caching
-        if changed and not self.dormant:
+        if changed and (self.steady or not self.dormant):
             self._drain.mark(self)
 
     def prefer(self, first: bool) -> None:
@@ -313,11 +316,15 @@ class Replica:
 
     # ── what the node feeds in ──────────────────────────────────────────────────────────────────────────────────────
 
+    @property
+    def steady(self) -> bool:
+        """The replica is dormant, and stays so while records flow (`steady.py`)."""
+        return self.dormant and self._drain.level.now >= STEADY_GROUPS and self.raft.leader is not None
+
     def rest(self) -> None:
-        """Let the replica sleep: it is not ticked until something happens (see `dormancy.py`)."""
+        """Make the replica dormant."""
         if not self.dormant:
-            self.dormant = self.unusual = True
-            self.quiet_at = self.raft.tail.base.offset
+            self.dormant = True
             self._drain.recall(self)
             self._listener.rested(self)
 
@@ -329,13 +336,18 @@ class Replica:
 
     @property
     def busy(self) -> bool:
-        """A call waits for this replica, or its log must move its start: it may not sleep."""
+        """A request waits for more than a commit, or the log must move its start: the replica needs ticks."""
         lags = self.log.log_start < min(self.raft.start_goal, self.high_watermark)
-        return bool(lags or self._rounds or self.appends.waiting or self.start_agreement.waited_for)
+        return bool(lags or self._rounds or self.appends.strict or self.start_agreement.waited_for)
+
+    @property
+    def is_strict(self) -> bool:
+        """The topic's min.insync.replicas exceeds a majority. The leader needs heartbeats to know whether so many are reachable."""
+        return self.min_durable > 1 and self.min_durable > majority(len(self.raft.voters))
 
     def step(self, sender: Voter, message: Any) -> None:
         self._drain.recall(self)
-        if self.dormant:
+        if self.dormant and not (self.steady and type(message) in REPLICATION and message.term == self.raft.term):
             if type(message) is HeartbeatReply:  # of the last heartbeat before all agreed to rest
                 return self.raft.step(sender, message)
             self.wake()
@@ -362,19 +374,14 @@ class Replica:
     def step_down(self) -> None:
         """Lead no more. A replica that sleeps goes on sleeping."""
         self.raft.become_follower(self.raft.term, None)
-        self._look_asleep()
+        self.recheck()
 
     def touch(self) -> None:
         """Let the drain look at this replica this turn. Needed after asking something of Raft directly."""
         self.wake()
         self._drain.mark(self)
 
-    def led_by(self, leader: Voter, term: Term) -> None:
-        """`leader` says that it leads the group, and nothing else: a replica that sleeps goes on sleeping."""
-        self.raft.follow(leader, term, self.raft.commit, self.raft.start_goal)
-        self._look_asleep()
-
-    def _look_asleep(self) -> None:
+    def recheck(self) -> None:
         """Let the drain look at this replica this turn, without waking it."""
         self.unusual = True
         self._drain.check_later(self)
@@ -397,7 +404,7 @@ class Replica:
 
     def ballot_persisted(self, ballot: Any) -> None:
         self.raft.ballot_persisted(ballot)
-        self._look_asleep()
+        self.recheck()
 
     def begin_at(self, place: Position, visible: Offset, producers: bytes, snapshot: bytes) -> None:
         """Let the log begin at `place`, and for consumers at `visible`. This is durable when the call returns.
@@ -412,6 +419,7 @@ class Replica:
         """Report that the log durably begins at `place`."""
         self.raft.log_starts(place)
         if self.raft.lead is not None:
+            self.wake()
             self.raft.lead.beat_now = True  # the followers are to hear of it
         self._drain.mark(self)
 
@@ -481,7 +489,13 @@ class Replica:
             if not entries:
                 return
         self.producers.wrote(entries)
+        if entries[-1].kind != MARKER:
+            self.appended()
         drain.written(self, entries[-1].end, sum(len(e.data) for e in entries))
+
+    def appended(self) -> None:
+        """Report that records were appended to the log."""
+        self._listener.appended(self)
 
     def _install(self, start: Any) -> None:
         self._drain.with_room(self.log.reset, start)
@@ -616,6 +630,7 @@ class SteadyState:
             return False  # there it is tried again, and waits for room
         following.took(message)
         replica.producers.wrote(entries)
+        replica.appended()
         drain.written(replica, entry.end, len(entry.data))
         drain.check_later(replica)
         return True
@@ -654,7 +669,6 @@ class SteadyState:
             if lead is None or drain.space.full:
                 return False
             lead.send()
-            lead.spoke()
             for to, message in raft.answer():
                 drain.send(to, replica.group, message)
             replica.write(tail.take()[1], drain)
@@ -673,8 +687,7 @@ class Appends:
         self._raft = replica.raft
         self._drain = drain
         self._waiters = CommitWaiters()
-        self.strict = CommitWaiters()
-        """Publishes that wait for more voters than a majority."""
+        self.strict = StrictWaiters()
 
     def append(self, batch: bytearray | memoryview, header: Header) -> Deferred[Offset]:
         """Append one checked batch; fires with its base offset once a majority has it on disk.
@@ -700,10 +713,11 @@ class Appends:
         lead = raft.lead
         if lead is None or lead.target is not None or replica.stopped:  # before sequence numbers
             raise NotLeading(f"{replica.name} is not led by this node")
-        if replica.dormant:
+        if replica.dormant and not replica.steady:
             replica.wake()
-        if replica.min_durable > 1 and replica.min_durable > majority(len(raft.voters)):
-            self._require_voters(lead)
+        if replica.min_durable > 1 and replica.is_strict:
+            replica.wake()
+            self.strict.admit(lead, replica.min_durable, replica.name)
             waiters = self.strict
         if self._drain.shut(replica) or replica.short:  # what waits for room is not in `producers` yet
             raise DiskFull(f"the disk of the leader of {replica.name} is full; try again later")
@@ -737,7 +751,7 @@ class Appends:
         replica, raft, producers = self._replica, self._raft, self._replica.producers
         if raft.lead is None or raft.lead.target is not None or replica.stopped:
             raise NotLeading(f"{replica.name} is not led by this node")
-        if replica.dormant:
+        if not replica.steady:
             replica.wake()
         if self._drain.shut(replica) or replica.short:
             raise DiskFull(f"the disk of the leader of {replica.name} is full; try again later")
@@ -748,11 +762,6 @@ class Appends:
         producers.end = end
         self._drain.check_later(replica)
         self._waiters.wait(end, end.offset - 1, done)
-
-    def _require_voters(self, lead: Leader) -> None:
-        have, wanted = min(lead.reachable(), len(self._raft.voters)), self._replica.min_durable
-        if have < wanted:
-            raise ReplicasUnreachable(f"{have} replicas of {self._replica.name} can be reached, {wanted} are asked for")
 
     @property
     def full(self) -> bool:
@@ -774,10 +783,6 @@ class Appends:
         """Where the first batch ends that somebody waits for."""
         return self._waiters.row[0][0].offset if self._waiters.row else math.inf
 
-    @property
-    def waiting(self) -> bool:
-        return bool(self._waiters or self.strict)
-
     def fail(self) -> None:
         """Fail all publishes that wait: leadership is lost, and their clients ask the next leader."""
         self._waiters.fail()
@@ -787,14 +792,5 @@ class Appends:
         """Answer the publishes before `commit`."""
         if self._waiters.row:
             self._waiters.advance(commit)
-        if self.strict.row:
-            self._advance_strict(commit)
-
-    def _advance_strict(self, commit: Position) -> None:
-        """Answer those that more voters than a majority have, and fail them when so many cannot be reached (acknowledgement rule 3)."""
-        lead = self._raft.lead
-        if lead is None:
-            return
-        self.strict.advance(min(commit, lead.durable(self._replica.min_durable)))
-        if lead.reachable() < self._replica.min_durable:
-            self.strict.drop(commit, ReplicasLost)
+        if self.strict.row and self._raft.lead is not None:
+            self.strict.advance_durable(self._raft.lead, self._replica.min_durable, commit)

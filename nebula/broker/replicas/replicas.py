@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 from collections import deque
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 from functools import partial
@@ -15,23 +15,21 @@ from typing import Any
 from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 
-from nebula.broker.disk.space import with_room
+from nebula.broker.replicas.activity import Activity
 from nebula.broker.replicas.drain import Drain
 from nebula.broker.replicas.environment import CONTROLLER, ReplicaEnvironment
 from nebula.broker.replicas.presence import Presence
 from nebula.broker.replicas.repair import Repairs
 from nebula.broker.replicas.replica import Replica, ReplicaListener
+from nebula.broker.replicas.replica_files import FileRemoval, HalfMade, ReplicaFiles
 from nebula.broker.replicas.rounds import Rounds
-from nebula.model import START, DecodeError, GroupID, NebulaError, NodeName, Position, Term, TopicPartition, Voter
+from nebula.levels import STEADY_GROUPS
+from nebula.model import GroupID, NebulaError, NodeName, Term, TopicPartition, Voter
 from nebula.raft import Ballot, RaftNode, RaftSettings
 from nebula.raft.leader import majority
 from nebula.raft.messages import Append, Install, PreVote, RaftMessage
-from nebula.records.entries import StartRecord
-from nebula.storage import BallotJournal, DamagedLog, NebulaLog, SyncMarks
-from nebula.storage.creation import is_half_made, log_exists, remove_log
+from nebula.storage import BallotJournal, DamagedLog
 from nebula.storage.disk import is_full
-from nebula.storage.journal import NodeJournal
-from nebula.storage.layout import NodeLayout, is_cut, name_file
 from nebula.storage.log import SEGMENT_BYTES
 
 CHECKPOINT_BYTES = 1 << 20
@@ -97,6 +95,7 @@ class Replicas(ReplicaListener):
         self.groups: dict[GroupID, Replica] = {}
         self.active: dict[GroupID, Replica] = {}
         """Replicas that are ticked: all but the dormant ones."""
+        self.activity = Activity(environment.clock)
         self._calm = settings
         self._crowded = replace(settings, heartbeat=settings.heartbeat * CROWD_BEAT)
         self.by_name: dict[TopicPartition, Replica] = {}
@@ -271,8 +270,9 @@ class Replicas(ReplicaListener):
             self.active.pop(group, None)
             self._unname(replica)
             replica.stopped = True
+            self._drain.recall(replica)
         self._removal.add(group, replica)
-        if replica is not None and (at_once or not replica.dormant):
+        if replica is not None and (at_once or not replica.dormant or (replica.leads and replica.commit < replica.end)):
             self._removal.close(group)
 
     def held(self) -> list[GroupID]:
@@ -317,6 +317,8 @@ class Replicas(ReplicaListener):
             self._doubt(led)
         if pause >= DORMANT_PAUSE * timeout:
             self._doubt(self.dormant())
+        else:
+            self._doubt(self.activity.steady_with_traffic(pause))
         self.tick(pause)
         return True
 
@@ -386,6 +388,21 @@ class Replicas(ReplicaListener):
         """Replicas that sleep: they are not ticked."""
         return [replica for group, replica in self.groups.items() if group not in self.active]
 
+    def wake(self, groups: Iterable[GroupID]) -> None:
+        """Wake this node's replicas of these groups."""
+        for group in groups:
+            if group in self.groups:
+                self.groups[group].wake()
+
+    @property
+    def allows_steady(self) -> bool:
+        """The cluster's level allows steady groups (`steady.py`)."""
+        return self._drain.level.now >= STEADY_GROUPS
+
+    def advance(self, replica: Replica) -> None:
+        """Apply a replica's new commit at once. Unlike a turn of the drain, this keeps it on the fast path."""
+        self._drain.guard(replica, replica.advance, replica.commit)
+
     # ── what replicas report ────────────────────────────────────────────────────────────────────────────────────────
 
     def listen(self, listener: ReplicaListener) -> None:
@@ -415,6 +432,9 @@ class Replicas(ReplicaListener):
     def start_lags(self, replica: Replica) -> None:
         for listener in self._listeners:
             listener.start_lags(replica)
+
+    def appended(self, replica: Replica) -> None:
+        self.activity.appended(replica)
 
     def rested(self, replica: Replica) -> None:
         self.active.pop(replica.group, None)
@@ -478,12 +498,13 @@ class Replicas(ReplicaListener):
 
     def hand_over(self, able: Callable[[Voter], bool] = lambda _voter: True, most: int | None = None) -> int:
         """Transfer leaderships, or `most` of them, to the voter that is furthest along, of those that are `able` to lead. Groups that are
-        awake come first.
+        awake come first, then those with traffic.
 
         Returned is how many of them this node still has. A transfer that is under way goes on.
         """
         asleep = (replica for replica in self.groups.values() if replica.dormant)
-        led = (replica for replica in chain(self.active.values(), asleep) if replica.serving)
+        in_order = dict.fromkeys(chain(self.active.values(), self.activity.steady_with_traffic(), asleep))
+        led = (replica for replica in in_order if replica.serving)
         heirs = ((replica, [v for v in replica.members.voters if v != self.me and able(v)]) for replica in led)
         rows = list(islice((row for row in heirs if row[1]), most))
         for replica, others in rows:
@@ -526,6 +547,7 @@ class Replicas(ReplicaListener):
     def _unname(self, replica: Replica) -> None:
         place = replica.place
         self.leading.pop(replica.group, None)
+        self.activity.forget(replica)
         if place is not None and self.by_name.get(place) is replica:  # else another topic has the name by now
             del self.by_name[place]
 
@@ -596,179 +618,3 @@ class EarlyMessages:
 def _size(row: EarlyMessage) -> int:
     message = row[1]
     return message.run.size if isinstance(message, Append) else 0
-
-
-AT_ONCE = 50
-"""Directories in one turn: each takes about a millisecond, and ten on a disk that is busy."""
-LET_GO_S, LET_GO_AT_ONCE = 30.0, 100
-"""Seconds after which nothing that a closed replica had begun is under way any more, and how many are freed in one tick."""
-
-
-class FileRemoval:
-    """Deletes the files of closed replicas, some at a time. A topic may have thousands of partitions, and to remove all their
-    directories in one turn would take longer than an election timeout.
-
-    A process that ends meanwhile leaves the others. The next start finds them, and that they are not to be here.
-    """
-
-    def __init__(self, files: ReplicaFiles, ballots: BallotJournal, clock: Callable[[], float]) -> None:
-        self._clock = clock
-        self._closed: deque[tuple[float, Replica]] = deque()
-        self._files = files
-        self._ballots = ballots
-        self._waiting: dict[GroupID, Replica | None] = {}
-        """Groups whose files are still here, oldest first, and their replicas until these are closed."""
-        self._forgotten: set[GroupID] = set()
-        """Groups whose ballots go when no files wait: a replica without its ballot must not be found at a start."""
-
-    def __contains__(self, group: GroupID) -> bool:
-        return group in self._waiting
-
-    def __len__(self) -> int:
-        return len(self._waiting)
-
-    def add(self, group: GroupID, replica: Replica | None) -> None:
-        """The group's replica has stopped, if there was one, and its files are to go."""
-        self._waiting[group] = replica or self._waiting.get(group)
-
-    def close(self, group: GroupID) -> None:
-        """Close the replica of a group that waits here, unless that was done."""
-        replica, self._waiting[group] = self._waiting[group], None
-        if replica is not None:
-            replica.close(save=False)
-            self._closed.append((self._clock() + LET_GO_S, replica))
-
-    def close_all(self) -> None:
-        for group in list(self._waiting):
-            self.close(group)
-
-    def let_go(self, now: float) -> None:
-        """Give back the memory of replicas that were closed a while ago."""
-        for _ in range(LET_GO_AT_ONCE):
-            if not self._closed or self._closed[0][0] > now:
-                return
-            self._closed.popleft()[1].let_go()
-
-    def forget(self, groups: Iterable[GroupID]) -> None:
-        """This node's ballots in these groups are to go, too."""
-        self._forgotten.update(groups)
-        self._forget()
-
-    def tick(self) -> None:
-        """Delete the next files. To be called until there are none."""
-        self._remove(list(islice(self._waiting, AT_ONCE)))
-        self._forget()
-
-    def _forget(self) -> None:
-        if self._forgotten and not self._waiting:
-            self._ballots.forget(self._forgotten)
-            self._forgotten.clear()
-
-    def finish(self, group: GroupID) -> None:
-        """The replica comes back. Delete the old files at once, if they are still here."""
-        if group in self._waiting:
-            self._remove([group])
-
-    def _remove(self, groups: list[GroupID]) -> None:
-        for group in groups:
-            self.close(group)
-        if groups:
-            self._files.remove(groups)
-        for group in groups:
-            del self._waiting[group]
-
-
-class HalfMade(Exception):
-    """A directory that is no log: half of a creation, which will be done again, or of a deletion."""
-
-
-class ReplicaFiles:
-    """The files of all replicas in a node's data directory. They are created, opened and removed here."""
-
-    def __init__(self, environment: ReplicaEnvironment, journal: NodeJournal) -> None:
-        self._environment = environment
-        self._journal = journal
-        self._disk = environment.disk
-        self._layout = NodeLayout(environment.directory)
-        self._disk.rmtree(self._layout.spares)
-        self._marks = SyncMarks(environment.disk, self._layout.marks)
-
-    def exist(self, group: GroupID, name: str) -> bool:
-        """Has this node a log of `group`, whole or not?"""
-        return log_exists(self._disk, self._layout.log(group, name))
-
-    def here(self) -> Iterator[tuple[GroupID, TopicPartition]]:
-        """The partitions that have a directory here, some of them maybe half made. The controller's replica is not among them."""
-        for _path, group, place in self._layout.replicas(self._disk):
-            if place.topic:
-                yield group, place
-
-    def groups(self) -> set[GroupID]:
-        """Groups that have any files here, also of half a creation or deletion."""
-        return self._layout.groups(self._disk)
-
-    def open(self, group: GroupID, name: str, voters: tuple[Voter, ...] | None, segment_bytes: int) -> NebulaLog:
-        """Open a replica's log. If there is none, create it, with `voters` as the group's first members.
-
-        :raises HalfMade: there is none, and no `voters` were given.
-        """
-        path = self._layout.log(group, name)
-        if log_exists(self._disk, path):
-            try:
-                return self._open(path, group, segment_bytes)
-            except DecodeError:
-                if not is_half_made(self._disk, path, self._marks.read(group)):
-                    raise
-        if voters is None:
-            raise HalfMade(path)
-        self._create(path, group, name, voters)
-        return self._open(path, group, segment_bytes)
-
-    def _open(self, path: str, group: GroupID, segment_bytes: int) -> NebulaLog:
-        environment = self._environment
-        return with_room(environment.space, lambda: NebulaLog.open(
-            self._disk, path, segment_bytes=segment_bytes, background=environment.background,
-            verify=environment.verify, mark=self._marks.of(group), level=environment.level, journal=self._journal.of(group),
-        ))  # fmt: skip
-
-    def _create(self, path: str, group: GroupID, name: str, voters: tuple[Voter, ...]) -> None:
-        """Create an empty log.
-
-        A replica that was moved away and comes back has forgotten what it acknowledged. It may not vote until it has caught up: a
-        candidate with an outdated list of members would still count its vote.
-        """
-        self._disk.makedirs(self._layout.partitions)
-        known = self._marks.read(group)
-        had = known[1] if known is not None and known[1] > START else None
-        if is_cut(path):  # before the start file, which makes a log of the directory
-            self._disk.makedirs(path)
-            with_room(self._environment.space, self._disk.replace_file, name_file(path), name.encode())
-        generation = self._journal.next_generation(group)
-        start = StartRecord(START, (), voters, (), b"", b"")
-        with_room(self._environment.space, NebulaLog.create, self._disk, path, start, had, generation)
-        self._marks.of(group).clear()
-
-    def remove(self, groups: Collection[GroupID]) -> None:
-        """Delete all files of these groups, also what a crash left of an earlier deletion."""
-        for path in self._layout.logs(self._disk, groups):
-            remove_log(self._disk, path)
-
-    def to_repair(self, group: GroupID, name: str) -> tuple[str, tuple[int, Position] | None]:
-        """Where a damaged replica's log is, and its mark (see `storage.durability`)."""
-        return self._layout.log(group, name), self._marks.read(group)
-
-    @contextmanager
-    def together(self) -> Iterator[None]:
-        """Files that are created within become durable together, at the end."""
-        self._disk.makedirs(self._layout.partitions)
-        with self._marks.held(), self._disk.together(self._layout.partitions):
-            yield
-
-    def sync_marks(self) -> None:
-        """Write the marks that have moved, and make them durable in the background."""
-        self._marks.write_moved()
-        self._marks.sync_soon(self._environment.background)
-
-    def close(self) -> None:
-        self._journal.close()
-        self._marks.close()

@@ -128,7 +128,7 @@ class Follower(BrokerInHand):
 
     def call(self, name: str, method: str, params: Any) -> Deferred[Any]:
         self.called.append((name, method, params))
-        return succeed(None)
+        return succeed([] if method == "follows" else None)
 
 
 class FollowerTests(SynchronousTestCase):

@@ -169,8 +169,7 @@ class CompleteTests(TransactionTestCase):
         replica = self.node.transactions.shard(NAME).replica
         replica.step_down()
         self.settle()
-        replica.raft.campaign()
-        replica.touch()
+        replica.members.stand()
         for _ in range(3):
             self.settle()
         self.assertEqual(self.node.replicas.by_name["t", 0].end.offset, 3)  # the record, and the marker twice
@@ -302,6 +301,7 @@ class NewerDialectTests(TransactionTestCase):
         self.settle()
         busy.restore()
         full.restore()
+        replica.recheck()  # in place of the commit that would have made the room
         self.sequence = 0
         self.ask("Produce", 12, self.batch(b"wakes the queue"))
         self.settle()

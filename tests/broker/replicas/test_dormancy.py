@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import json
 from collections import Counter
+from collections.abc import Callable
 from typing import Any
 
-from twisted.internet.defer import Deferred, fail, succeed
+from twisted.internet.defer import Deferred, fail
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.network.peer_calls import PeerCalls
@@ -14,7 +16,9 @@ from nebula.broker.replicas.appends import ReplicasLost
 from nebula.broker.replicas.host import PATIENCE_S
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import CROWD, CROWD_BEAT
+from nebula.levels import FOURTH, NEWEST, STEADY_GROUPS, Level
 from nebula.model import DecodeError, InvariantBroken, NebulaError, NotLeading, Voter
+from nebula.raft.messages import PreVote
 from nebula.records.batch import read_header
 from nebula.records.record import build_batch
 from nebula.storage import DamagedLog
@@ -34,6 +38,9 @@ class Node(ManualHost):
     def __init__(self, world: World, me: Voter, disk: SimulatedDisk) -> None:
         self.world, self.me = world, me
         super().__init__(disk, me)
+        self.level.now = world.level
+        self.served = PeerCalls()
+        self.serve_peers(self.served.serve)
         for group in range(world.groups):
             self.replicas.open(group, f"t-{group}", VOTERS, None, 1 << 20)
 
@@ -55,17 +62,14 @@ class Node(ManualHost):
         if not self.world.linked(self.me.node, name):
             return fail(NebulaError("gone"))
         self.world.calls[method] += 1
-        if self.world.hangs:
+        if self.world.hangs or (self.me.node, name) in self.world.blocked:
             return Deferred()
-        leader, what = params
-        dormancy = self.world.nodes[name].dormancy
-        return succeed(
-            dormancy.asked(Voter(*leader), what) if method == "rest" else dormancy.gone(Voter(*leader), what)
-        )
+        response = self.world.nodes[name].served.answer(method, json.loads(json.dumps(params)))
+        return Deferred() if (name, self.me.node) in self.world.blocked else response
 
     def beat(self) -> None:
         for other in self.world.nodes.values():
-            if other is not self and self.world.linked(self.me.node, other.me.node):
+            if other is not self and self.world.passes(self.me.node, other.me.node):
                 other.heard[self.me.node] = self.world.now
 
     def tick(self, late: float = 0.0) -> None:
@@ -76,10 +80,15 @@ class Node(ManualHost):
 class World:
     """Three nodes and a clock that only the test moves."""
 
-    def __init__(self, groups: int = 3) -> None:
+    def __init__(self, groups: int = 3, level: Level = NEWEST) -> None:
+        self.level = level
         self.now = 100.0
         self.groups = groups
         self.cut: set[str] = set()
+        self.blocked: set[tuple[str, str]] = set()
+        """Directions in which nothing arrives, as (sender, receiver). The nodes go on running, and stay connected."""
+        self.loses: Callable[[Voter, Any], bool] = lambda _to, _message: False
+        """Picks Raft messages that are lost."""
         self.hangs = False
         """Questions of nodes to each other are not answered."""
         self.calls: Counter[str] = Counter()
@@ -115,11 +124,18 @@ class World:
     def linked(self, a: str, b: str) -> bool:
         return a not in self.cut and b not in self.cut
 
+    def passes(self, sender: str, receiver: str) -> bool:
+        return self.linked(sender, receiver) and (sender, receiver) not in self.blocked
+
     def deliver(self) -> None:
         while self.messages:
             batch, self.messages = self.messages, []
             for sender, to, group, message in batch:
-                if self.linked(sender.me.node, to.node) and self.nodes[to.node].me == to:
+                if (
+                    self.passes(sender.me.node, to.node)
+                    and self.nodes[to.node].me == to
+                    and not self.loses(to, message)
+                ):
                     self.delivered.append(group)
                     self.kinds[type(message)] += 1
                     self.nodes[to.node].replicas.step(sender.me, group, message)
@@ -151,10 +167,14 @@ class World:
 
 
 class DormancyTests(SynchronousTestCase):
-    """Three nodes, group 0 and two others."""
+    """Three nodes, group 0 and two others, at level 4."""
+
+    level = FOURTH
+    question = "rest"
+    """The call with which a dormant leader confirms reads."""
 
     def setUp(self) -> None:
-        self.world = World()
+        self.world = World(level=self.level)
         self.world.run(6)
 
     def dormant(self, group: int) -> list[bool]:
@@ -175,11 +195,11 @@ class DormancyTests(SynchronousTestCase):
         """If this failed, a node would hear of decisions only when somebody happens to publish."""
         self.assertEqual(self.dormant(0), [False] * 3)
 
-    def test_a_publish_wakes_its_group(self) -> None:
+    def test_a_publish_to_a_dormant_group(self) -> None:
         """If this failed, a publish to an idle topic would wait for ever, or depose its leader."""
         leader, term = self.world.leader(1), self.world.leader(1).raft.term
         self.assertEqual(self.successResultOf(self.world.publish(1)), 0)
-        self.assertEqual([self.dormant(1), self.dormant(2)], [[False] * 3, [True] * 3])
+        self.assertEqual([self.dormant(1), self.dormant(2)], [[self.level >= STEADY_GROUPS] * 3, [True] * 3])
         self.world.run(0.5)
         self.assertEqual([p.high_watermark for p in self.world.of(1)], [1, 1, 1])
         self.world.run(5)
@@ -199,7 +219,7 @@ class DormancyTests(SynchronousTestCase):
         self.assertEqual([self.dormant(1), self.dormant(2)], [[True] * 3] * 2)
         self.assertEqual({*self.world.delivered}, {0} & {*self.world.delivered})
         leaders = {self.world.leader(group).raft.me.node for group in (1, 2)}
-        self.assertEqual(calls["rest"], 2 * len(leaders))
+        self.assertEqual(calls[self.question], 2 * len(leaders))
 
     def test_a_read_of_a_leader_that_was_replaced(self) -> None:
         """If this failed, a leader that was cut off would tell an old end of the log, and consumers would jump back."""
@@ -230,8 +250,10 @@ class DormancyTests(SynchronousTestCase):
             replica = node.replicas.groups[1]
             if replica is not leader:
                 replica.began(replica.log.start())  # retention has written its log's start
-        self.assertEqual(sorted(self.dormant(1)), [False, False, True])
+        self.assertEqual(sorted(self.dormant(1)), [self.level >= STEADY_GROUPS] * 2 + [True])
+        self.world.kinds.clear()
         self.world.run(6)
+        self.assertEqual(self.world.kinds[PreVote], 0)
         self.assertEqual((self.world.leader(1), leader.raft.term), (leader, term))
         self.assertEqual(self.dormant(1), [True] * 3)
 
@@ -435,6 +457,13 @@ class DormancyTests(SynchronousTestCase):
             self.assertEqual(follower.term, leader.term)
         row = [1, leader.term, [leader.end().term, leader.end().offset], leader.start_goal]
         self.assertEqual(self.successResultOf(calls.answer("rest", [list(leader.me), [row]])), [])
+
+
+class SteadyDormancyTests(DormancyTests):
+    """The same at the level of steady groups."""
+
+    level = STEADY_GROUPS
+    question = "steady"
 
 
 class LotsTests(SynchronousTestCase):

@@ -9,7 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.replicas import replicas
 from nebula.broker.replicas.replica import ReplicaListener
-from nebula.broker.replicas.replicas import AT_ONCE, LET_GO_S
+from nebula.broker.replicas.replica_files import AT_ONCE, LET_GO_S
 from nebula.model import TopicPartition
 from nebula.records.batch import read_header
 from nebula.records.record import build_batch

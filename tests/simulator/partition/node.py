@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 from twisted.internet.defer import Deferred, fail
 
 from nebula.broker.disk.space import Space
+from nebula.broker.network.peer_calls import PeerCalls
 from nebula.broker.replicas.environment import ReplicaEnvironment
 from nebula.broker.replicas.host import ReplicaHost
 from nebula.broker.replicas.replica import Replica
@@ -68,6 +69,7 @@ class SimulatedNode:
 
     def _start(self) -> None:
         world, disk = self.world, self.disk
+        self.heard = {}
         self._space = Space(disk, f"/{self.voter.node}", ballast=BALLAST, room=ROOM)
         self._space.hold()
         environment = ReplicaEnvironment(
@@ -75,7 +77,7 @@ class SimulatedNode:
             log_syncs=SimulatedSyncer(world.rng, self.later),
             ballot_syncs=SimulatedSyncer(world.rng, self.later),
             at_turn_end=self._at_turn_end, clock=lambda: world.clock.now, rng=random.Random(world.rng.random()),
-            space=self._space, background=SimulatedBackground(world.clock, world.rng.random(), self._guarded),
+            space=self._space, background=SimulatedBackground(world.clock, world.rng.random(), self.guarded),
             journal=world.journal, verify=world.rot,
         )  # fmt: skip
         disk.fuse = world.rng.choice([0, 0, 0, 1, 3, 9, 27]) if world.faults_on else 0  # the host replays the journal
@@ -83,6 +85,8 @@ class SimulatedNode:
             self.host = ReplicaHost(self.voter, environment, world.settings, self._failed, self._broken)
         finally:
             disk.fuse = 0
+        self.served = PeerCalls()
+        self.host.serve_peers(self.served.serve)
         if world.cleaning is not None:
             world.cleaning.attend(self)
         replica = self.host.replicas.open(GROUP, "p", world.voters, world.place, world.segment_bytes)
@@ -95,13 +99,13 @@ class SimulatedNode:
         self._tick(self.boot)
 
     def later(self, delay: float, call: Callable[[], None]) -> None:
-        self.world.clock.later(delay, self._guarded(call))
+        self.world.clock.later(delay, self.guarded(call))
 
     def _at_turn_end(self, call: Callable[[], None]) -> None:
         producing = self.world.producing
         self.later(producing.turn() if producing is not None else 0.0, call)
 
-    def _guarded(self, call: Callable[[], None]) -> Callable[[], None]:
+    def guarded(self, call: Callable[[], None]) -> Callable[[], None]:
         boot = self.boot
 
         def run() -> None:
@@ -131,7 +135,7 @@ class SimulatedNode:
     def _tick(self, boot: int) -> None:
         self.world.acting = self
         if self.up and self.boot == boot and self.replica is not None:
-            self.host.replicas.tick()
+            self.host.tick() if self.world.links is not None else self.host.replicas.tick()
             if self._space.tick():
                 self.host.replicas.resume()
             self.host.replicas.checkpoint(CHECKPOINT_BYTES)
@@ -170,14 +174,17 @@ class SimulatedNode:
     def flush(self) -> None:
         """Does nothing, because `send` does not hold messages back."""
 
-    def connected(self, _voter: Voter) -> bool:
-        return True
+    def connected(self, voter: Voter) -> bool:
+        return self.world.links is None or self.world.links.connected(self, voter.node)
 
-    def call(self, _name: str, _method: str, _params: Any) -> Deferred[Any]:
-        return fail(NebulaError("only Raft's messages are simulated here"))
+    def call(self, name: str, method: str, params: Any) -> Deferred[Any]:
+        if self.world.links is None:
+            return fail(NebulaError("only Raft's messages are simulated here"))
+        return self.world.links.call(self, name, method, params)
 
     def beat(self) -> None:
-        """Nobody listens for it."""
+        if self.world.links is not None:
+            self.world.links.beat(self)
 
     def receive(self, sender: Voter, data: bytes) -> None:
         self.world.acting = self

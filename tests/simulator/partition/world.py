@@ -23,6 +23,7 @@ from tests.simulator.invariants import ClusterInvariants, SimulationFailed, batc
 from tests.simulator.journal import is_journaled, tiny_journal
 from tests.simulator.partition.cleaning import Cleaning
 from tests.simulator.partition.fullness import Fullness
+from tests.simulator.partition.links import Links
 from tests.simulator.partition.node import SimulatedNode
 from tests.simulator.partition.producing import Producing
 
@@ -31,6 +32,7 @@ class World:
     """A cluster, its network, its clients and its faults, all drawn from one seed."""
 
     place: TopicPartition | None = None  # what its one group replicates, where that matters
+    links: Links | None = None  # with them the group becomes steady
 
     def __init__(
         self, seed: int, *, seconds: float = 20.0,

@@ -1,0 +1,193 @@
+"""The files of a node's replicas: their creation and opening, and their removal, which is spread over many reactor turns."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Collection, Iterable, Iterator
+from contextlib import contextmanager
+from itertools import islice
+
+from nebula.broker.disk.space import with_room
+from nebula.broker.replicas.environment import ReplicaEnvironment
+from nebula.broker.replicas.replica import Replica
+from nebula.model import START, DecodeError, GroupID, Position, TopicPartition, Voter
+from nebula.records.entries import StartRecord
+from nebula.storage import BallotJournal, NebulaLog, SyncMarks
+from nebula.storage.creation import is_half_made, log_exists, remove_log
+from nebula.storage.journal import NodeJournal
+from nebula.storage.layout import NodeLayout, is_cut, name_file
+
+AT_ONCE = 50
+"""Directories in one turn: each takes about a millisecond, and ten on a disk that is busy."""
+LET_GO_S, LET_GO_AT_ONCE = 30.0, 100
+"""Seconds after which nothing that a closed replica had begun is under way any more, and how many are freed in one tick."""
+
+
+class FileRemoval:
+    """Deletes the files of closed replicas, some at a time. A topic may have thousands of partitions, and to remove all their
+    directories in one turn would take longer than an election timeout.
+
+    A process that ends meanwhile leaves the others. The next start finds them, and that they are not to be here.
+    """
+
+    def __init__(self, files: ReplicaFiles, ballots: BallotJournal, clock: Callable[[], float]) -> None:
+        self._clock = clock
+        self._closed: deque[tuple[float, Replica]] = deque()
+        self._files = files
+        self._ballots = ballots
+        self._waiting: dict[GroupID, Replica | None] = {}
+        """Groups whose files are still here, oldest first, and their replicas until these are closed."""
+        self._forgotten: set[GroupID] = set()
+        """Groups whose ballots go when no files wait: a replica without its ballot must not be found at a start."""
+
+    def __contains__(self, group: GroupID) -> bool:
+        return group in self._waiting
+
+    def __len__(self) -> int:
+        return len(self._waiting)
+
+    def add(self, group: GroupID, replica: Replica | None) -> None:
+        """The group's replica has stopped, if there was one, and its files are to go."""
+        self._waiting[group] = replica or self._waiting.get(group)
+
+    def close(self, group: GroupID) -> None:
+        """Close the replica of a group that waits here, unless that was done."""
+        replica, self._waiting[group] = self._waiting[group], None
+        if replica is not None:
+            replica.close(save=False)
+            self._closed.append((self._clock() + LET_GO_S, replica))
+
+    def close_all(self) -> None:
+        for group in list(self._waiting):
+            self.close(group)
+
+    def let_go(self, now: float) -> None:
+        """Give back the memory of replicas that were closed a while ago."""
+        for _ in range(LET_GO_AT_ONCE):
+            if not self._closed or self._closed[0][0] > now:
+                return
+            self._closed.popleft()[1].let_go()
+
+    def forget(self, groups: Iterable[GroupID]) -> None:
+        """This node's ballots in these groups are to go, too."""
+        self._forgotten.update(groups)
+        self._forget()
+
+    def tick(self) -> None:
+        """Delete the next files. To be called until there are none."""
+        self._remove(list(islice(self._waiting, AT_ONCE)))
+        self._forget()
+
+    def _forget(self) -> None:
+        if self._forgotten and not self._waiting:
+            self._ballots.forget(self._forgotten)
+            self._forgotten.clear()
+
+    def finish(self, group: GroupID) -> None:
+        """The replica comes back. Delete the old files at once, if they are still here."""
+        if group in self._waiting:
+            self._remove([group])
+
+    def _remove(self, groups: list[GroupID]) -> None:
+        for group in groups:
+            self.close(group)
+        if groups:
+            self._files.remove(groups)
+        for group in groups:
+            del self._waiting[group]
+
+
+class HalfMade(Exception):
+    """A directory that is no log: half of a creation, which will be done again, or of a deletion."""
+
+
+class ReplicaFiles:
+    """The files of all replicas in a node's data directory. They are created, opened and removed here."""
+
+    def __init__(self, environment: ReplicaEnvironment, journal: NodeJournal) -> None:
+        self._environment = environment
+        self._journal = journal
+        self._disk = environment.disk
+        self._layout = NodeLayout(environment.directory)
+        self._disk.rmtree(self._layout.spares)
+        self._marks = SyncMarks(environment.disk, self._layout.marks)
+
+    def exist(self, group: GroupID, name: str) -> bool:
+        """Has this node a log of `group`, whole or not?"""
+        return log_exists(self._disk, self._layout.log(group, name))
+
+    def here(self) -> Iterator[tuple[GroupID, TopicPartition]]:
+        """The partitions that have a directory here, some of them maybe half made. The controller's replica is not among them."""
+        for _path, group, place in self._layout.replicas(self._disk):
+            if place.topic:
+                yield group, place
+
+    def groups(self) -> set[GroupID]:
+        """Groups that have any files here, also of half a creation or deletion."""
+        return self._layout.groups(self._disk)
+
+    def open(self, group: GroupID, name: str, voters: tuple[Voter, ...] | None, segment_bytes: int) -> NebulaLog:
+        """Open a replica's log. If there is none, create it, with `voters` as the group's first members.
+
+        :raises HalfMade: there is none, and no `voters` were given.
+        """
+        path = self._layout.log(group, name)
+        if log_exists(self._disk, path):
+            try:
+                return self._open(path, group, segment_bytes)
+            except DecodeError:
+                if not is_half_made(self._disk, path, self._marks.read(group)):
+                    raise
+        if voters is None:
+            raise HalfMade(path)
+        self._create(path, group, name, voters)
+        return self._open(path, group, segment_bytes)
+
+    def _open(self, path: str, group: GroupID, segment_bytes: int) -> NebulaLog:
+        environment = self._environment
+        return with_room(environment.space, lambda: NebulaLog.open(
+            self._disk, path, segment_bytes=segment_bytes, background=environment.background,
+            verify=environment.verify, mark=self._marks.of(group), level=environment.level, journal=self._journal.of(group),
+        ))  # fmt: skip
+
+    def _create(self, path: str, group: GroupID, name: str, voters: tuple[Voter, ...]) -> None:
+        """Create an empty log.
+
+        A replica that was moved away and comes back has forgotten what it acknowledged. It may not vote until it has caught up: a
+        candidate with an outdated list of members would still count its vote.
+        """
+        self._disk.makedirs(self._layout.partitions)
+        known = self._marks.read(group)
+        had = known[1] if known is not None and known[1] > START else None
+        if is_cut(path):  # before the start file, which makes a log of the directory
+            self._disk.makedirs(path)
+            with_room(self._environment.space, self._disk.replace_file, name_file(path), name.encode())
+        generation = self._journal.next_generation(group)
+        start = StartRecord(START, (), voters, (), b"", b"")
+        with_room(self._environment.space, NebulaLog.create, self._disk, path, start, had, generation)
+        self._marks.of(group).clear()
+
+    def remove(self, groups: Collection[GroupID]) -> None:
+        """Delete all files of these groups, also what a crash left of an earlier deletion."""
+        for path in self._layout.logs(self._disk, groups):
+            remove_log(self._disk, path)
+
+    def to_repair(self, group: GroupID, name: str) -> tuple[str, tuple[int, Position] | None]:
+        """Where a damaged replica's log is, and its mark (see `storage.durability`)."""
+        return self._layout.log(group, name), self._marks.read(group)
+
+    @contextmanager
+    def together(self) -> Iterator[None]:
+        """Files that are created within become durable together, at the end."""
+        self._disk.makedirs(self._layout.partitions)
+        with self._marks.held(), self._disk.together(self._layout.partitions):
+            yield
+
+    def sync_marks(self) -> None:
+        """Write the marks that have moved, and make them durable in the background."""
+        self._marks.write_moved()
+        self._marks.sync_soon(self._environment.background)
+
+    def close(self) -> None:
+        self._journal.close()
+        self._marks.close()
