@@ -128,7 +128,7 @@ class ReadingTests(SynchronousTestCase):
         self.fill("late", [{"n": 0.5 if n == 700 else 0} for n in range(1500)])
         self.assertEqual(self.sql("select sum(n) as n from late", "-o", "json").out, '[{"n":0.5}]\n')
         ran = self.sql("select sum(n) from rare")
-        self.assertEqual((ran.code, "NEB-3502 OddRecord: offset 900 of rare-0" in ran.err), (1, True), ran)
+        self.assertEqual((ran.code, "NEB-3502 RecordSchemaMismatch: offset 900 of rare-0" in ran.err), (1, True), ran)
 
     def register(self, subject: str, kind: str, schema: str) -> bytes:
         """Give the cluster a schema. Returns what stands before values that name it."""

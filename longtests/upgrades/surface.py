@@ -1,16 +1,19 @@
-"""Prints as JSON all that is public in the Nebula that Python finds: a fact under each key.
+"""Prints as JSON all that is public in the Nebula that Python finds: facts, the modules of result types, and pickles.
 
 `test_surface` runs this file with each release and with today's code, so it may import only what all of them have.
 """
 
 from __future__ import annotations
 
+import base64
 import contextlib
 import dataclasses
 import importlib
 import inspect
 import io
 import json
+import pickle
+import re
 import shlex
 import sys
 import urllib.error
@@ -22,10 +25,11 @@ from unittest import mock
 import click
 from prometheus_client.parser import text_string_to_metric_families
 
-from nebula import NebulaClient, tap
-from nebula.broker.monitoring.metrics import METRICS
+from nebula import tap
 from nebula.broker.settings import NodeSettings
 from nebula.cli import main, running
+from nebula.client import NebulaClient, Records, Settings
+from nebula.client.core.client import Consume
 from nebula.cluster.configs import DEFINITIONS
 from nebula.errors import REGISTRY, ClientError
 from nebula.testing.processes import ProcessCluster, eventually
@@ -37,8 +41,15 @@ MODULES = {
     "nebula.client.blocking": "NebulaClient", "nebula.client.core.acls": "Acl AclFilter Wanted",
     "nebula.testing.processes": "ProcessCluster ClusterFailed eventually", "nebula.testing.threaded": "Broker",
     "nebula.testing.embedded": "EmbeddedCluster",
+    "nebula.broker.node": "NebulaNode", "nebula.raft.node": "RaftNode", "nebula.raft.election": "LeaderElector",
+    "nebula.broker.peers": "RaftServer", "nebula.broker.network.peers": "RaftServer", "nebula.broker.clients": "NodeServer",
+    "nebula.broker.kafka.server": "NodeServer", "nebula.cluster.topics": "TopicManager", "nebula.storage.log": "NebulaLog",
+    "nebula.gossip.cluster": "GossipCluster",
 }  # fmt: skip
 """What programs import from, with the names that count beside `__all__` and the errors."""
+ARCHITECTURE = "NebulaNode RaftNode RaftServer NodeServer TopicManager NebulaLog GossipCluster LeaderElector".split()  # noqa: SIM905
+"""The classes that the architecture is named after."""
+METRIC_MODULES = "nebula.broker.monitoring.metrics", "nebula.http.metrics"
 PROTOCOLS = "__enter__", "__aenter__", "__iter__", "__aiter__", "__next__", "__anext__"
 ROUTES = """
 / /healthz /readyz /metrics /api/cluster /api/me /api/nodes /api/stop?node=n1 /api/topics /api/topics/orders /api/groups
@@ -100,17 +111,62 @@ def members(key: str, cls: Any) -> Facts:
         member = getattr(cls, name, None)
         if not name.startswith("_") or name in PROTOCOLS:
             yield f"{key}.{name}", "there"
-            if inspect.isfunction(member) and name not in PROTOCOLS:
+            if (inspect.isfunction(member) or inspect.ismethod(member)) and name not in PROTOCOLS:
                 yield from signature(f"{key}.{name}", member)
+
+
+def imported(path: str) -> Any:
+    """A module; None if this release does not have it."""
+    try:
+        return importlib.import_module(path)
+    except ModuleNotFoundError:
+        return None
+
+
+def result_types() -> dict[str, Any]:
+    """Nebula's classes that public methods of the client return, or that are fields of such results, by name."""
+    imported("nebula.client.table_reading")
+    known = {
+        name: each
+        for path, module in list(sys.modules.items())
+        if path.startswith("nebula.client") or path == "nebula.model"
+        for name, each in vars(module).items()
+        if inspect.isclass(each) and each.__module__ == path and name not in ("Records", "NebulaClient")
+    } | {"Records": Records}
+    methods = [getattr(cls, name) for cls in (NebulaClient, Records) for name in dir(cls) if not name.startswith("_")]
+    annotations = [getattr(each, "__annotations__", {}).get("return", "") for each in methods]
+    found = {"Records": Records, "Settings": Settings, "Consume": Consume}
+    while annotations:
+        for name in set(re.findall(r"\w+", str(annotations.pop()))) & known.keys() - found.keys():
+            found[name] = known[name]
+            annotations += getattr(known[name], "__annotations__", {}).values()
+    return found
+
+
+def pickles() -> Iterator[tuple[str, list[str]]]:
+    """A pickle of each result and exception, and the fields in it. Each field holds its own name."""
+    made = [(cls("text"), ["text"]) for cls in vars(imported("nebula.errors")).values() if is_error(cls)]
+    for cls in result_types().values():
+        if issubclass(cls, tuple) or dataclasses.is_dataclass(cls):
+            names = list(inspect.signature(cls).parameters if issubclass(cls, tuple) else cls.__dataclass_fields__)
+            made.append((cls(**{name: name for name in names}), names))
+    for thing, names in made:
+        yield base64.b64encode(pickle.dumps(thing)).decode(), names
+
+
+def is_error(thing: Any) -> bool:
+    return inspect.isclass(thing) and issubclass(thing, ClientError)
 
 
 def python() -> Facts:
     """Names, signatures and fields."""
+    for name, cls in result_types().items():
+        if not name.endswith("Block"):  # programs use it only in a `with`
+            yield from members(f"result {name}", cls)
     for path, more in MODULES.items():
-        module = importlib.import_module(path)
-        errors = [
-            name for name, each in vars(module).items() if inspect.isclass(each) and issubclass(each, ClientError)
-        ]
+        if (module := imported(path)) is None:
+            continue
+        errors = [name for name, each in vars(module).items() if is_error(each)]
         for name in (*getattr(module, "__all__", ()), *more.split(), *(errors if "errors" in path else ())):
             if (thing := getattr(module, name, None)) is not None:
                 yield f"{path}.{name}", "there"
@@ -145,7 +201,7 @@ def commands(key: str, command: Any) -> Facts:
 
 def tables() -> Facts:
     """Settings, configs, codes and metrics."""
-    yield from ((f"nebula {name}: alias", meant) for name, meant in main.ALIASES.items())
+    yield from ((f"nebula {name}: alias", meant) for name, meant in getattr(main, "ALIASES", {}).items())
     yield from (
         (f"twistd nebula --{row[0]}", row[1])
         for row in (*tap.Options.optParameters, *getattr(tap.Options, "optFlags", ()))
@@ -153,9 +209,11 @@ def tables() -> Facts:
     yield from ((f"setting {each.name}", plain(each.default)) for each in dataclasses.fields(NodeSettings))
     yield from ((f"config {name}", plain(each.default)) for name, each in DEFINITIONS.items())
     for code, entry in REGISTRY.items():
-        yield f"{code}: name", entry.name
+        for name in (entry.name, getattr(imported("nebula.errors.registry"), "FORMER_NAMES", {}).get(code, entry.name)):
+            yield f"{code} is called {name}", True
         yield f"{code}: retriable", entry.retriable
-    yield from ((f"metric {name}", "there") for name in METRICS)
+    metrics = next(filter(None, map(imported, METRIC_MODULES))).METRICS
+    yield from ((f"metric {name}", "there") for name in metrics)
 
 
 def keys(key: str, answer: Any) -> Facts:
@@ -202,17 +260,25 @@ def typed(line: str) -> Facts:
     yield from said(f"$ nebula {line}", out.buffer.getvalue().decode())
 
 
-def live() -> Facts:
-    """What a node answers that has a topic, and a group with a member."""
-    with ProcessCluster(1, settings={"GROUP_INITIAL_DELAY": "0"}) as cluster, NebulaClient(cluster.bootstrap) as client:
+def live(base: int) -> Facts:
+    """What a node answers that has a topic, and a group with a member.
+
+    The caller reserves the ports from `base` on: the first release would take those of another test that is just starting.
+    """
+    with (
+        ProcessCluster(1, base, settings={"GROUP_INITIAL_DELAY": "0"}) as cluster,
+        NebulaClient.at(cluster.bootstrap) as client,
+    ):
         client.create_topic("orders", 1)
-        yield from keys("publish", client.publish("orders", "k", {"n": 1}, headers={"h": "v"}))
+        yield from keys("publish", client.publish("orders", "k", '{"n":1}', headers={"h": "v"}))
         records = client.consume("orders", group="mailers")
         next(records)
         records.commit()
-        client.publish("orders", "k", {"n": 2})
-        client.alter_quota({"client-id": "a"}, {"producer_byte_rate": 1e6})
-        eventually("a known lag", lambda: '"lag":1' in get(cluster, "/api/groups")[1].replace(" ", ""))
+        client.publish("orders", "k", '{"n":2}')
+        if hasattr(client, "alter_quota"):
+            client.alter_quota({"client-id": "a"}, {"producer_byte_rate": 1e6})
+        if get(cluster, "/api/groups")[0] != 404:
+            eventually("a known lag", lambda: '"lag":1' in get(cluster, "/api/groups")[1].replace(" ", ""))
         for route in ROUTES:
             status, text = get(cluster, route)
             if status == 404 and "nothing" not in route:  # this release does not have it yet
@@ -230,7 +296,8 @@ def live() -> Facts:
 
 if __name__ == "__main__":
     facts: dict[str, Any] = {}
-    for name, fact in (*python(), *commands("nebula", main.root), *tables(), *live()):
+    for name, fact in (*python(), *commands("nebula", main.root), *tables(), *live(int(sys.argv[1]))):
         if facts.get(name, UNKNOWN) == UNKNOWN:
             facts[name] = fact
-    json.dump(facts, sys.stdout)
+    homes = {name: cls.__module__ for name, cls in result_types().items()}
+    json.dump({"facts": facts, "homes": homes, "pickles": list(pickles())}, sys.stdout)

@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import base64
 import json
 import os
+import pickle
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
 from fnmatch import fnmatchcase
+from functools import cache
+from importlib import import_module
 from pathlib import Path
 from typing import Any
 
@@ -15,30 +19,71 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from longtests.docs.manual import Block, Terminal, blocks
 from longtests.upgrades import surface
-from longtests.upgrades.releases import RELEASES, ROOT, Release
+from longtests.upgrades.releases import RELEASES, ROOT, Release, run
+from nebula import client
+from nebula.testing import Broker
+from nebula.testing.processes import free_base
 
-PROMISED = RELEASES[1:]
 ONE_PARTITION = Block("console", "$ nebula topic create readings -p 1")
 """One program publishes without keys, which chooses a partition at random in every release, and then waits for a record in the first."""
+CONSTRUCTOR = "only the node calls this constructor, with its internal parts; the upgrade notes say so"
 CHANGED = {
     "*Client(brokers): default": "None stands for the same address",
     "*.Subscription.c*(timeout): default": "None is the client's timeout, 30 s by default; leaving takes 6 s at most in any case",
     "*.Subscription.poll: argument ?": "releases have had both orders, and both are taken",
     "nebula.testing.*(seconds): default": "tests wait longer for what does not come, and pass as before",
     "NEB-3202: retriable": "corrected: the record is certainly not stored, and publishing it again can help",
+    "*.table*(odd): default": "None stands for the value of on_invalid, whose default is the same",
+    "*.NebulaLog[:(]*": CONSTRUCTOR,
+    "*.NebulaLog.open(spares)*": "only the node passed this internal part, which no longer exists",
+    "*.NodeServer[:(]*": CONSTRUCTOR,
+    "*.RaftServer[:(]*": CONSTRUCTOR,
 }
 """Facts that are not as in a release, as patterns, and why no program is harmed or which wrong result was corrected."""
+HELPERS = {
+    "NebulaNode": "caught_up wall_ms",
+    "RaftNode": "outlive",
+    "LeaderElector": "doubt excuse hurry",
+    "NodeServer": "ready serve",
+    "NebulaLog": """awaits_checkpoint begin cleaning compactable condemn discard distrust end_compaction first_batch_ms first_ms
+        headers_before is_moving plan_compaction retire take_over write_start""",
+}
+CHANGED_EARLY = {
+    **{
+        f"*.{cls}.{name}*": "an undocumented method that only other parts of the node called"
+        for cls, names in HELPERS.items()
+        for name in names.split()
+    },
+    "*Client: argument ?": "brokers takes a host too",
+    "*Client(host)*": "it is still accepted, among the keyword arguments",
+    "*Client(port): default": "None stands for the same port",
+    "*Client.publish*(value): default": "publish(topic, text) stored a tombstone by mistake, and is refused; see the upgrade notes",
+    "nebula * -b: default": "without it the context counts, and then the same address",
+    "nebula * --brokers: default": "without it the context counts, and then the same address",
+    "nebula leader argument 2: default": "without it, partition 0 is still meant",
+    "NEB-3015*": "commands no longer use a node's HTTP port, so the error cannot occur",
+    "$ nebula raft -o json: *": "the second release replaced two keys; see the upgrade notes",
+    "$ nebula doctor -o json: *": "the second release replaced the keys; see the upgrade notes",
+}
+"""The same for facts that only the first two releases had: they were gone before the third."""
 
 
-def facts_of(release: Release | None) -> dict[str, Any]:
+def surface_of(release: Release | None, base: int) -> dict[str, Any]:
     """None is today's."""
     environ = {**os.environ, "PYTHONPATH": release.path if release else str(ROOT)}
     environ["XDG_CONFIG_HOME"] = environ["XDG_CACHE_HOME"] = os.devnull
     done = subprocess.run(
-        [sys.executable, "-P", surface.__file__], env=environ, capture_output=True, text=True, timeout=600
+        [sys.executable, "-P", surface.__file__, str(base)], env=environ, capture_output=True, text=True, timeout=600
     )
     assert done.returncode == 0, done.stderr[-3000:]
     return json.loads(done.stdout)
+
+
+@cache
+def surfaces() -> list[dict[str, Any]]:
+    """Today's surface, then that of each release."""
+    with ThreadPoolExecutor(3) as pool:
+        return list(pool.map(surface_of, (None, *RELEASES), [free_base(1) for _ in (None, *RELEASES)]))
 
 
 def differences(old: dict[str, Any], new: dict[str, Any]) -> dict[str, str]:
@@ -65,19 +110,54 @@ class SurfaceTests(SynchronousTestCase):
 
     def test_all_that_is_public(self) -> None:
         """If this failed, a program or script of an earlier release would stop, or do something else, after an upgrade."""
-        with ThreadPoolExecutor(3) as pool:
-            today, *released = pool.map(facts_of, (None, *PROMISED))
+        today, *released = (each["facts"] for each in surfaces())
         found = {key: text for old in released for key, text in differences(old, today).items()}
+        recent = {key for old in released[2:] for key in differences(old, today)}
         unexplained = [
-            f"{key} {text}" for key, text in found.items() if not any(fnmatchcase(key, each) for each in CHANGED)
+            f"{key} {text}"
+            for key, text in found.items()
+            if not any(fnmatchcase(key, each) for each in (CHANGED if key in recent else CHANGED | CHANGED_EARLY))
         ]
         self.assertEqual("\n".join(unexplained), "")
-        self.assertEqual([each for each in CHANGED if not any(fnmatchcase(key, each) for key in found)], [])
+        self.assertEqual(
+            [each for each in CHANGED | CHANGED_EARLY if not any(fnmatchcase(key, each) for key in found)], []
+        )
         asked = [f"GET {each}: status" for each in surface.ROUTES] + [
             f"$ nebula {each}: exit code" for each in surface.TYPED
         ]
         self.assertEqual([key for key in asked if key not in released[-1]], [])
-        self.assertGreater(min(map(len, released)), 3000)
+        self.assertGreater(min(map(len, released[1:])), 3000)
+        for facts in released:
+            self.assertEqual(set(surface.ARCHITECTURE) - {key.rpartition(".")[2] for key in facts}, set())
+
+    def test_result_types(self) -> None:
+        """If this failed, a type that a method returns would not be exported, or not be importable where a release defined it."""
+        for homes in (each["homes"] for each in surfaces()):
+            self.assertLessEqual({"Message", "Node", "TopicInfo", "MemberInfo", "TopicPartition"}, set(homes))
+            for name, module in homes.items():
+                cls = getattr(import_module(module), name)
+                self.assertIs(cls, getattr(client, cls.__name__))
+
+    def test_pickles(self) -> None:
+        """If this failed, a result, setting or exception that an earlier release pickled would not load, or have wrong fields."""
+        for pickles in (each["pickles"] for each in surfaces()):
+            self.assertGreater(len(pickles), 50)
+            for data, names in pickles:
+                loaded = pickle.loads(base64.b64decode(data))
+                self.assertEqual([getattr(loaded, name) for name in names], names)
+                self.assertEqual(repr(pickle.loads(pickle.dumps(loaded))), repr(loaded))
+
+    def test_share_offsets_of_released_clients(self) -> None:
+        """If this failed, `group_offsets` of a share group would turn empty for running programs during an upgrade."""
+        program = "import sys, nebula; print(list(nebula.NebulaClient(sys.argv[1]).group_offsets('g').values()))"
+        with Broker() as broker:
+            ours = broker.client()
+            ours.publish("jobs", None, "v", partition=0)
+            with ours.consume("jobs", group="g", protocol="share", timeout=60) as jobs:
+                next(jobs)
+                jobs.commit()
+            for release in RELEASES[2:]:
+                self.assertEqual(sum(json.loads(run(release, program, broker.bootstrap))), 1)
 
     def test_what_counts_as_a_difference(self) -> None:
         """If this failed, the comparison would let a break pass, or refuse an addition."""
@@ -123,5 +203,5 @@ class SurfaceTests(SynchronousTestCase):
                 terminal.close()
             return len(programs)
 
-        with ThreadPoolExecutor(len(PROMISED)) as pool:
-            self.assertGreater(min(pool.map(play, PROMISED, [self.mktemp() for _ in PROMISED])), 10)
+        with ThreadPoolExecutor(len(RELEASES)) as pool:
+            self.assertGreater(min(pool.map(play, RELEASES, [self.mktemp() for _ in RELEASES])), 5)

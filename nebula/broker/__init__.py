@@ -67,3 +67,7 @@ Where to look
 
 To test a part, take `tests.simulator.host.ManualHost`: the production replicas over a simulated disk, with time in the test's hand.
 """
+
+from nebula import moved
+
+moved.install()

@@ -157,9 +157,9 @@ def connect(brokers: list[tuple[str, int]], **settings: Any) -> NebulaClient:
 
 def _knows_how(brokers: list[tuple[str, int]], said: str) -> bool:
     """The cluster wants TLS or a login, and the command was given addresses alone. If a context is for that cluster, log in as it says."""
-    from nebula.errors import LoginExpected, TLSExpected
+    from nebula.errors import AuthenticationRequired, TLSExpected
 
-    wanted = any(kind.__name__ in said for kind in (LoginExpected, TLSExpected))
+    wanted = any(kind.__name__ in said for kind in (AuthenticationRequired, TLSExpected))
     if not wanted or os.environ.get("NEBULA_CA") or os.environ.get("NEBULA_USER"):
         return False
     name = contexts.with_node(brokers[0])

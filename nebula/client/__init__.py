@@ -1,21 +1,43 @@
 """Nebula's client library: three clients, over one core without I/O.
 
-`NebulaClient` waits for answers and has a thread of its own. `Client` in `nebula.client.aio` is for asyncio; it uses the same thread.
+`NebulaClient` blocks and has a thread of its own. `Client` in `nebula.client.aio` is for asyncio; it uses the same thread.
 `Client` in `nebula.client.deferred` returns Deferreds and runs on any Twisted reactor. All work with Nebula and with Apache Kafka.
-`face` has their methods, once for all three. `nebula.errors` has the exceptions that they raise.
+`base` has their methods, once for all three. Every type that they return is exported here. `nebula.errors` has their exceptions.
 """
 
+from importlib import import_module
+from typing import TYPE_CHECKING
+
+from nebula import moved
+from nebula.client.base import Block
 from nebula.client.blocking import NebulaClient, Records
 from nebula.client.core.acls import Acl, AclFilter
-from nebula.client.core.admin import Config, PartitionInfo, TopicInfo
+from nebula.client.core.admin import Config, Moving, PartitionInfo, Quorum, Quota, TopicInfo, User
 from nebula.client.core.batches import Published
 from nebula.client.core.building import Message
 from nebula.client.core.client import Consume, Node
+from nebula.client.core.dead_letters import Resent
 from nebula.client.core.groups import GroupInfo, GroupRow, Lag, MemberInfo
 from nebula.client.core.open_transactions import OpenTransaction
 from nebula.client.core.settings import Settings
+from nebula.model import TopicPartition
 
 __all__ = [
-    "Acl", "AclFilter", "Config", "Consume", "GroupInfo", "GroupRow", "Lag", "MemberInfo", "Message", "NebulaClient", "Node",
-    "OpenTransaction", "PartitionInfo", "Published", "Records", "Settings", "TopicInfo",
+    "Acl", "AclFilter", "Block", "Config", "Consume", "GroupInfo", "GroupRow", "Lag", "MemberInfo", "Message", "Moving",
+    "NebulaClient", "Node", "OpenTransaction", "PartitionInfo", "Published", "Quorum", "Quota", "Records", "Resent", "Settings",
+    "TopicInfo", "TopicPartition", "User",
 ]  # fmt: skip
+_LAZY = {"Subscription": "nebula.client.deferred", "TableBatches": "nebula.client.table_reading"}
+"""Types that are imported on first use, because they load Twisted or pyarrow."""
+
+moved.install()
+
+if TYPE_CHECKING:
+    from nebula.client.deferred import Subscription as Subscription
+    from nebula.client.table_reading import TableBatches as TableBatches
+else:
+
+    def __getattr__(name):
+        if name not in _LAZY:
+            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+        return getattr(import_module(_LAZY[name]), name)

@@ -42,7 +42,7 @@ EVERY_ACL = AclFilter()
 
 
 class Administration:
-    """The part of `nebula.client.face.ClientFace` that administers. A method that is added here is one of all three clients."""
+    """The part of `nebula.client.base.BaseClient` that administers. A method that is added here is one of all three clients."""
 
     if TYPE_CHECKING:
 

@@ -7,9 +7,9 @@ from collections.abc import Callable, Iterable
 from contextlib import AbstractAsyncContextManager, suppress
 from typing import TYPE_CHECKING, Any, TypeVar, Unpack
 
+from nebula.client.base import AwaitedRecords, BaseClient, ClosedByAsyncWith
 from nebula.client.checked_calls import Awaits, adapted, awaited, cluster, immediate, tls_context, without_traceback
 from nebula.client.core.batches import Published
-from nebula.client.face import AwaitedRecords, ClientFace, ClosedByAsyncWith
 from nebula.client.host import ClientHost, CoreCall
 from nebula.client.session import ClientSession
 from nebula.errors.client import ClientError
@@ -112,12 +112,12 @@ class Records(AwaitedRecords, Awaits):
     """
 
 
-_consume = immediate(ClientFace[Records, Any, Any].consume)
+_consume = immediate(BaseClient[Records, Any, Any].consume)
 
 
 @adapted(awaited)
 class Client(
-    ClientFace[Records, asyncio.Future[Published], AbstractAsyncContextManager[None, None]], ClosedByAsyncWith, Awaits
+    BaseClient[Records, asyncio.Future[Published], AbstractAsyncContextManager[None, None]], ClosedByAsyncWith, Awaits
 ):
     """A client of a Nebula or Kafka cluster for asyncio.
 

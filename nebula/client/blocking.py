@@ -7,9 +7,9 @@ from concurrent.futures import Future
 from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING, Any, Self, TypeVar, Unpack
 
+from nebula.client.base import BaseClient, BaseRecords
 from nebula.client.checked_calls import Blocks, adapted, at_once, cluster, immediate, tls_context, without_traceback
 from nebula.client.core.batches import Published
-from nebula.client.face import ClientFace, RecordsFace
 from nebula.client.host import ClientHost, CoreCall
 from nebula.client.session import ClientSession
 from nebula.errors.client import ClientError
@@ -45,7 +45,7 @@ class ClosedByWith(Blocks):
 
 
 @adapted(immediate)
-class Records(RecordsFace, ClosedByWith):
+class Records(BaseRecords, ClosedByWith):
     """The consumer that `NebulaClient.consume` returns: iterate over it, or call `poll`.
 
     The iterator ends when no record came for `timeout` seconds, or at the end that `until` or `until_end` has set. Without them it waits
@@ -72,7 +72,7 @@ class Records(RecordsFace, ClosedByWith):
 
 
 @adapted(immediate)
-class NebulaClient(ClientFace[Records, Future[Published], AbstractContextManager[None, None]], ClosedByWith):
+class NebulaClient(BaseClient[Records, Future[Published], AbstractContextManager[None, None]], ClosedByWith):
     """A client of a Nebula or Kafka cluster.
 
     The client finds leaders by itself, asks another node when one is dead, and retries until a call's timeout. A record is

@@ -12,10 +12,10 @@ import sys
 import time
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping, Sequence
 from dataclasses import fields
-from functools import wraps
+from functools import update_wrapper, wraps
 from itertools import chain, repeat
 from opcode import opmap, opname
-from types import FrameType
+from types import FrameType, FunctionType
 from typing import TYPE_CHECKING, Any, Concatenate, Literal, ParamSpec, Protocol, TypedDict, TypeVar, cast, overload
 
 from nebula.client.core.arguments import REQUIRED, instead
@@ -242,8 +242,8 @@ class Fires:
     """Its methods return Deferreds."""
 
 
-class FaceMethod(Protocol[P, R]):
-    """What type checkers and editors see of a method of the face."""
+class ClientMethod(Protocol[P, R]):
+    """What type checkers and editors see of a client method."""
 
     @overload
     def __get__(self, instance: None, owner: Any) -> Callable[Concatenate[Any, P], Awaitable[R]]: ...
@@ -255,8 +255,8 @@ class FaceMethod(Protocol[P, R]):
     def __get__(self, instance: Fires, owner: Any) -> Callable[P, Deferred[R]]: ...
 
 
-def call(method: Callable[Concatenate[Any, P], Awaitable[T]]) -> FaceMethod[P, T]:
-    """Mark a method of the face that waits: each client gets it in its own form."""
+def call(method: Callable[Concatenate[Any, P], Awaitable[T]]) -> ClientMethod[P, T]:
+    """Mark a method of a base class that waits: each client gets it in its own form."""
     method.__annotations__["return"] = re.sub(r"^Awaitable\[(.*)\]$", r"\1", method.__annotations__["return"])
     _WAITING.add(method)
     return cast(Any, method)
@@ -283,13 +283,30 @@ def at_once(waiting: Awaitable[T]) -> T:
     raise RuntimeError("a blocking call was suspended")
 
 
+def not_a_coroutine(wrapper: F, method: Callable[..., Any]) -> F:
+    """Hide from introspection that `wrapper` wraps an ``async def``: `unittest.mock` follows `__wrapped__`, and would make an AsyncMock.
+
+    The stand-in has the globals of `method`, so that `typing.get_type_hints` still resolves the annotations.
+    """
+
+    def forward(*args: Any, **more: Any) -> Any:
+        return wrapper(*args, **more)
+
+    stand_in: Any = FunctionType(forward.__code__, method.__globals__, closure=forward.__closure__)
+    update_wrapper(stand_in, method)
+    stand_in.__signature__ = inspect.signature(method)
+    del stand_in.__wrapped__
+    wrapper.__wrapped__ = stand_in  # type: ignore[attr-defined]
+    return wrapper
+
+
 def immediate(method: Callable[P, Awaitable[T]]) -> Callable[P, T]:
-    """A method of the face that returns its result."""
-    return cast(Any, checked_call(method, at_once))
+    """The blocking form of a method: it returns the result."""
+    return cast(Any, not_a_coroutine(checked_call(method, at_once), method))
 
 
 def awaited(method: Callable[P, Awaitable[T]]) -> Callable[P, Coroutine[Any, Any, T]]:
-    """A method of the face that is a coroutine: it does nothing until it is awaited."""
+    """The asyncio form of a method: a coroutine, which does nothing until it is awaited."""
     begin = checked_call(method)
 
     @wraps(method)
@@ -332,6 +349,10 @@ def cluster(
     brokers = host if brokers is None else brokers
     port = None if port is None else whole("port", port, 1, 65535)
     addresses = addresses_of(HERE if brokers is None else brokers, port)
+    if "patience" in settings:
+        if "stall_timeout" in settings:
+            raise TypeError("patience is the former name of stall_timeout: give only stall_timeout")
+        settings["stall_timeout"] = _span("patience", settings.pop("patience"))
     known = made(Settings, settings, list(OF_CLIENT), OF_CONSUME)
     if known.password and not known.user:
         raise InvalidArgument("there is a password, and no user: give both")
@@ -382,6 +403,7 @@ class SettingArguments(TypedDict, total=False):
     token: str | Callable[[], str]
     timeout: float
     request_timeout: Span
+    stall_timeout: Span
     patience: Span
     connect_timeout: Span
     first_contact: float

@@ -25,8 +25,18 @@ from twisted.internet.threads import deferToThreadPool
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
+from nebula.client.base import AwaitedRecords, BaseClient, BaseRecords, ClosedByAsyncWith
 from nebula.client.causes import cause
-from nebula.client.checked_calls import Fires, adapted, at_once, checked_call, cluster, immediate, without_traceback
+from nebula.client.checked_calls import (
+    Fires,
+    adapted,
+    at_once,
+    checked_call,
+    cluster,
+    immediate,
+    not_a_coroutine,
+    without_traceback,
+)
 from nebula.client.core.batches import Published
 from nebula.client.core.client import Core
 from nebula.client.core.consumer import DEFAULT_MAX_RECORDS, Consumer
@@ -34,7 +44,6 @@ from nebula.client.core.loop import Loop, Promise
 from nebula.client.core.network import Address, Receiver
 from nebula.client.core.settings import Settings
 from nebula.client.core.values import refused, whole
-from nebula.client.face import AwaitedRecords, ClientFace, ClosedByAsyncWith, RecordsFace
 from nebula.client.host import ClientHost, CoreCall
 from nebula.client.session import STOPPED_S
 from nebula.errors.client import ClientError, ConnectionLost, ConnectTimeout, MadeBeforeFork, NameNotResolved
@@ -60,7 +69,7 @@ def _plain(failure: Failure) -> Failure:
 
 
 def fired(method: Callable[P, Any], run: Callable[[Any], Any] = _started) -> Callable[P, Deferred[Any]]:
-    """A method of the face that begins at once, and returns a Deferred. That also gets the error for which it cannot even begin."""
+    """The Twisted form of a method: it begins at once and returns a Deferred, which also receives errors in the arguments."""
     begin = checked_call(method, run)
 
     @wraps(method)
@@ -70,11 +79,14 @@ def fired(method: Callable[P, Any], run: Callable[[Any], Any] = _started) -> Cal
         except ClientError as error:
             return fail(error)
 
-    return call
+    return not_a_coroutine(call, method)
 
 
 def either_order(poll: Callable[Concatenate[Any, P], T]) -> Callable[Concatenate[Any, P], T]:
-    """Take `poll(max_records, timeout)` too: releases have had both orders."""
+    """Accept `poll(max_records, timeout)` too: releases have had both orders.
+
+    Two integers are ambiguous. The smaller one then limits the records, because a caller may skip those that it did not ask for.
+    """
 
     @wraps(poll)
     def call(self: Any, /, *args: Any, **more: Any) -> T:
@@ -83,7 +95,7 @@ def either_order(poll: Callable[Concatenate[Any, P], T]) -> Callable[Concatenate
             more["max_records"], args = args[0], ()
         elif len(args) == len(counts) == 2:
             if args[0] != args[1]:
-                args = min(counts), max(counts)
+                args = args[0], min(counts)
                 named = f"poll(timeout={args[0]}, max_records={args[1]})"
                 warnings.warn(f"this is taken as {named}: name the arguments", FutureWarning, stacklevel=2)
         elif len(args) == 2 and isinstance(args[0], int) and args[0]:
@@ -95,8 +107,8 @@ def either_order(poll: Callable[Concatenate[Any, P], T]) -> Callable[Concatenate
     return call
 
 
-_seek, _pause, _resume = immediate(RecordsFace.seek), immediate(RecordsFace.pause), immediate(RecordsFace.resume)
-_publish_later = fired(ClientFace[Any, Any, Any].publish_later, at_once)  # its future is the Deferred
+_seek, _pause, _resume = immediate(BaseRecords.seek), immediate(BaseRecords.pause), immediate(BaseRecords.resume)
+_publish_later = fired(BaseClient[Any, Any, Any].publish_later, at_once)  # its future is the Deferred
 
 
 @adapted(fired)
@@ -108,20 +120,21 @@ class Subscription(AwaitedRecords, Fires):
     """
 
     seek, pause, resume = _seek, _pause, _resume  # type: ignore[assignment]
-    _poll = fired(RecordsFace.poll)
+    _poll = fired(BaseRecords.poll)
 
     @either_order
     def poll(self, timeout: float | None = None, max_records: int = DEFAULT_MAX_RECORDS) -> Deferred[list[Message]]:  # type: ignore[override]
         """Fires with at least one record, or with none when `timeout` seconds are over.
 
-        Name the arguments. Of two whole numbers the larger counts as `max_records`, with a warning; one alone counts as both.
+        Name the arguments. Of two positional integers the first is `timeout` and the smaller is `max_records`, with a warning. A single
+        one counts as both.
         """
         return self._poll(timeout, whole("max_records", max_records, 1))
 
 
 @adapted(fired)
 class Client(
-    ClientFace[Subscription, Deferred[Published], AbstractAsyncContextManager[None, None]], ClosedByAsyncWith, Fires
+    BaseClient[Subscription, Deferred[Published], AbstractAsyncContextManager[None, None]], ClosedByAsyncWith, Fires
 ):
     """A client of a Nebula or Kafka cluster for Twisted. Use it in the reactor's thread only.
 
@@ -197,7 +210,7 @@ class ReactorHost(ClientHost):
         if self._watched is not None:  # a reactor of tests does the same in every process
             self.core.cluster.name_process(socket.gethostname(), os.getpid())
 
-    # What the face needs.
+    # What `BaseClient` needs.
 
     @property
     def live(self) -> ReactorHost:

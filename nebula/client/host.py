@@ -1,4 +1,4 @@
-"""What the face needs of threads, asyncio or Twisted: a core that runs, and a way to wait for it."""
+"""What `BaseClient` needs of threads, asyncio or Twisted: a core that runs, and a way to wait for it."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ class ClientHost(ABC):
 
     core: Core
     blocks = False
-    """Waiting blocks the caller's thread, so no coroutine of the face is ever suspended."""
+    """Waiting blocks the caller's thread, so no coroutine of `BaseClient` is ever suspended."""
     holds_back = True
     """Whoever publishes faster than the cluster stores can be made to wait."""
 

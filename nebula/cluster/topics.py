@@ -171,6 +171,10 @@ class TopicManager:
             self.version = next(_VERSIONS)
         self._put(topic, (*topic.partitions[:index], info, *topic.partitions[index + 1 :]), topic.own)
 
+    def to_json(self) -> list[Any]:
+        """All topics in order of their names, as `from_json` reads them."""
+        return [topic_row(topic) for _name, topic in sorted(self.topics.items())]
+
     @classmethod
     def from_json(cls, rows: Any) -> TopicManager:
         return cls(

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from typing import Any
+from collections.abc import Callable
+from typing import Any, TypeVar
 
 from nebula.errors.registry import BY_KAFKA, REGISTRY
 from nebula.model import NebulaError
@@ -44,12 +45,13 @@ class ClientError(NebulaError):
 
 
 _CLASSES: dict[str, type[ClientError]] = {}
+_ErrorClass = TypeVar("_ErrorClass", bound=type[ClientError])
 
 
-def _coded(code: str) -> Any:
+def _coded(code: str) -> Callable[[_ErrorClass], _ErrorClass]:
     """Give a class its code and the registry's text as its docstring, and let `from_kafka` find it."""
 
-    def mark(cls: type[ClientError]) -> type[ClientError]:
+    def mark(cls: _ErrorClass) -> _ErrorClass:
         cls.code = code
         cls.__doc__ = f"{REGISTRY[code].what} {cls.__doc__ or ''}".strip()
         _CLASSES[code] = cls
@@ -178,9 +180,9 @@ class UnknownKafkaError(ClientError): ...
 @_coded("NEB-3107")
 class PolicyViolation(ClientError): ...
 @_coded("NEB-3108")
-class LoginExpected(ClientError): ...
+class AuthenticationRequired(ClientError): ...
 @_coded("NEB-3109")
-class LoginsOff(ClientError): ...
+class AuthenticationDisabled(ClientError): ...
 @_coded("NEB-3110")
 class TokenRefused(ClientError): ...
 @_coded("NEB-3111")
@@ -190,7 +192,7 @@ class TooManyChanges(ClientError): ...
 @_coded("NEB-3113")
 class NotYet(ClientError): ...
 @_coded("NEB-3114")
-class RightsOff(InvalidRequest): ...
+class AuthorizationDisabled(InvalidRequest): ...
 @_coded("NEB-3201")
 class RecordTooLarge(ClientError): ...
 @_coded("NEB-3202")
@@ -212,12 +214,19 @@ class NotAssigned(ClientError): ...
 @_coded("NEB-3303")
 class CommitFailed(ClientError): ...
 @_coded("NEB-3304")
-class PollTooRare(ClientError): ...
+class MaxPollIntervalExceeded(ClientError): ...
 @_coded("NEB-3501")
 class TablesMissing(ClientError): ...
 @_coded("NEB-3502")
-class OddRecord(ClientError): ...
+class RecordSchemaMismatch(ClientError): ...
 # fmt: on
+
+# Former names.
+LoginExpected = AuthenticationRequired
+LoginsOff = AuthenticationDisabled
+RightsOff = AuthorizationDisabled
+PollTooRare = MaxPollIntervalExceeded
+OddRecord = RecordSchemaMismatch
 
 
 @_coded("NEB-3301")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from nebula.errors.registry import REGISTRY
+from nebula.errors.registry import FORMER_NAMES, REGISTRY
 
 PARTS = {
     "NEB-0": "Nebula itself",
@@ -37,10 +37,11 @@ def page() -> str:
             if entry.code.startswith(start):
                 kafka = f" · Kafka {', '.join(map(str, entry.kafka))}" if entry.kafka else ""
                 again = " · again" if entry.retriable else ""
+                former = f" Formerly `{FORMER_NAMES[entry.code]}`." if entry.code in FORMER_NAMES else ""
                 lines += [
                     f"### {entry.code} {entry.name}{kafka}{again}",
                     "",
-                    f"{entry.what}",
+                    f"{entry.what}{former}",
                     "",
                     f"*What to do:* {entry.remedy}",
                     "",

@@ -108,7 +108,7 @@ NEB-1208 NoRoomToStart
 NEB-1209 NotSecured
   what: The cluster's secret is missing, can be read by others, or is too weak.
   do: Make one with `openssl rand -hex 32`, keep it in a file that only the node can read, and name that with --secret-file on all nodes.
-NEB-1210 NotTheOnlyOne
+NEB-1210 DuplicateNodeId
   what: Another process runs under this node's name, and the other nodes listen to that one.
   do: Give each node an --id of its own. If the data directory is a copy of the other process's, delete the copy.
 NEB-1211 NewerData
@@ -213,7 +213,7 @@ NEB-2301 ControllerUnavailable kafka 41 again
 NEB-2302 PublishFailed
   what: No leader acknowledged the record in time. It may or may not have been stored.
   do: See which nodes run (`nebula members`), then publish again.
-NEB-2401 BadQuestion
+NEB-2401 BadRequest
   what: The console's API was asked for what there is not, or with a parameter that is not valid.
   do: Read the message: it names what is wrong. The manual's page "The console's API" lists the paths and their parameters.
 NEB-2402 ConsoleBusy again
@@ -306,10 +306,10 @@ NEB-3106 UnknownKafkaError
 NEB-3107 PolicyViolation kafka 61
   what: A policy or quota of the cluster forbids the request.
   do: Ask for less, or have the rule changed.
-NEB-3108 LoginExpected
+NEB-3108 AuthenticationRequired
   what: The broker wants to know who asks, and this client did not log in.
   do: Give the client user and password. For the nebula command, set NEBULA_USER and NEBULA_PASSWORD_FILE, or type `nebula login`.
-NEB-3109 LoginsOff kafka 34
+NEB-3109 AuthenticationDisabled kafka 34
   what: This client wants to log in, and nobody does on this port.
   do: Leave out user and password (for the nebula command, NEBULA_USER), or use the port where clients log in.
 NEB-3110 TokenRefused kafka 62 63 66 67
@@ -324,7 +324,7 @@ NEB-3112 TooManyChanges kafka 89 again
 NEB-3113 NotYet kafka 51 70 71 72 106 122 123 133 again
   what: The broker cannot do this right now: it is still busy with an earlier request, or has forgotten what the two had agreed on.
   do: Nothing, the client tries again. If it lasts, look into the node's log.
-NEB-3114 RightsOff kafka 54
+NEB-3114 AuthorizationDisabled kafka 54
   what: The cluster checks no rights: every client may do everything.
   do: Have clients log in first; the manual's page about security says how.
 NEB-3201 RecordTooLarge kafka 10 18
@@ -363,7 +363,7 @@ NEB-3302 NotAssigned
 NEB-3303 CommitFailed
   what: The offsets were not committed: the partitions now belong to another member of the group, or the consumer has no group.
   do: Expect that the partition's new owner reads the records since the last commit again. To commit at all, a consumer needs group=….
-NEB-3304 PollTooRare
+NEB-3304 MaxPollIntervalExceeded
   what: The program did not poll for records within max_poll_interval, so its consumer left the group.
   do: Poll more often, take fewer records at a time, or raise max_poll_interval.
 NEB-3401 BackupFailed
@@ -372,9 +372,9 @@ NEB-3401 BackupFailed
 NEB-3501 TablesMissing
   what: Tables need packages that a plain installation leaves out.
   do: Install Nebula with the extra for them: pip install 'nebula[tables]'
-NEB-3502 OddRecord
+NEB-3502 RecordSchemaMismatch
   what: A record does not fit the columns of its table.
-  do: Leave such records out (odd="skip", --on-invalid skip), keep them as they are (keep), or state the field's type (types=, --type).
+  do: Leave such records out (on_invalid="skip", --on-invalid skip), keep them (keep), or state the field's type (types=, --type).
 NEB-9001 ClusterFailed
   what: A cluster that a test or the demo started did not get ready or answer in time.
   do: Read the node's log that the message quotes.

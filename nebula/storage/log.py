@@ -248,6 +248,8 @@ class NebulaLog(Outlined):
             self._files.disk.replace_file(self._files.layout.quarantine, encode_quarantine(place))
         raise DamagedLog(f"{self._files.layout.directory}: {what}")
 
+    report_damage = report_corruption  # its name in earlier releases
+
     # ── writing ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
     def append(self, entries: Sequence[Entry]) -> None:

@@ -45,6 +45,8 @@ class SharingLeaders(AssigningCoordinator):
         if request.api_key == 76:
             self.calls.append((76, request.body))
             link.answer(request, self._beat(request.body))
+        elif request.api_key == 90:
+            link.answer(request, {"groups": [{"group_id": "g", "topics": [], "error_code": 0, "error_message": None}]})
         elif request.api_key in (78, 79):
             self.calls.append((request.api_key, request.body))
             answer = self._shared(link, request.api_key, request.body)

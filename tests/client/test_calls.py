@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import pickle
 import subprocess
 import sys
 import traceback
@@ -16,7 +15,7 @@ from twisted.internet.testing import MemoryReactorClock
 from twisted.trial.unittest import SynchronousTestCase
 
 import nebula
-from nebula.client import GroupRow, NebulaClient, Node, aio
+from nebula.client import NebulaClient, aio
 from nebula.client.core.building import Message, encoded
 from nebula.client.core.network import Address, addresses_of
 from nebula.client.deferred import Client
@@ -181,28 +180,6 @@ class SlipTests(SynchronousTestCase):
         self.assertRaises(AttributeError, getattr, nebula, "NebulaServer")
         loaded = "import sys, nebula; print([name for name in sys.modules if name.startswith('nebula.')])"
         self.assertEqual(subprocess.check_output([sys.executable, "-c", loaded]), b"[]\n")
-
-
-class RowTests(SynchronousTestCase):
-    """Rows that have got more fields."""
-
-    def test_programs_of_every_release(self) -> None:
-        """If this failed, a program that unpacks, compares or stores what `nodes()` returns would stop after an upgrade."""
-        node = Node(1, "h", 7001, rack="a")
-        number, _host, _port, running = node
-        *_, last = node
-        _number, _host, _port, _running, rack = node
-        self.assertEqual((number, running, last, rack, node.rack, node[4]), (1, True, True, "a", "a", "a"))
-        self.assertEqual(("%s %s %s %s" % node, len(node), len(node._fields)), ("1 h 7001 True", 4, 4))
-        self.assertTrue(node == (1, "h", 7001, True) and node == (1, "h", 7001, True, "a"))
-        self.assertNotEqual(node, node._replace(rack="b"))
-        self.assertEqual(
-            node._replace(port=1)._asdict(), {"id": 1, "host": "h", "port": 1, "running": True, "rack": "a"}
-        )
-        self.assertEqual(
-            repr(pickle.loads(pickle.dumps(node))), "Node(id=1, host='h', port=7001, running=True, rack='a')"
-        )
-        self.assertEqual([(name, kind) for name, _state, kind in [GroupRow("g", "Empty", "", "share")]], [("g", "")])
 
 
 class Cell:

@@ -200,7 +200,7 @@ class CoordinatedGroupTests(SynchronousTestCase):
         self.wait_for([4], reader)
         self.world.run(40.0)
         self.assertEqual((len(reader.positions), len(self.server.members.members)), (0, 0))
-        self.assertEqual(self.world.failure(self.world.loop.spawn(reader.records(1, 1.0))), "PollTooRare")
+        self.assertEqual(self.world.failure(self.world.loop.spawn(reader.records(1, 1.0))), "MaxPollIntervalExceeded")
         self.take(reader, 1)
 
     def test_listener(self) -> None:

@@ -180,14 +180,22 @@ class ClientTests(SynchronousTestCase):
         self.failureResultOf(self.after(reader.poll()), ClientClosed)
 
     def test_poll_in_either_order(self) -> None:
-        """If this failed, `poll(500, 1)` or `poll(1, 500)` of a released program would wait for minutes, or get one record."""
+        """If this failed, a program written for either order of `poll`'s arguments would get more records than it asked for."""
         self.memory.result(self.client.publish_many("stars", [(None, "v")] * 5, partition=0), self)
         reader = self.memory.result(self.client.consume("stars", 0), self)
-        for given, warned in (((500, 1), 2), ((1, 500), 2), ((500, 0.5), 0), ((0.5, 500), 0)):
+        for given, count, taken in (
+            ((30, 1), 1, "timeout=30, max_records=1"),
+            ((2, 500), 2, "timeout=2, max_records=2"),
+            ((500, 0.5), 5, None),
+            ((0.5, 500), 5, None),
+        ):
             reader.seek("stars", 0, 0)
-            self.assertEqual([len(self.memory.result(reader.poll(*given), self)) for _ in range(2)], [5, 0])
+            self.assertEqual(len(self.memory.result(reader.poll(*given), self)), count)
             said = [each["message"] for each in self.flushWarnings() if each["filename"] == __file__]
-            self.assertEqual(said, ["this is taken as poll(timeout=1, max_records=500): name the arguments"] * warned)
+            self.assertEqual(said, [f"this is taken as poll({taken}): name the arguments"] if taken else [])
+        for given in ((500, 0.5), (0.5, 500), (1, 500)):
+            self.assertEqual(self.memory.result(reader.poll(*given), self), [])
+        self.flushWarnings()
 
     def after(self, deferred: Deferred[Any]) -> Deferred[Any]:
         self.memory.pump(0.1)

@@ -188,7 +188,7 @@ class GroupTests(SynchronousTestCase):
         settled(world, first)
         world.run(40.0)
         self.assertEqual((len(first.positions), len(server.group("g").members)), (0, 0))
-        self.assertEqual(world.failure(world.loop.spawn(first.records(1, 1.0))), "PollTooRare")
+        self.assertEqual(world.failure(world.loop.spawn(first.records(1, 1.0))), "MaxPollIntervalExceeded")
         take(world, first, 1)
 
     def test_thrown_out(self) -> None:

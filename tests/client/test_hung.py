@@ -15,7 +15,7 @@ from tests.client.test_group import member, settled, take, world_of
 from tests.client.world import FakeLink, World
 
 SOON = 3.0
-"""Seconds of silence that a node that hangs may cost: two times `patience`, and what it takes to find the new leader."""
+"""Seconds of silence that a node that hangs may cost: two times `stall_timeout`, and what it takes to find the new leader."""
 
 
 class PublishTests(SynchronousTestCase):

@@ -75,8 +75,8 @@ class LoginTests(SynchronousTestCase):
         self.assertEqual(self.outcome(Guarded(**alice, mechanism="SCRAM-SHA-512")), "AuthenticationFailed")
         self.assertEqual(self.outcome(Guarded(**alice, mechanism="PLAIN")), "AuthenticationFailed", "without TLS")
         self.assertEqual(self.outcome(Guarded(**alice, mechanism="MD5")), "AuthenticationFailed")
-        self.assertEqual(self.outcome(Guarded()), "LoginExpected")
-        self.assertEqual(self.outcome(World(**alice)), "LoginsOff")
+        self.assertEqual(self.outcome(Guarded()), "AuthenticationRequired")
+        self.assertEqual(self.outcome(World(**alice)), "AuthenticationDisabled")
 
     def test_wrong_while_a_node_is_down(self) -> None:
         """Broken: a program tries its wrong password until all programs of its user on that machine have to wait."""

@@ -220,6 +220,6 @@ class ShareGroupTests(SynchronousTestCase):
 
     def test_arguments(self) -> None:
         """Broken: what a queue does not have would be left out without a word."""
-        for given in ({"auto_commit": False}, {"instance": "one"}, {"start": "latest"}, {"assignors": ["range"]}):
+        for given in ({"auto_commit": False}, {"instance": "one"}, {"start": 5}, {"assignors": ["range"]}):
             with self.assertRaisesRegex(InvalidArgument, "protocol='share'"):
                 self.member(**given)

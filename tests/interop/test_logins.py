@@ -15,7 +15,7 @@ from kafka import KafkaProducer
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.client import NebulaClient
-from nebula.errors import AuthenticationFailed, LoginExpected
+from nebula.errors import AuthenticationFailed, AuthenticationRequired
 from nebula.testing.processes import ProcessCluster
 from tests.cli.running import nebula
 from tests.interop.shared import shared
@@ -65,7 +65,7 @@ class NebulaTests(SynchronousTestCase):
         with NebulaClient(broker, user="admin", password=PASSWORD) as client:
             client.publish("t", "k", "v")
         wrong: dict[str, Any] = {"user": "admin", "password": "no"}
-        for settings, error in (({}, LoginExpected), (wrong, AuthenticationFailed)):
+        for settings, error in (({}, AuthenticationRequired), (wrong, AuthenticationFailed)):
             with NebulaClient(broker, **settings) as client:
                 self.assertRaises(error, client.nodes)
 

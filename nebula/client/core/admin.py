@@ -42,11 +42,16 @@ class PartitionInfo(NamedTuple):
     replicas: list[int]
     """Ids of the nodes that have it."""
     in_step: list[int]
-    """Ids of those among them that keep up."""
+    """Ids of the in-sync replicas; also available as `isr`."""
     low: int
     """The first offset that the partition holds; -1 if it is not known."""
     high: int
     """The end: the offset after the last committed record; -1 if it is not known."""
+
+    @property
+    def isr(self) -> list[int]:
+        """Ids of the in-sync replicas."""
+        return self.in_step
 
 
 @fields_in_help
@@ -335,13 +340,16 @@ def _configs(row: dict[str, Any]) -> dict[str, Config]:
 # Moves replicas between nodes, shows how far moves are, and takes nodes off the cluster.
 
 
+@fields_in_help
 class Moving(NamedTuple):
     """A partition whose replicas are on their way."""
 
     goal: list[int]
     """Ids of the nodes that shall have it."""
     adding: list[int]
+    """Ids of the nodes that receive a new replica."""
     removing: list[int]
+    """Ids of the nodes that lose their replica."""
 
 
 async def reassign(cluster: Cluster, wanted: Mapping[TopicPartition, Sequence[int] | None], deadline: float) -> None:
@@ -407,6 +415,7 @@ AT_ONCE = 500
 """Most partitions in a request, so that the node does not stall while it answers."""
 
 
+@fields_in_help
 class Quorum(NamedTuple):
     """A partition as its leader sees it."""
 
@@ -414,6 +423,11 @@ class Quorum(NamedTuple):
     """Node ids. A node with a new disk is listed too, although it cannot vote yet."""
     in_step: list[int]
     """The voters that are connected, have the disk that votes, and have everything that is committed."""
+
+    @property
+    def isr(self) -> list[int]:
+        """Ids of the in-sync replicas: the same as `in_step`."""
+        return self.in_step
 
     @property
     def needed(self) -> int:
@@ -465,6 +479,7 @@ def _quorum(row: dict[str, Any]) -> Quorum:
 # Reads and changes quotas.
 
 
+@fields_in_help
 class Quota(NamedTuple):
     """What one user, client id or address may do."""
 
@@ -514,11 +529,14 @@ async def alter_quota(
 MECHANISMS = {name: number for number, name in NUMBERS.items()}
 
 
+@fields_in_help
 class User(NamedTuple):
     """A user who can log in by password."""
 
     name: str
+    """The user name."""
     mechanisms: tuple[str, ...]
+    """The SCRAM mechanisms for which the user has a password."""
 
 
 class UserCalls:

@@ -7,6 +7,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
+from nebula.client._compat import CONSUME_LAYOUTS, reads_old_pickles, unpacked_as
 from nebula.client.core.acls import AclCalls
 from nebula.client.core.admin import TopicCalls, UserCalls
 from nebula.client.core.apis import DESCRIBE_CLUSTER
@@ -22,7 +23,6 @@ from nebula.client.core.loop import Loop
 from nebula.client.core.network import Address, Environment, Network
 from nebula.client.core.positions import ReadPosition
 from nebula.client.core.producer import Producer, Publisher
-from nebula.client.core.rows import unpacked_as
 from nebula.client.core.settings import Settings, Span
 from nebula.client.core.share_group import ShareGroupConsumer
 from nebula.client.core.starts import Start
@@ -55,6 +55,7 @@ class Node(NamedTuple):
 
 
 @fields_in_help
+@reads_old_pickles(*CONSUME_LAYOUTS)
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Consume:
     """What to consume, and how."""
@@ -112,10 +113,14 @@ class Consume:
     def _check_share(self, topics: Sequence[str]) -> None:
         """Share groups keep no offsets, and know no members by name."""
         usual = Consume()
-        for name in ("start", "reset", "auto_commit", "assignors", "instance"):
+        if self.start not in ("earliest", "latest"):
+            raise refused(
+                "offset", self.start, "'earliest' or 'latest' with protocol='share'; reset_group sets other positions"
+            )
+        for name in ("reset", "auto_commit", "assignors", "instance"):
             value = getattr(self, name)
             if value != getattr(usual, name):
-                raise refused("offset" if name == "start" else name, value, "left out with protocol='share'")
+                raise refused(name, value, "left out with protocol='share'")
         for topic in topics:
             if is_pattern(topic):
                 raise refused("topic", topic, "a name; share groups take no regular expressions")
@@ -202,7 +207,9 @@ class Core:
             if given.protocol == "classic":
                 return ClassicGroupConsumer(self.cluster, name, given.group, topics, assignors=given.assignors, **more)
             if given.protocol == "share":
-                return ShareGroupConsumer(self.cluster, name, given.group, topics, listener=given.listener)
+                return ShareGroupConsumer(
+                    self.cluster, name, given.group, topics, start=given.start, listener=given.listener
+                )
             assignor = None if given.assignors == DEFAULT_ASSIGNORS else given.assignors[0]
             return CoordinatedGroupConsumer(self.cluster, name, given.group, topics, assignor=assignor, **more)
         places: dict[TopicPartition, Start] = {}

@@ -53,8 +53,8 @@ PERMANENT = frozenset(
         "CertificateRefused",
         "HTTPPort",
         "AuthenticationFailed",
-        "LoginExpected",
-        "LoginsOff",
+        "AuthenticationRequired",
+        "AuthenticationDisabled",
     }
 )
 """Errors that no retry helps against. If they are the only reason why no node can be reached, a call fails at once."""
@@ -148,12 +148,12 @@ class Cluster:
         while self._doubted.get(address) is False and not self.closed:
             with suppress(ClientError):
                 await self.refresh(self._used)
-            await self.loop.sleep(self.settings.patience / 4)
+            await self.loop.sleep(self.settings.stall_timeout / 4)
 
     def _give_up(self, address: Address) -> None:
         """The node hangs: close its connections, so that callers ask other nodes. Keep those on which something came lately."""
         self._doubted[address] = True
-        lately = self.loop.now - self.settings.patience
+        lately = self.loop.now - self.settings.stall_timeout
         for (where, _lane), each in list(self._connections.items()):
             if where == address and each.ready.done and each.heard_at <= lately:
                 each.close(NodeSilent(f"{address} has fallen silent"))

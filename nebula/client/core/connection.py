@@ -13,14 +13,14 @@ from nebula.client.core.loop import Loop, LoopTimer, Promise
 from nebula.client.core.network import Address, Link, Network
 from nebula.client.core.settings import Settings
 from nebula.errors.client import (
+    AuthenticationDisabled,
     AuthenticationFailed,
+    AuthenticationRequired,
     ClientError,
     ConnectionLost,
     ConnectTimeout,
     HTTPPort,
     InvalidRequest,
-    LoginExpected,
-    LoginsOff,
     NodeSilent,
     NotKafka,
     PlainTextExpected,
@@ -36,7 +36,7 @@ from nebula.wire.scram import prepared
 
 TLS_ALERT = b"\x15\x03"
 LOOKS = 4
-"""How often within `patience` the connection checks whether anything has come. One long wait would blame the node if the client's own
+"""How often within `stall_timeout` the connection checks whether anything has come. One long wait would blame the node if the client's own
 process was stopped; with several, the client reads what has come between two checks."""
 
 
@@ -74,8 +74,8 @@ class Connection:
         on_late: Callable[[Connection], object] = lambda _connection: None,
         met: Callable[[], bool] = lambda: False,
     ) -> None:
-        """`on_late` is called when the node owes an answer and has been silent for `patience`, then for twice that, and so on. `met` says
-        whether any node of the cluster has answered before."""
+        """`on_late` is called when a request is in flight and the node has been silent for `stall_timeout`, then for twice that, and so
+        on. `met` says whether any node of the cluster has answered before."""
         self.address = address
         self.closed: ClientError | None = None
         """Why it ended."""
@@ -111,7 +111,7 @@ class Connection:
 
     @property
     def late(self) -> bool:
-        """The node owes an answer, and has been silent for `patience`."""
+        """The node owes an answer, and has been silent for `stall_timeout`."""
         return self._quiet >= LOOKS
 
     @property
@@ -136,9 +136,9 @@ class Connection:
         return await self.send(api_key, body, max(0.001, deadline - self._loop.now), highest)
 
     def _ready_within(self, timeout: float) -> Promise[None]:
-        """Wait until the connection can be used, but not longer than `patience`: the caller may ask another node. Connecting goes on."""
+        """Wait up to `stall_timeout` for the connection to be usable: the caller may ask another node. Connecting goes on."""
         waiting: Promise[None] = self._loop.promise()
-        timer = self._loop.at(self._loop.now + min(timeout, self._settings.patience), self._not_ready, waiting)
+        timer = self._loop.at(self._loop.now + min(timeout, self._settings.stall_timeout), self._not_ready, waiting)
 
         def settled(ready: Promise[None]) -> None:
             timer.cancel()
@@ -234,7 +234,9 @@ class Connection:
                 timer.cancel()
         if self._open_to_calls and not (self._served or wanted(self._settings)) and isinstance(error, ConnectionLost):
             asked = LoginProbe(self._loop, self._network, self.address)
-            asked.answer.then(lambda wants: self._end(LoginExpected(str(self.address)) if wants.value() else error))
+            asked.answer.then(
+                lambda wants: self._end(AuthenticationRequired(str(self.address)) if wants.value() else error)
+            )
             return
         if silent and not self._network.secure:
             probe = TLSProbe(self._loop, self._network, self.address)
@@ -307,7 +309,7 @@ class Connection:
 
     def _look_later(self, due: float, first: float = 0.0) -> None:
         """Look before `due`, but not before `first`."""
-        soon = max(first, self._loop.now + self._settings.patience / LOOKS)
+        soon = max(first, self._loop.now + self._settings.stall_timeout / LOOKS)
         self._timer = self._loop.at(min(due, soon), self._look)
 
     def _look(self) -> None:
@@ -372,7 +374,7 @@ async def log_in(settings: Settings, secure: bool, ask: SaslCall) -> float:
     tokens = _MECHANISMS.get(mechanism, _unknown)(settings)
     chosen = await ask(SASL_HANDSHAKE, {"mechanism": mechanism})
     if chosen["error_code"] == errors.ILLEGAL_SASL_STATE:
-        raise LoginsOff(kafka_code=errors.ILLEGAL_SASL_STATE)
+        raise AuthenticationDisabled(kafka_code=errors.ILLEGAL_SASL_STATE)
     if chosen["error_code"]:
         there = ", ".join(chosen["mechanisms"]) or "none"
         raise from_kafka(chosen["error_code"], f"the broker does not take {mechanism}; it takes {there}")

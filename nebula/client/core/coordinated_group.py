@@ -71,6 +71,8 @@ class CoordinatedMembership:
         """The member's epoch."""
         self.interval = 0.0
         """Seconds between two heartbeats, as the coordinator wants it."""
+        self.from_start = True
+        """A share group begins at the start of topics that are new to it. Heartbeats of other groups do not have this field."""
         self._assignor = assignor
         self._heartbeat = heartbeat
         self._cluster = cluster
@@ -103,7 +105,7 @@ class CoordinatedMembership:
             "subscribed_topic_regex": self.pattern if whole and self.pattern else None,
             "server_assignor": self._assignor if whole else None,
             "topic_partitions": [] if joins else None if owned is None else _by_topic(owned),
-            "from_start": True,  # only share groups have this field; in others each member says where it begins
+            "from_start": self.from_start,
         }
         answer = await self._call(body, self._cluster.settings.request_timeout)
         self.generation, self.interval = answer["member_epoch"], answer["heartbeat_interval_ms"] / 1000

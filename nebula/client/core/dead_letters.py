@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from nebula.client.core.building import Message, read
 from nebula.client.core.client import Consume, Core
+from nebula.client.core.field_texts import fields_in_help
 from nebula.client.core.offsets import fetch_batches
 from nebula.client.core.positions import whole
 from nebula.client.core.transactions import TransactionPhase
@@ -89,6 +90,7 @@ def _shown(error: Exception) -> str:
     return f"{type(error).__name__}: {error}"[:MAX_ERROR_LENGTH]
 
 
+@fields_in_help
 class Resent(NamedTuple):
     """What became of dead letters that were sent back."""
 

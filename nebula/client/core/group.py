@@ -21,7 +21,7 @@ from nebula.client.core.starts import Start
 from nebula.errors.client import (
     ClientError,
     CommitFailed,
-    PollTooRare,
+    MaxPollIntervalExceeded,
     TransactionAborted,
 )
 from nebula.model import TopicPartition
@@ -171,7 +171,9 @@ class GroupConsumer(Consumer):
                 self.leave_if_dropped()
                 await self._loop.sleep(4 * DROP_S)
             return
-        self.fail(PollTooRare(f"the program did not poll for {self._cluster.settings.max_poll_interval:g} s"))
+        self.fail(
+            MaxPollIntervalExceeded(f"the program did not poll for {self._cluster.settings.max_poll_interval:g} s")
+        )
         since = self.polled_at
         while self.polled_at == since and self.closed is None:
             await self._loop.sleep(self._cluster.settings.retry_max)

@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from nebula.assignors.protocol import decode_assignment
+from nebula.client._compat import unpacked_as
 from nebula.client.core import apis
 from nebula.client.core.cluster import Cluster
 from nebula.client.core.commits import CommittedOffset, CoordinatorForOutsiders, commit, fetch_committed
@@ -14,7 +15,6 @@ from nebula.client.core.coordinated_group import LEAVES
 from nebula.client.core.field_texts import fields_in_help
 from nebula.client.core.offsets import EARLIEST, list_offsets, offsets_at, timestamps
 from nebula.client.core.offsets import ends as list_ends
-from nebula.client.core.rows import unpacked_as
 from nebula.client.core.starts import Start
 from nebula.errors.client import ClientError, GroupNotEmpty, InvalidGroup, NoSuchTopic, UnsupportedByBroker, from_kafka
 from nebula.model import DecodeError, TopicPartition
@@ -197,9 +197,12 @@ class GroupCalls:
         except InvalidGroup:
             if not await self._is_shared(name, deadline):
                 raise
-            shared = await self._shared(name, deadline)
-            return {place: CommittedOffset(first) for place, (first, _lag) in shared.items()}
-        return {place: each for place, each in found.items() if each.offset >= 0}
+        else:
+            # For a share group, Kafka responds with no offsets and no error.
+            if found or not await self._is_shared(name, deadline):
+                return {place: each for place, each in found.items() if each.offset >= 0}
+        shared = await self.share_offsets(name, deadline)
+        return {place: CommittedOffset(first) for place, (first, _lag) in shared.items()}
 
     async def _is_shared(self, name: str, deadline: float) -> bool:
         """Is there a share group of this name?"""
@@ -210,7 +213,7 @@ class GroupCalls:
             return False
         return True
 
-    async def _shared(self, name: str, deadline: float) -> dict[TopicPartition, tuple[int, int]]:
+    async def share_offsets(self, name: str, deadline: float) -> dict[TopicPartition, tuple[int, int]]:
         """Where a share group is in each partition, and how many records it has not settled there."""
         body = {"groups": [{"group_id": name, "topics": None}]}
         answer = await self._ask(name, apis.DESCRIBE_SHARE_OFFSETS, body, "groups", deadline)
@@ -228,7 +231,7 @@ class GroupCalls:
         """
         info = await self.describe(name, deadline)
         if info.protocol == "share":
-            shared = await self._shared(name, deadline)
+            shared = await self.share_offsets(name, deadline)
             found = await list_ends(self._cluster, shared, deadline)
             rows = [
                 Lag(*place, shared[place][0], end, shared[place][1], "", "") for place, end in sorted(found.items())

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
+from nebula.client._compat import SETTINGS_LAYOUTS, former_keyword, reads_old_pickles
 from nebula.client.core.field_texts import fields_in_help
 
 Span = float
@@ -21,6 +22,8 @@ CODECS = {None: 0, "none": 0, "gzip": 1, "snappy": 2, "lz4": 3, "zstd": 4}
 
 
 @fields_in_help
+@former_keyword("patience", "stall_timeout")
+@reads_old_pickles(*SETTINGS_LAYOUTS)
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Settings:
     """The settings of a client: keyword arguments of all three. Times are in seconds, sizes in bytes."""
@@ -46,9 +49,9 @@ class Settings:
     request_timeout: Span = 10.0
     """Timeout of one request to one node. After it the client closes the connection and asks another node."""
 
-    patience: Span = 1.0
-    """How long a node may be silent while it owes an answer. After that the client asks other nodes for the present leaders, and opens a
-    new connection to the silent node. If that is not answered within the same time, the client gives up the node's connections."""
+    stall_timeout: Span = 1.0
+    """How long a node may be silent while a request is in flight. After that the client asks other nodes for the current leaders, and
+    probes the node on a new connection. If the probe stalls as long, the client closes the node's connections. Formerly `patience`."""
 
     connect_timeout: Span = 3.0
     """Timeout of one attempt to connect."""

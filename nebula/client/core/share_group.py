@@ -7,6 +7,7 @@ program works on it, the leader is asked for more time. If the program fails or 
 from __future__ import annotations
 
 import math
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import Any
 
@@ -17,16 +18,20 @@ from nebula.client.core.commits import Coordinator
 from nebula.client.core.consumer import DEFAULT_MAX_RECORDS, Consumer
 from nebula.client.core.coordinated_group import CoordinatedGroupConsumer, CoordinatedMembership
 from nebula.client.core.group import REST_S
+from nebula.client.core.groups import GroupCalls
 from nebula.client.core.loop import Promise
 from nebula.client.core.positions import ReadPosition
 from nebula.client.core.share_sessions import MAX_RECORDS_AT_ONCE, REJECT, RELEASE, ShareFetcher, SharePosition
 from nebula.client.core.starts import Start
 from nebula.client.core.values import refused
-from nebula.errors.client import CommitFailed, UnsupportedByBroker
+from nebula.errors.client import CancelledByCaller, ClientError, CommitFailed, UnsupportedByBroker
+from nebula.errors.words import counted
 from nebula.model import TopicPartition
 
 LOOK_S = 0.1
 """Seconds after which it is looked again whether the program has finished."""
+BACKLOG_TIMEOUT_S = 2.0
+"""How long a new member waits for the lag of its group, which it needs only for the log."""
 
 
 class ShareGroupConsumer(CoordinatedGroupConsumer):
@@ -35,9 +40,42 @@ class ShareGroupConsumer(CoordinatedGroupConsumer):
     def __init__(self, cluster: Cluster, name: str, group: str, topics: Sequence[str], **given: Any) -> None:
         coordinator = Coordinator(cluster, group, name)
         membership = CoordinatedMembership(cluster, coordinator, topics, None, None, SHARE_HEARTBEAT)
+        membership.from_start = given.get("start") != "latest"
+        self._known_topics: set[str] | None = None
+        """Topics that the group had begun before this member joined; None if no backlog is to be logged."""
         super().__init__(cluster, name, group, topics, membership=membership, **given)
         self._shares = ShareFetcher(cluster, name, group, membership, self._wake, self.outage)
         self._fetcher: Any = self._shares
+
+    async def _live(self) -> None:
+        if self.membership.from_start:
+            lags = await self._lag_by_topic()
+            self._known_topics = None if lags is None else set(lags)
+        await super()._live()
+
+    async def _lag_by_topic(self) -> Counter[str] | None:
+        """The group's lag in each topic that it has begun; None if the coordinator does not report it promptly."""
+        try:
+            found = await GroupCalls(self._cluster).share_offsets(
+                self.coordinator.group, self._loop.now + BACKLOG_TIMEOUT_S
+            )
+        except CancelledByCaller:
+            raise
+        except ClientError:
+            return None
+        lags = Counter[str]()
+        for place, (_start, lag) in found.items():
+            lags[place.topic] += max(0, lag)
+        return lags
+
+    async def _log_backlog(self, topics: set[str]) -> None:
+        """Warn that the group begins with the old records of these topics: Kafka's clients would skip them."""
+        for topic, lag in (await self._lag_by_topic() or {}).items():
+            if topic in topics and lag:
+                self._cluster.environment.warn(
+                    f"share group {self.coordinator.group!r} begins at the start of {topic!r}, with a backlog of {counted(lag, 'record')}. "
+                    "With offset='latest', a new group skips them"
+                )
 
     def poll(self, most: int = DEFAULT_MAX_RECORDS, mark: bool = True) -> list[Message]:
         """As in `Consumer`. Unless `most` is given, there are as many records as the program can do in about a second."""
@@ -64,6 +102,9 @@ class ShareGroupConsumer(CoordinatedGroupConsumer):
             self._shares.end_sessions()
 
     async def _starts(self, places: Sequence[TopicPartition]) -> dict[TopicPartition, Start]:
+        if self._known_topics is not None and (new := {place.topic for place in places} - self._known_topics):
+            self._known_topics |= new
+            await self._log_backlog(new)
         return {}  # the leaders know what is to be read
 
     async def _hand_over(self, reads: Sequence[ReadPosition]) -> None:

@@ -26,7 +26,7 @@ NEVER_ANSWERED = {
     # Between nodes: a peer hears the text, and what asked it gets a PeerGone.
     "ChangeRefused", "UnknownCall",
     # The console's: answered over HTTP.
-    "BadQuestion", "LeaderMoving", "CredentialsRequired", "NotHere", "RecordRequestRefused", "ForeignRequest", "IncompleteDownload",
+    "BadRequest", "LeaderMoving", "CredentialsRequired", "NotHere", "RecordRequestRefused", "ForeignRequest", "IncompleteDownload",
     # Reading the files of a stopped node.
     "NotALog",
     # A node that joins with a token, before it starts.

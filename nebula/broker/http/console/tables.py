@@ -24,14 +24,18 @@ AnyRow = TypeVar("AnyRow")
 NamedRow = TypeVar("NamedRow", bound=Mapping[str, object])
 
 
-class BadQuestion(NebulaError):
-    """A question that cannot be answered as it stands."""
+class BadRequest(NebulaError):
+    """An HTTP request that cannot be served as it is."""
 
     code = "NEB-2401"
 
     def __init__(self, text: str, remedy: str = "", status: int = 400) -> None:
         super().__init__(text)
         self.remedy, self.status = remedy, status
+
+
+BadQuestion = BadRequest
+"""Its former name."""
 
 
 def near(name: str, known: Iterable[str]) -> str:

@@ -29,6 +29,7 @@ from nebula.cluster.groups.assigned.group import check_reader, committing_member
 from nebula.cluster.groups.assigned.member import AssignedMember
 from nebula.cluster.groups.classic.member import CONSUMER
 from nebula.cluster.groups.records import TOPIC as GROUPS_TOPIC
+from nebula.cluster.groups.share import ShareGroup
 from nebula.cluster.topics import Topic
 from nebula.cluster.transactions import ProducerEpoch
 from nebula.model import NebulaError, NotLeading, TopicPartition
@@ -172,6 +173,13 @@ class OffsetApi:
                 why = errors.NOT_COORDINATOR if code == errors.COORDINATOR_NOT_AVAILABLE else code
                 topics = [_fetched(topic["name"], topic["partition_indexes"], {}, why) for topic in told]
                 return {"group_id": name, "error_code": code, "topics": topics}
+            if (
+                asked is None
+                and caller.connection.software == "nebula"
+                and isinstance(shard.groups.get(name), ShareGroup)
+            ):
+                # Released Python clients ask for share offsets only after this error. Other clients get Kafka's empty response.
+                return {"group_id": name, "error_code": errors.GROUP_ID_NOT_FOUND, "topics": []}
             topics = self._offsets(shard.groups.get(name), asked, caller, stable)
             if version >= BY_ID:
                 topics = self._identified(topics) + [_unknown_offsets(topic) for topic in strange]

@@ -86,7 +86,7 @@ class Block:
         return await self._end(value)
 
 
-class ClientFace(Administration, Generic[RecordsT, FutureT, BlockT]):
+class BaseClient(Administration, Generic[RecordsT, FutureT, BlockT]):
     """The methods of all three clients."""
 
     _host: ClientHost
@@ -216,7 +216,7 @@ class ClientFace(Administration, Generic[RecordsT, FutureT, BlockT]):
         """
         host = self._host.live
         host.guard()
-        if records is not None and not isinstance(records, RecordsFace):
+        if records is not None and not isinstance(records, BaseRecords):
             raise refused("records", records, "what `consume` has returned")
         steps = TransactionSteps(host, records, timeout)
         return checked(Block(host, steps.begin, steps.end))
@@ -277,6 +277,7 @@ class ClientFace(Administration, Generic[RecordsT, FutureT, BlockT]):
 
         :param offset: where to begin: an offset, "earliest", "latest", a moment (a datetime, or text such as "2026-11-25T10:00:00"), an age
             such as "10m", or -10 for the last ten records of each partition. In a group this is used only where nothing is committed.
+            A share group takes "earliest" or "latest", and its config `share.auto.offset.reset` overrides both.
         :param until: where to stop, in the same forms; the record there is left out. What lies in the future counts as the present end.
         :param timeout: the iterator ends when no record came for so many seconds; None: it waits forever.
         :param until_end: the same as until="latest": the end that the partitions have now.
@@ -320,8 +321,9 @@ class ClientFace(Administration, Generic[RecordsT, FutureT, BlockT]):
         values: Any = "auto",
         types: Any = None,
         columns: Any = None,
-        odd: str = "error",
+        on_invalid: str = "error",
         timeout: float | None = None,
+        odd: str | None = None,
     ) -> pyarrow.Table:
         """The committed records of a topic as a table of Arrow, partition by partition. It needs the extra `tables`.
 
@@ -332,11 +334,12 @@ class ClientFace(Administration, Generic[RecordsT, FutureT, BlockT]):
             of bytes. "auto" finds out which.
         :param types: those of some fields, such as ``{"at": "timestamp", "sum": "decimal(12,2)"}``. The others are found in the records.
         :param columns: the only fields to take, with their types, in the same form or as a schema of Arrow.
-        :param odd: a record that does not fit is an "error", or is left out ("skip"), or has `_value` and `_error` ("keep").
+        :param on_invalid: a record that does not fit is an "error", or is left out ("skip"), or has `_value` and `_error` ("keep").
         :param timeout: of each request.
-        :raises nebula.errors.OddRecord: it names the first such record.
+        :param odd: the former name of `on_invalid`.
+        :raises nebula.errors.RecordSchemaMismatch: it names the first such record.
         """
-        shape = {"values": values, "types": types, "columns": columns, "odd": odd}
+        shape = {"values": values, "types": types, "columns": columns, "odd": _policy(on_invalid, odd)}
         return await (await self._table(topic, since, until, partitions, timeout, shape))._whole()
 
     @call
@@ -350,18 +353,19 @@ class ClientFace(Administration, Generic[RecordsT, FutureT, BlockT]):
         values: Any = "auto",
         types: Any = None,
         columns: Any = None,
-        odd: str = "error",
+        on_invalid: str = "error",
         thorough: bool = False,
         timeout: float | None = None,
+        odd: str | None = None,
     ) -> TableBatches:
         """The same as `table` batch by batch, for what is larger than memory.
 
         :param thorough: find fields and types in all records, which are then read twice, and not only in the first and last ones. Where
-            odd records are no error, this is always done, unless `columns` are stated: a good record must not pass for an odd one.
+            invalid records are no error, this is always done, unless `columns` are stated: a valid record must not look invalid.
         """
-        shape = {"values": values, "types": types, "columns": columns, "odd": odd}
+        shape = {"values": values, "types": types, "columns": columns, "odd": _policy(on_invalid, odd)}
         batches = await self._table(topic, since, until, partitions, timeout, shape)
-        if thorough or (odd != "error" and columns is None):
+        if thorough or (shape["odd"] != "error" and columns is None):
             await batches._look_at_all(keep=False)
         return batches
 
@@ -374,6 +378,13 @@ class ClientFace(Administration, Generic[RecordsT, FutureT, BlockT]):
         batches = TableBatches(self._host.live, topic, timeout, **shape)
         await batches._open(since, until, [partitions] if isinstance(partitions, int) else partitions)
         return batches
+
+
+def _policy(on_invalid: str, odd: str | None) -> str:
+    """The policy for invalid records, given by its current or its former name."""
+    if odd is not None and on_invalid not in ("error", odd):
+        raise TypeError("odd is the former name of on_invalid: give only on_invalid")
+    return on_invalid if odd is None else odd
 
 
 def _patience(timeout: Any) -> float | None:
@@ -396,7 +407,7 @@ def _handed_over(host: ClientHost, accept: Callable[..., object], topic: str, re
 class TransactionSteps:
     """What the block of a transaction does when it begins and when it ends."""
 
-    def __init__(self, host: ClientHost, records: RecordsFace | None, timeout: float | None) -> None:
+    def __init__(self, host: ClientHost, records: BaseRecords | None, timeout: float | None) -> None:
         self._host = host
         self._records = records
         self._timeout = host.core.settings.timeout if timeout is None else timeout
@@ -451,7 +462,7 @@ class TransactionSteps:
         return False
 
 
-class RecordsFace:
+class BaseRecords:
     """The methods of what `consume` returns."""
 
     def __init__(self, host: ClientHost, begin: CoreCall[Consumer], timeout: float | None) -> None:
@@ -624,7 +635,7 @@ class ClosedByAsyncWith:
         __exit__ = __enter__
 
 
-class AwaitedRecords(RecordsFace, ClosedByAsyncWith):
+class AwaitedRecords(BaseRecords, ClosedByAsyncWith):
     """Records for ``async for``."""
 
     def __aiter__(self) -> Self:

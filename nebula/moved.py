@@ -1,0 +1,57 @@
+"""Import paths of earlier releases. Programs import from them, and pickles refer to them.
+
+Python consults the finder here only after it has found no file for a module.
+"""
+
+from __future__ import annotations
+
+import sys
+from importlib.machinery import ModuleSpec
+from types import CodeType, ModuleType
+
+MOVED = {
+    "broker.clients": "from nebula.broker.kafka.server import NodeServer",
+    "broker.peers": "from nebula.broker.network.peers import RaftServer",
+    "broker.kafka.rights_reference": (
+        "from nebula.broker.kafka.reference import acls_page as page\nif __name__ == '__main__': print(page(), end='')"
+    ),
+    "client.consuming": "from nebula.client import Records",
+    "client.core.coordinated_groups": "from nebula.client import MemberInfo",
+    "client.core.placement": "from nebula.client import Moving",
+    "client.core.quorum": "from nebula.client import Quorum",
+    "client.core.quotas": "from nebula.client import Quota",
+    "client.core.rows": "from nebula.client._compat import LongRow, unpacked_as",
+    "client.core.users": "from nebula.client import User",
+    "client.transacting": "from nebula.client import Block as AwaitedTransactionBlock, Block as TransactionBlock",
+    "client.face": (
+        "from nebula.client.base import *\n"
+        "from nebula.client.base import BaseClient as ClientFace, BaseRecords as RecordsFace"
+    ),
+}
+"""The source of each former module, by its name below `nebula`."""
+
+
+class MovedModules:
+    """Finder and loader of the modules in `MOVED`."""
+
+    def find_spec(self, name: str, _path: object = None, _target: object = None, /) -> ModuleSpec | None:
+        package, _, rest = name.partition(".")
+        if package != "nebula" or rest not in MOVED:
+            return None
+        return ModuleSpec(name, self)  # type: ignore[arg-type]  # importlib.abc takes too long to import
+
+    def create_module(self, _spec: ModuleSpec) -> None:
+        """Use Python's default."""
+
+    def get_code(self, name: str) -> CodeType:
+        """The module's code; ``python -m`` asks for it too."""
+        return compile(MOVED[name.partition(".")[2]], f"<{name}>", "exec")
+
+    def exec_module(self, module: ModuleType) -> None:
+        exec(self.get_code(module.__name__), vars(module))
+
+
+def install() -> None:
+    """Make the former paths importable. Each package that has some calls this."""
+    if not any(isinstance(finder, MovedModules) for finder in sys.meta_path):
+        sys.meta_path.append(MovedModules())
