@@ -297,13 +297,6 @@ class ConsumerGroup(AssignedGroup[ConsumerHeartbeat, ConsumerMember, TopicIdPart
         """Has it members, and do all speak the classic protocol?"""
         return bool(self.live) and all(member.classic is not None for member in self.roster)
 
-    @property
-    def fully_assigned(self) -> bool:
-        """Does some member own each partition of the subscribed topics?"""
-        topics = filter(None, map(self._host.topic, self.subscribed()))
-        owned = sum(len(numbers) for member in self.roster for numbers in self.reads(member).values())
-        return owned == sum(topic.partitions for topic in topics)
-
     def _goes_on_as_it_is(self) -> bool:
         if self.only_classic:
             self._host.downgrade(self)

@@ -45,7 +45,7 @@ def upgraded_members(before: Group, group: ConsumerGroup, now: float) -> list[Co
 def classic_record(group: ConsumerGroup, wall_ms: int) -> dict[str, Any]:
     """The group as the record of a classic one, if all of its members speak that protocol.
 
-    If some partition has no owner, the record has no leader. That tells a coordinator which loads it that a rebalance is due.
+    It has no leader, which tells a coordinator that loads it that the members have yet to rebalance.
     """
     members = [(member, member.classic) for member in group.roster if member.classic is not None]
     known = [[name for name, _metadata in classic.protocols] for _member, classic in members]
@@ -60,7 +60,7 @@ def classic_record(group: ConsumerGroup, wall_ms: int) -> dict[str, Any]:
     ]  # fmt: skip
     return {
         "protocol_type": CONSUMER, "generation": max(member.epoch for member, _classic in members), "protocol": protocol,
-        "leader": members[0][0].member_id if group.fully_assigned else None, "current_state_timestamp": wall_ms, "members": rows,
+        "leader": None, "current_state_timestamp": wall_ms, "members": rows,
     }  # fmt: skip
 
 

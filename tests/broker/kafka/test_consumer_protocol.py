@@ -298,7 +298,12 @@ class CallsTests(SynchronousTestCase):
             self.node.step_on()
         (listed,) = self.ask("ListGroups", 5, {"states_filter": [], "types_filter": []})["groups"]
         self.assertEqual((listed["group_type"], listed["group_state"]), ("classic", "Stable"))
-        self.assertEqual(self.beat_classic(old), errors.REBALANCE_IN_PROGRESS)
+        codes = []
+        for _ in range(60):
+            codes.append(self.beat_classic(old))
+            self.node.step_on(1)
+        self.assertEqual((codes[0], errors.REBALANCE_IN_PROGRESS in codes), (0, True))
+        self.assertEqual(set(codes), {0, errors.REBALANCE_IN_PROGRESS})
         self.assertEqual(self.join_classic(old["member_id"])["leader"], old["member_id"])
 
     def test_upgrade_and_downgrade_in_place(self) -> None:

@@ -60,6 +60,8 @@ class Group(OffsetsOwner):
         self.protocol_type = ""
         self.protocol: str | None = None
         self.leader: str | None = None
+        self._rebalance_at = 0.0
+        """When a group that was loaded without a leader rebalances: after one session, as if the record still had the member that left."""
         self.roster = Roster(self._grown)
         self.wake_at = NEVER
         """`tick` has nothing to do before this time. It may be too early, never too late."""
@@ -395,7 +397,7 @@ class Group(OffsetsOwner):
     def heartbeat(self, member_id: str, instance_id: str | None, generation: int, now: float) -> None:
         """Handle a heartbeat. :raises GroupError: the member is not of this generation, or has to join again."""
         self._current(member_id, instance_id, generation).heard_at = now
-        if self.state == STABLE and self.leader is None:
+        if self.state == STABLE and self.leader is None and now >= self._rebalance_at:
             self.prepare(Cause.OTHER, "it was converted from the consumer protocol", now)
         if self.state == PREPARING:
             raise GroupError(errors.REBALANCE_IN_PROGRESS)
@@ -531,6 +533,7 @@ class Group(OffsetsOwner):
     def restored(self, now: float) -> None:
         """The members were read from a record. Each has a whole session to be heard again."""
         self._move(GroupTransition.MEMBERS_LOADED if self.members else GroupTransition.NOBODY_LOADED)
+        self._rebalance_at = now + max((member.session_ms for member in self.roster), default=0) / 1000
         self._set_wake(now)
 
 
