@@ -22,8 +22,9 @@ ELSEWHERE = {
     "differences.md",
     "scaling.md",
     "troubleshooting.md",
+    "upgrades.md",
 }
-"""Most are made from the code; the last three need Kafka or special clusters (`test_migration`, `test_scaling`, `test_troubleshooting`)."""
+"""Most are made from the code; the last four need Kafka or special clusters, and have tests of their own."""
 PROGRAMS = tuple(DOCS / name for name in ("client.md", "clients.md", "examples.md", "queues.md", "tests.md"))
 
 
