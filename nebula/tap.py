@@ -49,7 +49,8 @@ class Options(usage.Options):  # type: ignore[misc]
             None,
             "auto, json or text: the log on standard error (default text on a terminal, else json).",
         ],
-        ["login", None, None, "on, off or auto: must clients log in? (default auto)"],
+        ["auth", None, None, "Whether clients must authenticate: on, off or auto (default)."],
+        ["login", None, None, "Deprecated name of --auth."],
         ["data-dir", "d", None, "Directory for all data (default ./data_<id>)."],
         [
             "secret-file",

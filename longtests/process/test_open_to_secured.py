@@ -97,7 +97,7 @@ class OpenToSecuredTests(SynchronousTestCase):
         })  # fmt: skip
         self.addCleanup(new.end)
         self.assertEqual(set(old.end()), {None})
-        eventually("nobody is missing", lambda: "Restart n1 with --login on" in self.told())
+        eventually("nobody is missing", lambda: "Restart n1 with --auth on" in self.told())
         self.restart_all(["--secret-file", self.secret, "--login", "on"], "")
         self.assertEqual(set(new.end()), {None})
         self.assertEqual((len(old.errors), len(new.errors)), (old.sent, new.sent))

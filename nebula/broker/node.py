@@ -182,7 +182,7 @@ class NebulaNode(MultiService):
         )  # fmt: skip
         self.host = ReplicaHost(self.identity.me, environment, times, self._dead, self._gave_up, self.repairs)
         self.drain, self.replicas = self.host.drain, self.host.replicas
-        if s.lanes and getattr(self.reactor, "supports_fast_path", False):
+        if s.fast_path and getattr(self.reactor, "supports_fast_path", False):
             lanes = FastPath(self.replicas, self.drain, self.peers, data.log_syncs, self.wall_ms)
             self.peers.attach_to(lanes)
             self.reactor.wait_in(lanes)

@@ -8,11 +8,12 @@ import inspect
 import math
 import re
 import tomllib
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, fields
-from functools import cache
+from functools import cache, wraps
 from itertools import pairwise
-from typing import Any
+from operator import attrgetter
+from typing import Any, TypeVar
 
 from nebula.addresses import bare_host, plain_if_address
 from nebula.model import NodeName, StartRefused
@@ -20,6 +21,7 @@ from nebula.ports import HIGHEST
 from nebula.text_files import UnclearText, decoded
 from nebula.worker_names import MAX_WORKERS
 
+T = TypeVar("T")
 NAME = re.compile(r"[A-Za-z0-9_-][A-Za-z0-9._-]{0,63}")
 """What a node's name may be: datagrams, logs and the name of the data directory contain it."""
 RACK_LETTERS = 100
@@ -28,7 +30,7 @@ NUMBERS: Mapping[str, tuple[type[int] | type[float], float, float]] = {
     "workers": (int, 1, MAX_WORKERS),
     "worker": (int, 0, MAX_WORKERS),
     "partitions": (int, 1, 10_000),
-    "partitions_most": (int, 1, 1_000_000),
+    "max_partitions": (int, 1, 1_000_000),
     "offsets_partitions": (int, 1, 1000),
     "group_initial_delay": (float, 0, 300),
     "group_session_min": (float, 0.001, 86_400),
@@ -42,9 +44,9 @@ NUMBERS: Mapping[str, tuple[type[int] | type[float], float, float]] = {
     "leader_return": (float, 0, 3600),
     "retention_check": (float, 0.1, 86_400),
     "client_idle": (float, 1, 86_400),
-    "connections": (int, 0, 1_000_000),
+    "max_connections": (int, 0, 1_000_000),
     "http_connections": (int, 1, 100_000),
-    "connections_each": (int, 0, 1_000_000),
+    "max_connections_per_ip": (int, 0, 1_000_000),
     "open_files": (int, 0, 1_000_000),
     "election_timeout": (float, 0.05, 60),
     "heartbeat": (float, 0.005, 30),
@@ -53,6 +55,51 @@ NUMBERS: Mapping[str, tuple[type[int] | type[float], float, float]] = {
 WORDS = {"true": True, "1": True, "yes": True, "on": True, "false": False, "0": False, "no": False, "off": False}
 
 
+ALIASES = {
+    "partitions_most": "max_partitions",
+    "connections": "max_connections",
+    "connections_each": "max_connections_per_ip",
+    "lanes": "fast_path",
+    "login": "auth",
+}
+"""The deprecated name of each renamed setting, and its current one. Both work wherever a setting is named."""
+DEPRECATED_NAMES = {new: old for old, new in ALIASES.items()}
+
+
+def with_current_names(given: Mapping[str, Any], spelled: Callable[[str], str] = str) -> dict[str, Any]:
+    """Return the settings of one source under their current names.
+
+    :param spelled: turns a name into the source's spelling, for the error message.
+    :raises StartRefused: both names of a setting are given, with different values.
+    """
+    for old, new in ALIASES.items():
+        if old in given and new in given:
+            words = (str(given[name]).lower() for name in (old, new))
+            if len({WORDS.get(word, word) for word in words}) > 1:
+                raise StartRefused(
+                    f"NEB-1206 {spelled(old)} is the deprecated name of {spelled(new)}, and their values differ"
+                    f" ({given[old]} and {given[new]}). Remove one of them"
+                )
+    return {ALIASES.get(name, name): value for name, value in given.items()}
+
+
+def _accepting_aliases(cls: type[T]) -> type[T]:
+    """Let a dataclass take the deprecated names as keyword arguments, and have them as attributes."""
+    initialize = cls.__init__
+
+    @wraps(initialize)
+    def __init__(self: T, **settings: Any) -> None:
+        # `dataclasses.replace` passes every field, so a deprecated name must win over the current one.
+        renamed = {new: settings.pop(old) for old, new in ALIASES.items() if old in settings}
+        initialize(self, **(settings | renamed))
+
+    cls.__init__ = __init__  # type: ignore[method-assign,assignment]
+    for old, new in ALIASES.items():
+        setattr(cls, old, property(attrgetter(new)))
+    return cls
+
+
+@_accepting_aliases
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeSettings:
     """The settings of one node. Every field but the last is a TOML key and a NEBULA_ variable of the same name, and many are flags.
@@ -107,8 +154,8 @@ class NodeSettings:
     """The addresses that clients connect to, as host:port, if they differ from where the node listens: one for each client listener."""
     data_dir: str = ""
     """The directory for all data of the node. Empty: ./data_ and the node's name."""
-    login: str = "auto"
-    """Whether clients must log in: on, off, or auto. auto is on in a secured cluster and off in an open one."""
+    auth: str = "auto"
+    """Whether clients must authenticate, and ACLs are enforced: on, off or auto. auto is on in a secured cluster and off in an open one."""
     audit_log: str = "log"
     """Where logins, refusals and changes are written: a file, log (the node's own log) or off."""
     secret_file: str = ""
@@ -121,15 +168,15 @@ class NodeSettings:
     """Whether the cluster may be open beyond this machine: then whoever reaches the ports can read, change and erase everything."""
     client_tls: str = "auto"
     """Whether listeners without a certificate of their own show one of the cluster: auto (yes in a secured cluster) or off."""
-    lanes: bool = True
-    """Whether the kernel in C carries out everyday publishes while Python waits for events. Without that they cost more."""
+    fast_path: bool = True
+    """Whether the C extension handles common produce requests and their replication. Without it they take more CPU time."""
     auto_create: bool = True
     """Whether publishing to a topic that does not exist creates it (Kafka's auto.create.topics.enable). Where clients must log in, it
     does so only if this is set to true."""
     partitions: int = 3
     """Partitions of a new topic, if its creator gives no number (Kafka's num.partitions)."""
-    partitions_most: int = 20_000
-    """Most partitions of all topics of the cluster together. Each takes some 20 kB of memory on every node that has a replica."""
+    max_partitions: int = 20_000
+    """Maximum number of partitions in the cluster. Each takes some 20 kB of memory on every node that has a replica."""
     offsets_partitions: int = 16
     """Partitions of the topic that stores consumer groups (Kafka's offsets.topic.num.partitions, there 50), and of that for
     transactions."""
@@ -158,10 +205,10 @@ class NodeSettings:
     """Seconds between two rounds of retention (Kafka's log.retention.check.interval.ms)."""
     client_idle: float = 600.0
     """Seconds without a request after which a client's connection is closed (Kafka's connections.max.idle.ms)."""
-    connections: int = 0
-    """Most connections of clients (Kafka's max.connections). 0: a fifth of the files that the process may open."""
-    connections_each: int = 0
-    """Most connections of clients from one address (Kafka's max.connections.per.ip). 0: half of `connections`."""
+    max_connections: int = 0
+    """Maximum number of client connections (Kafka's max.connections). 0: a fifth of the files that the process may open."""
+    max_connections_per_ip: int = 0
+    """Maximum number of client connections per IP address (Kafka's max.connections.per.ip). 0: half of `max_connections`."""
     open_files: int = 0
     """Most log files that are open at the same time. 0: half of the process's limit."""
     election_timeout: float = 1.0
@@ -181,7 +228,8 @@ class NodeSettings:
     oauth_audience: str = ""
     """The audience that a token must name (`aud`)."""
     given: frozenset[str] = frozenset()
-    """Not a setting: the names of the settings that were given by a flag, a variable or the file."""
+    """Not a setting: the names of the settings that were given by a flag, a variable or the file, and the deprecated names that were
+    used for them."""
 
 
 SETTABLE = tuple(setting for setting in fields(NodeSettings) if setting.name != "given")
@@ -292,17 +340,18 @@ def load_settings(flags: Mapping[str, Any], environ: Mapping[str, str]) -> NodeS
 
     :raises StartRefused: a key is unknown or a value is not valid; the message says where.
     """
-    known = {f.name for f in SETTABLE}
-    merged: dict[str, Any] = {}
+    known = {f.name for f in SETTABLE} | ALIASES.keys()
     config = flags.get("config") or environ.get("NEBULA_CONFIG")
-    if config:
-        merged.update(_read_toml(config, known))
-    for name in known:
-        variable = "NEBULA_" + ("ID" if name == "node" else name.upper())
-        if variable in environ:
-            merged[name] = environ[variable]
-    merged.update({k: v for k, v in flags.items() if k in known and v is not None})
-    return _settings(merged)
+    in_file = _read_toml(config, known) if config else {}
+    in_environ = {name: environ[_variable(name)] for name in known if _variable(name) in environ}
+    in_flags = {name: value for name, value in flags.items() if name in known and value is not None}
+    merged = with_current_names(in_file) | with_current_names(in_environ, _variable)
+    merged |= with_current_names(in_flags, lambda name: "--" + name.replace("_", "-"))
+    return _settings(merged, {*in_file, *in_environ, *in_flags})
+
+
+def _variable(name: str) -> str:
+    return "NEBULA_" + ("ID" if name == "node" else name.upper())
 
 
 def _read_toml(path: str, known: set[str]) -> dict[str, Any]:
@@ -314,20 +363,20 @@ def _read_toml(path: str, known: set[str]) -> dict[str, Any]:
     table = {("node" if k == "id" else k.replace("-", "_")): v for k, v in table.items()}
     for key in table:
         if key not in known:
-            names = {*known, "id"} - {"node"}
+            names = {*known, "id"} - {"node", *ALIASES}
             near = difflib.get_close_matches(key, names, 1, 0.5)
             hint = f"Did you mean {near[0]!r}?" if near else f"Known are {', '.join(sorted(names))}."
             raise StartRefused(f"NEB-1206 {path}: unknown key {key!r}. {hint}")
     return table
 
 
-def _settings(merged: dict[str, Any]) -> NodeSettings:
+def _settings(merged: dict[str, Any], spellings: set[str]) -> NodeSettings:
     node = str(merged.get("node") or "")
     if not NAME.fullmatch(node):
         raise StartRefused(
             "NEB-1206 --id: a node needs a name of up to 64 letters, digits, '-', '_' or '.', as in --id n1"
         )
-    given = frozenset(merged)
+    given = frozenset({*merged, *spellings})
     merged["node"] = node
     merged["port"] = _port(merged.get("port", 5001), "--port")
     merged["peers"] = _peers(merged.get("peers", ""))
@@ -352,13 +401,13 @@ def _settings(merged: dict[str, Any]) -> NodeSettings:
     allowed_origins(merged["http_origins"])
     if merged.setdefault("metrics_by", "partition") not in ("partition", "topic"):
         raise StartRefused(f"NEB-1206 metrics_by: {merged['metrics_by']!r} is not partition or topic")
-    if merged.setdefault("login", "auto") not in ("auto", "on", "off"):
-        raise StartRefused(f"NEB-1206 login: {merged['login']!r} is not auto, on or off")
+    if merged.setdefault("auth", "auto") not in ("auto", "on", "off"):
+        raise StartRefused(f"NEB-1206 auth: {merged['auth']!r} is not auto, on or off")
     if "super_users" in merged:
         principals(_text(merged["super_users"], "super_users"))
     if merged.setdefault("client_tls", "auto") not in ("auto", "off"):
         raise StartRefused(f"NEB-1206 client_tls: {merged['client_tls']!r} is not auto or off")
-    for name, usual in (("auto_create", True), ("console_values", True), ("insecure", False), ("lanes", True)):
+    for name, usual in (("auto_create", True), ("console_values", True), ("insecure", False), ("fast_path", True)):
         word = str(merged.get(name, usual)).lower()
         if word not in WORDS:
             raise StartRefused(f"NEB-1206 {name}: {merged[name]!r} is neither true nor false")

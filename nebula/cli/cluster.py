@@ -113,8 +113,8 @@ def usual() -> list[tuple[str, int]]:
 def brokers_option(command: F) -> F:
     """`-b/--brokers`, as the parameter `brokers`."""
     return click.option(
-        "-b", "--brokers", type=BrokersParameter(), default=usual, envvar="NEBULA_BROKERS", show_envvar=True,
-        show_default="the context in use, or 127.0.0.1:7001, 7002, 7003",
+        "-b", "--brokers", "--bootstrap-server", "brokers", type=BrokersParameter(), default=usual, envvar="NEBULA_BROKERS",
+        show_envvar=True, show_default="the context in use, or 127.0.0.1:7001, 7002, 7003",
         help="Address of one node or more, or the name of a context.",
     )(command)  # fmt: skip
 

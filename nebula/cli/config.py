@@ -40,13 +40,15 @@ def topic(name: str | None, output: str) -> None:
 @output_option
 def node(name: str | None, output: str) -> None:
     """List the settings of a node: its flags, environment variables, and keys of the TOML file. With NAME, explain that one."""
+    from nebula.broker.settings import ALIASES
     from nebula.cli.settings_reference import rows
 
     known = {row["key"]: row for row in rows()}
     if name is None:
         show([{key: row[key] for key in ("key", "flag", "variable", "default")} for row in known.values()], output)
         return
-    row = known.get(name.removeprefix("--").replace("-", "_"))
+    key = name.removeprefix("--").replace("-", "_")
+    row = known.get(ALIASES.get(key, key))
     if row is None:
         raise click.UsageError(f"There is no setting {name!r}.{_near(name, known, 'nebula config node')}")
     show_one(row, output)

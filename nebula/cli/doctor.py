@@ -73,7 +73,9 @@ def doctor(verbose: bool, brokers: Any, output: str) -> int:
     if output == "json":
         click.echo(json.dumps([finding._asdict() for finding in findings], indent=2 if sys.stdout.isatty() else None))
     elif verbose or first is None:
-        show([{"": WORDS[f.status], "check": f.check, "node": f.node or "", "told": f.text} for f in findings], output)
+        show(
+            [{"": WORDS[f.status], "check": f.check, "node": f.node or "", "detail": f.text} for f in findings], output
+        )
     else:
         for line in summary(findings):
             click.echo(line)
@@ -406,9 +408,9 @@ def _clients(told: Mapping[str, Any]) -> Finding:
         at = listed(sorted({address for name in lax for address in told[name]["from"]})[:3])
         text = f"the nodes are secured. {counted(bare, 'connection')} of clients from {at} {'is' if bare == 1 else 'are'} not"
         return _warn(
-            text, f"Give these clients a certificate and a login ({PAGE}), then restart each node with --login on."
+            text, f"Give these clients a certificate and a login ({PAGE}), then restart each node with --auth on."
         )
-    return _warn("the nodes are secured, and clients need no login", f"Restart {lax[0]} with --login on.")
+    return _warn("the nodes are secured, and clients need no login", f"Restart {lax[0]} with --auth on.")
 
 
 def _warn(text: str, todo: str) -> Finding:

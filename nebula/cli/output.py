@@ -16,6 +16,8 @@ from nebula.platforms import restrict_to_owner
 
 F = TypeVar("F", bound=Callable[..., Any])
 OutputRow = Mapping[str, Any]
+HEADINGS = {"in_step": "isr"}
+"""The columns whose heading is not their JSON key."""
 
 
 def output_option(command: F) -> F:
@@ -57,7 +59,7 @@ def table(rows: Sequence[OutputRow]) -> list[str]:
     columns = list(rows[0])
     cells = [[cell(row.get(column)) for column in columns] for row in rows]
     right = [all(isinstance(row.get(column), int | float) for row in rows) for column in columns]
-    heads = [column.upper().replace("_", " ") for column in columns]
+    heads = [HEADINGS.get(column, column).upper().replace("_", " ") for column in columns]
     widths = [max(map(len, [head, *(line[i] for line in cells)])) for i, head in enumerate(heads)]
 
     def line(words: Sequence[str]) -> str:

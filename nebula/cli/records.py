@@ -152,11 +152,12 @@ def _header(text: str) -> tuple[str, bytes]:
 
 @click.command()
 @click.argument("topics", nargs=-1, required=True, metavar="TOPIC...", shell_complete=names.topics)
-@click.option("-n", "--count", type=click.IntRange(1), help="Stop after this many records.")
+@click.option("-n", "--count", "--max-messages", "count", type=click.IntRange(1), help="Stop after this many records.")
 @click.option("-e", "--exit-at-end", is_flag=True, help="Stop at the present end of the topic.")
 @click.option("-s", "--from", "start", default="earliest", show_default=True,
               help="Where to begin: earliest, latest, an offset, -10 (the last ten records), 10m (ten minutes ago), a time such "
                    "as 2026-11-25T10:00:00, @SECONDS or @MILLISECONDS.")  # fmt: skip
+@click.option("--from-beginning", is_flag=True, help="The same as --from earliest, which is the default.")
 @click.option(
     "-u",
     "--until",
@@ -188,6 +189,7 @@ def consume(
     count: int | None,
     exit_at_end: bool,
     start: str,
+    from_beginning: bool,
     until: str | None,
     partitions: tuple[int, ...],
     group: str | None,
@@ -204,6 +206,8 @@ def consume(
 
     `orders-2` is partition 2 of orders.
     """
+    if from_beginning and start != "earliest":
+        raise click.UsageError(f"--from-beginning contradicts --from {start}: leave out one of them")
     if group and (partitions or exit_at_end or until):
         raise click.UsageError("a group assigns partitions itself and has no end: leave out -p, -u and -e, or -g")
     if protocol != "classic" and not group:

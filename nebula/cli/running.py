@@ -124,11 +124,9 @@ def sentence(error: NebulaError) -> str:
 
 CLUSTER = ("-b", "--brokers", "--bootstrap-server", "--bootstrap-servers", "--broker-list")
 HERE = {
-    "--from-beginning": ("-s", "It begins there anyway; -s takes other places"),
     "--offset": ("-s", "It is called -s"),
     "--since": ("-s", "It is called -s, as in -s 10m"),
     "--max-messages": ("-n", "It is called -n"),
-    "--replication-factor": ("--replicas", "It is called --replicas"),
     "--retention": ("-c", "That is a config: -c retention.ms=3d"),
     "--to-earliest": ("--to", "It is called --to earliest"),
     "--to-latest": ("--to", "It is called --to latest"),

@@ -14,8 +14,9 @@ You can set each of these as a flag of `twistd nebula`, as an environment variab
 `NEBULA_CONFIG` names. A flag overrides a variable, and a variable overrides the file. Separate the parts of a list by spaces,
 or write a TOML list; `peers` may also be a TOML table with lines such as `n2 = "127.0.0.1:5002"`.
 
-If a value is not valid, the node does not start (NEB-1206), and changes nothing. `nebula config check FILE` checks a file. This
-page is generated from the code (`python -m nebula.cli.settings_reference`).
+If a value is not valid, the node does not start (NEB-1206), and changes nothing. `nebula config check FILE` checks a file.
+[Deprecated names](glossary.md#deprecated-names) still work. This page is generated from the code
+(`python -m nebula.cli.settings_reference`).
 
 | TOML key | flag | variable | default | meaning |
 |---|---|---|---|---|

@@ -26,6 +26,8 @@ CONFIG = click.option(
     shell_complete=names.configs,
     help="Set a config; may be repeated.",
 )
+LIST_HEADINGS = {"last_record_s_ago": "last_record", "behind": "under-replicated"}
+"""The columns of `topic list` whose heading is not their JSON key."""
 
 
 def parse_configs(texts: tuple[str, ...]) -> dict[str, str]:
@@ -45,7 +47,14 @@ def parse_configs(texts: tuple[str, ...]) -> dict[str, str]:
 @click.option(
     "-p", "--partitions", type=click.IntRange(1, 10_000), help="Number of partitions (default: the cluster's, 3)."
 )
-@click.option("-r", "--replicas", type=click.IntRange(1, 1000), help="Number of replicas (default: up to 3).")
+@click.option(
+    "-r",
+    "--replicas",
+    "--replication-factor",
+    "replicas",
+    type=click.IntRange(1, 1000),
+    help="Replicas of each partition (default: up to 3).",
+)
 @CONFIG
 @brokers_option
 def create(name: str, partitions: int | None, replicas: int | None, configs: tuple[str, ...], brokers: Any) -> None:
@@ -73,7 +82,7 @@ def list_(internal: bool, brokers: Any, output: str) -> None:
         counted_here = {each.name: each for each in client.describe_topics(unknown)} if unknown else {}
         rows = [_row(counted_here.get(each.name, each), more.get(each.name, {})) for each in topics]
     if output == "table":
-        rows = [{name.removesuffix("_s_ago"): _ago(row, name) for name in row} for row in rows]
+        rows = [{LIST_HEADINGS.get(name, name): _ago(row, name) for name in row} for row in rows]
     show(rows, output, "no topics yet; create one with `nebula topic create NAME`, or publish to it")
 
 
@@ -235,6 +244,8 @@ def trim(name: str, partition: str, before: str | None, yes: bool, brokers: Any,
 @click.option(
     "-r",
     "--replicas",
+    "--replication-factor",
+    "replicas",
     type=click.IntRange(1, 1000),
     help="Give each partition this many of the NODEs (default: all of them).",
 )

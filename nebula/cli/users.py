@@ -30,7 +30,7 @@ NAME = click.argument("name", shell_complete=names.users)
 
 @click.group(cls=LazyGroup, commands_at=COMMANDS, aliases=ALIASES)
 def user() -> None:
-    """Manage who may log in to a secured cluster, or to nodes with `--login on`. The manual's page "Users and logins" shows how clients do.
+    """Manage who may log in to a secured cluster, or to nodes with `--auth on`. The manual's page "Users and logins" shows how clients do.
 
     A password is typed, read from a file or generated. It is never given on a command line, where others on the machine would see it.
     """

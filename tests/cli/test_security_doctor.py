@@ -37,8 +37,8 @@ class SecurityDoctorTests(SynchronousTestCase):
             ({"n1": half, "n2": node(1, secret="another", without=["n1"])}, "warn", "the same file"),
             ({"n1": node(1, without=["n3"]), "n2": node(1, without=["n3"])}, "warn", "nebula members remove n3"),
             ({"n1": node(2), "n2": node(3)}, "warn", "Wait"),
-            ({"n1": node(3, open_clients=2, **{"from": ["10.0.0.7"]}), "n2": node(3)}, "warn", "--login on"),
-            ({"n1": node(3, guarded=True), "n2": node(3)}, "warn", "Restart n2 with --login on"),
+            ({"n1": node(3, open_clients=2, **{"from": ["10.0.0.7"]}), "n2": node(3)}, "warn", "--auth on"),
+            ({"n1": node(3, guarded=True), "n2": node(3)}, "warn", "Restart n2 with --auth on"),
             ({"n1": node(3, guarded=True), "n2": node(3, guarded=True)}, "ok", None),
             (
                 {"n1": node(3, guarded=True, without=["n2"])},

@@ -43,6 +43,16 @@ class UpgradeTests(Live):
         await self.settled(lambda rows: all(row["check"] != "upgrade" for row in rows), "doctor")
         await self.settled(lambda rows: all(row["status"] in ("ok", "unknown") for row in rows), "doctor")
 
+    async def test_drain_before_the_upgrade(self) -> None:
+        """If this failed, the operator would be told to stop a node without which the controller has no majority."""
+        refused = await self.ran("members", "drain", "n2")
+        self.assertEqual((refused.code, "stopping it would stop the cluster" in refused.err), (1, True), refused)
+        await self.good("upgrade", "--yes")
+        await self.until("nothing to do", "upgrade")
+        await self.until("n2 has no replicas; stop it", "members", "drain", "n2")
+        await self.cluster.nodes.pop("n2").stopService()
+        await self.until("removed n2", "members", "remove", "n2", "--yes")
+
     async def test_a_node_is_away(self) -> None:
         """Broken: the cluster uses what a node does not know that comes back with an older release."""
         await self.cluster.nodes.pop("n2").stopService()

@@ -67,7 +67,7 @@ def secure_start(settings: NodeSettings, identity: Identity, listeners: Listener
 def _secured(s: NodeSettings, identity: Identity, listeners: Listeners, secrets: tuple[Secret, ...]) -> SecuredStart:
     if not identity.born_open:
         identity.secure()
-    if s.login == "on" or not identity.cluster:
+    if s.auth == "on" or not identity.cluster:
         identity.guard()
     stage = SecurityStage.READY if identity.born_open else SecurityStage.CLOSED
     trust = NodeTrust(s.node, secrets, stage=stage)
@@ -86,7 +86,7 @@ def _warn(s: NodeSettings, identity: Identity, trust: NodeTrust | None) -> None:
     elif at:
         text = "{node} is open (--insecure): whoever reaches {at} can read, change and erase everything"
         log.warn(text, node=s.node, at=at)
-    elif s.login == "on" and trust is None:
+    elif s.auth == "on" and trust is None:
         text = (
             "clients of {node} log in, and yet everybody on this machine can read, change and erase everything: the port between"
             " nodes is open. Add --secret-file to close it"
@@ -241,7 +241,7 @@ class NodeSecurity:
         clients = [each for each in self._clients.connections if each.client_id not in (None, asker.client_id)]
         told = security_report(
             self.trust, {name: self._peers.stage_of(name) for name in self._others()}, clients,
-            guarded=self._identity.auth_required or self._settings.login == "on", reached_at=beyond_loopback(self._settings),
+            guarded=self._identity.auth_required or self._settings.auth == "on", reached_at=beyond_loopback(self._settings),
         )  # fmt: skip
         return told | {
             "port": self._listeners.gossip[1], "tokens": self.tokens.rows(),

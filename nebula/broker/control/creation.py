@@ -119,10 +119,10 @@ class TopicCreation:
         new = 0 if isinstance(command, Reassign) else len(command.partitions)
         if isinstance(command, CreateTopic) and command.name in COORDINATED:
             new = 0  # groups and transactions must work in a cluster that somebody has filled
-        have, most = len(self._view.state.topics.by_group) + self._coming, self._settings.partitions_most
+        have, most = len(self._view.state.topics.by_group) + self._coming, self._settings.max_partitions
         if new and have + new > most:
             text = (
-                f"The cluster has {have} partitions, and {new} more are too many: it may have {most} (partitions_most)."
+                f"The cluster has {have} partitions, and {new} more are too many: it may have {most} (max_partitions)."
             )
             return fail(TooManyPartitions(text))
         self._coming += new

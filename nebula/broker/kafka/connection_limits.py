@@ -66,7 +66,7 @@ class ConnectionLimits:
         if self.closed:
             return self.closed
         if address and self._each[address] >= self.most_each:
-            return f"{self.most_each} clients are connected from its address (connections_each)"
+            return f"{self.most_each} clients are connected from its address (max_connections_per_ip)"
         why = self._refused(address) if address else ""
         if why:
             return why

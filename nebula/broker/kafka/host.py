@@ -126,7 +126,7 @@ class ServiceHost:
         self.calls = Calls(owners, cluster, replicas, self.authorizer, self.quotas, self.turns)
         self.server = NodeServer(
             reactor, self.calls.dispatch, everyday=self.everyday, lanes=lanes, log_in=self.authenticator.begin,
-            limits=client_limits(settings.connections, settings.connections_each, self.quotas.connect),
+            limits=client_limits(settings.max_connections, settings.max_connections_per_ip, self.quotas.connect),
         )  # fmt: skip
         self._idle = IdleClients(self.server.connections, settings.client_idle)
         self.transactions.serve_peers(serve)
@@ -145,7 +145,7 @@ class ServiceHost:
         )
         self.authenticator = Authenticator(
             cluster, self.authorizer, settings, self.tokens, self.checks, reactor, self.wall_ms, jobs(),
-            optional=trust is not None and settings.login == "auto",
+            optional=trust is not None and settings.auth == "auto",
         )  # fmt: skip
 
     def _coordinate(

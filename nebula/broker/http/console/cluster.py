@@ -28,6 +28,7 @@ from nebula.broker.http.console.responses.cluster import (
 from nebula.broker.http.console.traffic_history import percentile_ms
 from nebula.broker.monitoring.health_checks import filling
 from nebula.broker.monitoring.types import HealthProblem, VerdictStatus
+from nebula.broker.settings import ALIASES
 from nebula.cluster.topics import INTERNAL
 from nebula.errors.words import NEXT_UPGRADE_STEP, counted, listed, lost_advice, upgrade_in_progress
 from nebula.levels import FIRST, NEWEST, level_of
@@ -116,7 +117,10 @@ class ClusterHandlers:
         """Settings that should be the same on all nodes, and are not."""
         known = {name: self._snapshot.news[name].about["all"] for name in sorted(self._snapshot.heard)}
         names = sorted({setting for settings in known.values() for setting in settings})
-        rows = ((setting, {name: settings.get(setting) for name, settings in known.items()}) for setting in names)
+        rows = (
+            (ALIASES.get(setting, setting), {name: settings.get(setting) for name, settings in known.items()})
+            for setting in names
+        )
         return [{"setting": setting, "values": values} for setting, values in rows if len({*values.values()}) > 1]
 
     # ── the whole ───────────────────────────────────────────────────────────────────────────────────────────────────

@@ -31,7 +31,7 @@ from nebula.broker.process.counters import Stalls
 from nebula.broker.process.turns import Pace, Turns, WaitList
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas
-from nebula.broker.settings import SETTABLE, NodeSettings
+from nebula.broker.settings import ALIASES, DEPRECATED_NAMES, SETTABLE, NodeSettings
 from nebula.model import GroupID, NodeName, Offset, Term
 from nebula.platforms import own_resident_bytes
 
@@ -327,13 +327,15 @@ PRODUCE = wire.NUMBERS["Produce"]
 
 def about(settings: NodeSettings, addresses: list[str]) -> NodeAbout:
     """What does not change while the process lives. `addresses`: where clients connect."""
-    given = {each.name: _text(getattr(settings, each.name)) for each in SETTABLE if each.name in settings.given}
+    shadowed = {ALIASES[name] for name in settings.given & ALIASES.keys()}  # shown as the operator spelled them
+    given = {name: _text(getattr(settings, name)) for name in settings.given - shadowed}
+    shared = (each.name for each in SETTABLE if each.name not in PERSONAL)
     return {
         "version": __version__, "kernel": native.LANGUAGE, "kernel_reason": native.REASON,
         "python": platform.python_version(), "started": round(time.time(), 3),
         "address": text_of((settings.host, settings.port)), "client_addresses": addresses,
         "settings": {name: text for name, text in sorted(given.items()) if name != "node"},
-        "all": {each.name: _text(getattr(settings, each.name)) for each in SETTABLE if each.name not in PERSONAL},
+        "all": {DEPRECATED_NAMES.get(name, name): _text(getattr(settings, name)) for name in shared},  # the names that all releases use
     }  # fmt: skip
 
 

@@ -24,7 +24,7 @@ from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.refusals import CallRefused
 from nebula.broker.kafka.rows import Rows, same
 from nebula.broker.kafka.server import MAX_FRAME
-from nebula.broker.settings import SETTABLE, NodeSettings, meanings
+from nebula.broker.settings import DEPRECATED_NAMES, SETTABLE, NodeSettings, meanings
 from nebula.cluster.access.acls import CLUSTER_NAME, Operation
 from nebula.cluster.access.acls import Resource as Resource
 from nebula.cluster.access.users import SetCredential
@@ -94,8 +94,8 @@ NAMES = {
     "offsets_retention": KafkaName("offsets.retention.minutes", "int", MINUTES),
     "offsets_retention_check": KafkaName("offsets.retention.check.interval.ms", "long", MS),
     "client_idle": KafkaName("connections.max.idle.ms", "long", MS),
-    "connections": KafkaName("max.connections", "int"),
-    "connections_each": KafkaName("max.connections.per.ip", "int"),
+    "max_connections": KafkaName("max.connections", "int"),
+    "max_connections_per_ip": KafkaName("max.connections.per.ip", "int"),
     "retention_check": KafkaName("log.retention.check.interval.ms", "long", MS),
 }
 """The others are listed as ``nebula.`` and their own name."""
@@ -277,6 +277,13 @@ class ConfigApi:
             given = setting.name in settings.given if settings.given else value != setting.default
             doc = f"{meanings()[setting.name]} Set at the node's start."
             yield Static(_definition(name.kafka, name.type, default, doc), _text(value, name), given)
+            if setting.name in DEPRECATED_NAMES and setting.name not in NAMES:
+                former = "nebula." + DEPRECATED_NAMES[setting.name].replace("_", ".")
+                yield Static(
+                    _definition(former, name.type, default, f"Deprecated name of {name.kafka}."),
+                    _text(value, name),
+                    given,
+                )
         for known, kind, value, given in self._derived():
             yield Static(_definition(known, kind, ""), value, given)
 

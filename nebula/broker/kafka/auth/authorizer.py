@@ -61,7 +61,9 @@ class Authorizer:
 
     def __init__(self, cluster: ClusterView, settings: NodeSettings, identity: Identity, audit: Audit) -> None:
         self.cluster, self.audit = cluster, audit
-        self._login, self._settings, self._identity = settings.login, settings, identity
+        self._auth = settings.auth
+        self._settings = settings
+        self._identity = identity
         self.super_users = frozenset(principals(settings.super_users))
         self.needed: set[Rule] = set()
         """Rules that decided a question since this node started."""
@@ -71,7 +73,7 @@ class Authorizer:
     @property
     def enabled(self) -> bool:
         """Must clients log in, and are their rights checked?"""
-        return self._login == "on" or (self._login == "auto" and self._identity.auth_required)
+        return self._auth == "on" or (self._auth == "auto" and self._identity.auth_required)
 
     @property
     def auto_create(self) -> bool:

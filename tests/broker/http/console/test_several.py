@@ -86,6 +86,7 @@ class SeveralTests(TestCase):
         self.assertEqual(await n2(), (2, 0))
         self.assertEqual(await refused(), "n2 has copies of 2 partitions.")
         await self.act("node-drain", node="n2")
+        self.assertIn({"n2"}, [node.view.state.drained for node in self.cluster.nodes.values()])
         seen = [await n2()]
         while seen[-1] != (0, 0):
             await pause(self.cluster.node.clock, 0.05)
