@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import subprocess
 from typing import Any
 
@@ -9,6 +10,8 @@ from confluent_kafka import Producer
 from twisted.trial.unittest import SynchronousTestCase
 
 from longtests.tools import need
+from nebula.storage.journal_format import RING_START
+from nebula.storage.layout import NodeLayout
 from nebula.testing.processes import ProcessCluster, eventually
 
 
@@ -35,6 +38,8 @@ class FailingSyncTests(SynchronousTestCase):
         self.assertEqual((producer.flush(20), acked), (0, [b"before"]))
         victims = [cluster.leader_of("t", 0)]
         victims.append(next(name for name in cluster.names if name not in victims))
+        journal = NodeLayout(cluster.data_dir(victims[0])).journal
+        eventually("the journal is in use", lambda: os.path.exists(journal) and os.path.getsize(journal) > RING_START)
         for name in victims:
             pid = str(cluster.processes[name].pid)
             argv = ["fiu-ctrl", "-c", "enable name=posix/io/sync/fdatasync", pid]
@@ -48,8 +53,8 @@ class FailingSyncTests(SynchronousTestCase):
             eventually(f"the end of {name}", lambda: cluster.processes[name].poll() is not None)
             self.assertEqual(cluster.processes[name].returncode, 5)
             self.assertIn("NEB-1301", cluster.log(name))
-        # Started again while the disk still fails: what lies in the page cache is not taken for durable.
+        # Started again while the disk still fails: the replay cannot sync what lies in the page cache, so the start is refused.
         cluster.wrapper = ["fiu-run", "-x", "-c", "enable name=posix/io/sync/fdatasync"]
         cluster.spawn(victims[0])
-        self.assertEqual(cluster.processes[victims[0]].wait(60), 5)
+        self.assertEqual(cluster.processes[victims[0]].wait(60), 1)
         self.assertEqual(cluster.log(victims[0]).count("NEB-1301 "), 2)

@@ -22,7 +22,7 @@ from tests.cli.running import SCRIPT
 
 
 class RotTests(SynchronousTestCase):
-    """Three nodes; some segments were filled, so files were prepared."""
+    """Three nodes; some segments were filled, so the next ones have reserved space."""
 
     def setUp(self) -> None:
         self.cluster = ProcessCluster(3)
@@ -155,7 +155,7 @@ class RotTests(SynchronousTestCase):
         self.assertEqual(missing, list(range(missing[0], missing[-1] + 1)))
 
     def test_everybody_killed(self) -> None:
-        """Broken: prepared files, their zeros and old marks make a start cut, or quarantine, what was acknowledged."""
+        """Broken: reserved space, its zeros and old marks make a start cut, or quarantine, what was acknowledged."""
         for _ in range(2):
             for name in self.cluster.names:
                 self.cluster.kill(name)

@@ -39,12 +39,13 @@ class StormTests(SynchronousTestCase):
         self.temporary = environ["TMPDIR"]
         return subprocess.Popen(argv, env=environ, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
 
-    def storm(self, seed: int, faults: str) -> None:
+    def storm(self, seed: int, faults: str) -> str:
         process = self.begin(seed, 25, faults)
         said, _ = process.communicate(timeout=600)
         self.assertEqual(process.returncode, 0, said)
         self.assertIn(f"Storm {seed}: nothing was broken", said)
         self.assertEqual(os.listdir(self.temporary), [], "it has left files")
+        return said
 
     def test_nodes_and_networks(self) -> None:
         """If this failed, records would be lost or doubled where nodes die and do not see each other while topics are changed."""
@@ -52,7 +53,7 @@ class StormTests(SynchronousTestCase):
 
     def test_disks(self) -> None:
         """If this failed, a power cut or a lost disk would take acknowledged records."""
-        self.storm(12, "power-cut-all,power-cut,wipe,rot")
+        self.assertIn(" 50 partitions on 3 nodes", self.storm(12, "power-cut-all,power-cut,wipe,rot"))
 
     def test_the_end_of_a_storm_is_the_end_of_all(self) -> None:
         """If this failed, an interrupted storm would leave nodes, mounts or loop devices behind."""

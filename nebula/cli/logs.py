@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from datetime import UTC, datetime
 from typing import Any
@@ -15,6 +15,7 @@ from nebula.broker.disk.offline import (
     UNDECIDED,
     PartitionFiles,
     batch_bytes,
+    journal_notice,
     judged_records,
     partitions,
 )
@@ -47,7 +48,18 @@ DIRECTORY = click.argument("directory", type=click.Path(exists=True, file_okay=F
 @output_option
 def ls(directory: str, output: str) -> None:
     """List the partitions in DIRECTORY (a node's --data-dir, or one partition's directory)."""
-    show([_summary(files) for files in partitions(directory)], output)
+    show([_summary(files) for files in _partitions(directory)], output)
+
+
+def _partitions(directory: str) -> list[PartitionFiles]:
+    found = partitions(directory)
+    _mention_journal(found)
+    return found
+
+
+def _mention_journal(found: Iterable[PartitionFiles]) -> None:
+    if notice := journal_notice(found):
+        click.echo(notice, err=True)
 
 
 def _summary(files: PartitionFiles) -> dict[str, Any]:
@@ -67,7 +79,9 @@ def _summary(files: PartitionFiles) -> dict[str, Any]:
 def _state(files: PartitionFiles) -> str:
     if files.damage:
         return "DAMAGED"
-    return "waits for repair" if files.quarantined else "ok"
+    if files.quarantined:
+        return "waits for repair"
+    return "waits for replay" if files.needs_replay else "ok"
 
 
 @click.command()
@@ -79,7 +93,7 @@ def verify(directory: str, output: str) -> int:
     An unfinished batch at the end is not damage: a crash leaves it, and the next start removes it.
     """
     rows, bad = [], False
-    found = partitions(directory)
+    found = _partitions(directory)
     total = sum(files.size() for files in found)
     with progress("verifying", total, "B") as done:
         for files in found:
@@ -109,7 +123,7 @@ def dump(directory: str, offset: int, count: int | None, batches: bool, output: 
 
     Those that consumers do not get have a state: deleted, aborted, or undecided if the end of their transaction is not there.
     """
-    found = partitions(directory)
+    found = _partitions(directory)
     if len(found) != 1:
         names = ", ".join(files.name for files in found[:8])
         raise click.UsageError(f"{directory} holds {len(found)} partitions: name one ({names} ...)")
@@ -207,6 +221,7 @@ def rescue(
         raise click.UsageError(f"{directory} holds no partition of {', '.join(topics) or 'a topic'}")
     if target is not None and len(names) > 1:
         raise click.UsageError(f"{directory} holds several topics: name one with --topic")
+    _mention_journal(files for _place, files in work.partitions)
     with connect(brokers) as client:
         cluster = ClusterAccess(client)
         work.plan(cluster)

@@ -1,4 +1,4 @@
-"""Files: the segmented log that is also the Raft log, and the ballot journal.
+"""Files: the segmented log that is also the Raft log, the node's write-ahead journal, and the ballot journal.
 
 A partition's directory (`layout.py` draws it) holds segments of Kafka record batches, byte for byte as they are
 replicated and served. Nothing is added around a batch. Its header says how long it is; its CRC-32C covers everything but
@@ -16,6 +16,13 @@ The chain
     term must begin with a marker, and a marker must begin a higher term. The log ends where this chain ends. A file's
     size says nothing: space is reserved ahead, and a crash may leave a size without bytes or bytes without a size.
 
+The journal
+    Small writes become durable by a frame in the node's journal, not by a sync of their segments (`journal.py`). A start replays the
+    journal before it opens any log (`journal_replay.py`). So wherever this text says *synced*, a synced frame counts too, and marks and
+    checkpoints may pass bytes that only the journal has on disk. A replay writes the same bytes to the same places, which is harmless
+    unless these bytes have changed since. Therefore compaction waits until the journal has let go of a segment, a truncation or a repair
+    writes a `fence` file first, and a log that starts over has a new generation.
+
 The checkpoint and the mark
     The checkpoint is a place that was both committed and synced here. Recovery need not read what lies before it. The mark
     (`durability.py`) is where the last sync round is known to have ended. A batch that fails its checks before either of them has
@@ -28,12 +35,14 @@ What each crash leaves behind, and what the next start does with it
     *roll*: the full segment with a torn tail, and perhaps its successor. A successor that does not begin where the chain
     ends is removed. A roll itself syncs nothing. The full segment's last bytes, the first ones of its successor and the
     successor's name go into one sync round, and nothing in it is acknowledged before that round is over.
+    *a frame of the journal*: any subset of its sectors. It fails its checksum, and was never acknowledged.
+    *a replay, or a checkpoint of the journal*: the old header or the new one. With the old one the replay is repeated.
     *truncate*: some of the later segments gone, from the end, or the file not yet cut. Raft truncates again. If the cut
     goes below the checkpoint or the mark, they are moved back first.
     *reset*: one replacement of `start` with the next generation; older generations' segments are leftovers.
     *delete_before*: `start` is replaced first; segments wholly before it are leftovers.
     *compaction*: old segments, new ones, or some of both; `Compaction` in `log.py` goes through its steps.
-    *checkpoint, start, cleaning, quarantine*: the old file or the new one.
+    *checkpoint, start, cleaning, quarantine, fence*: the old file or the new one.
     *the process alone*: bytes that are only in the page cache. After a failed fsync the kernel counts them as written, and a
     later fsync skips them. So everything behind the mark is written again, and synced, before Raft may count it as persisted.
     If that fails, so does the start.
@@ -54,9 +63,9 @@ A full disk
     fail: then the error is raised, and the caller frees the node's ballast and tries again (`broker/disk/space.py`).
 
 Off the hot path
-    The `Background` writes checkpoints, indexes of full segments and start records. Truncation, reset and
-    `delete_before` sync in place: they are rare, and Raft relies on them being
-    durable when they return. Each of them first withdraws the background's jobs on the log's files (`background.py`).
+    The `Background` writes checkpoints, indexes of full segments and start records, and it checkpoints and grows the journal.
+    Truncation, reset and `delete_before` sync in place: they are rare, and Raft relies on them being durable when they return. Each of
+    them first withdraws the background's jobs on the log's files (`background.py`).
 
 Caveats
     Sealed segments (the full ones, which do not change) are not read at a start. Rot there is found by a reader, by the scrubber

@@ -253,7 +253,7 @@ class NebulaLog(Outlined):
     # ── writing ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
     def append(self, entries: Sequence[Entry]) -> None:
-        """Write entries, without copying them. They are durable only when `dirty_files` have been synced."""
+        """Write entries, without copying them. They are durable when `dirty_files` are synced, or a frame of the journal."""
         self._chain.append(entries)
 
     def roll(self) -> None:

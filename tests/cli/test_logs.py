@@ -13,8 +13,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.disk.files import RealDisk
 from nebula.broker.disk.offline import PartitionFiles
-from nebula.model import START, Position, Voter
-from nebula.records.batch import stamp
+from nebula.model import START, Position, TopicPartition, Voter
+from nebula.records.batch import read_header, stamp
 from nebula.records.control import marker
 from nebula.records.entries import DATA, MARKER, Entry, StartRecord
 from nebula.records.record import build_batch
@@ -22,6 +22,7 @@ from nebula.storage import NebulaLog, SyncMarks
 from nebula.storage.layout import NodeLayout, name_file
 from nebula.testing import Broker
 from tests.cli.running import nebula
+from tests.simulator.host import ManualHost
 
 RECORDS = 40
 
@@ -144,6 +145,55 @@ class LogTests(SynchronousTestCase):
         ran = nebula("log", "dump", self.directory)
         self.assertEqual(ran.code, 1)
         self.assertIn("is damaged", ran.err)
+
+
+class JournalTests(SynchronousTestCase):
+    """A data directory after a power cut that has taken the last batches from a segment, and left them in the journal."""
+
+    def setUp(self) -> None:
+        self.data = os.path.abspath(self.mktemp())
+        self.directory = NodeLayout(self.data).log(1, "t-0")
+        os.makedirs(self.data)
+        self.node = ManualHost(RealDisk(), directory=self.data)
+        self.addCleanup(self.node.ballots.file.close)
+        replica = self.node.open(1, place=TopicPartition("t", 0))
+        self.node.drain.tick()
+        for number in range(5):
+            batch = build_batch([(None, b"%d" % number, (), 1_700_000_000_000)])
+            replica.append(batch, read_header(batch))
+            self.node.run()
+        self.node.replicas.checkpoint()
+
+    def lose_the_tail(self) -> None:
+        self.addCleanup(self.node.replicas.close)
+        (segment,) = glob(f"{self.directory}/*.log")
+        os.truncate(segment, os.path.getsize(segment) - 170)
+
+    def test_dump_and_verify(self) -> None:
+        """If this failed, acknowledged records would look lost, or nobody would learn that a copy needs the journal."""
+        self.lose_the_tail()
+        dumped = nebula("log", "dump", self.directory, "-o", "json")
+        self.assertEqual([json.loads(line)["value"] for line in dumped.out.splitlines()], list("01234"))
+        verified = nebula("log", "verify", self.data, "-o", "json")
+        self.assertEqual([row["state"] for row in json.loads(verified.out)], ["waits for replay"])
+        for ran in (dumped, verified):
+            self.assertIn("journal is not empty", ran.err)
+
+    def test_rescue(self) -> None:
+        """If this failed, a rescue from the last disk would leave out its newest acknowledged records."""
+        self.lose_the_tail()
+        with Broker() as new:
+            ran = nebula("log", "rescue", self.data, "--yes", "-b", new.bootstrap)
+            self.assertEqual([record.text() for record in new.client().consume("t", until_end=True)], list("01234"))
+        self.assertIn("journal is not empty", ran.err)
+
+    def test_a_clean_stop(self) -> None:
+        """If this failed, every stopped node would seem to need its journal."""
+        self.node.replicas.close()
+        verified = nebula("log", "verify", self.data, "-o", "json")
+        self.assertEqual(
+            ([row["state"] for row in json.loads(verified.out)], "journal" in verified.err), (["ok"], False)
+        )
 
 
 class RescueTests(SynchronousTestCase):

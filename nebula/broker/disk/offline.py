@@ -1,12 +1,16 @@
-"""Reads a partition's files for `nebula log`, whether the node runs or not. Nothing is changed."""
+"""Reads a partition's files for `nebula log`, whether the node runs or not. Nothing is changed.
+
+After a power cut, acknowledged batches may be only in the node's journal. They are read from there, as if it had been replayed.
+"""
 
 from __future__ import annotations
 
 import os
 from bisect import bisect_left
-from collections.abc import Iterator, Sequence
-from contextlib import suppress
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import closing, suppress
 from dataclasses import dataclass, field, replace
+from pathlib import Path
 
 from nebula import platforms
 from nebula.model import START, Buffer, DecodeError, InvalidBatch, NebulaError, Offset, Position
@@ -16,6 +20,8 @@ from nebula.records.entries import StartRecord
 from nebula.records.record import Record, read_records
 from nebula.storage.checkpoint import Checkpoint
 from nebula.storage.durability import read_mark
+from nebula.storage.journal_format import CLOSED, JournalEntry, JournalHeader
+from nebula.storage.journal_replay import JournalContents, LogEntries
 from nebula.storage.layout import LogLayout, NodeLayout, UnsafePath, is_cut, name_file, start_file
 from nebula.storage.segment import FoundBatch, walk
 from nebula.storage.small_files import decode_start
@@ -37,9 +43,28 @@ class ReadOnlyFile:
 
     def __init__(self, path: str) -> None:
         self._fd = os.open(path, os.O_RDONLY | platforms.O_BINARY)
+        self._overlay: list[tuple[int, bytearray]] = []
+
+    def overlay(self, entries: Sequence[tuple[JournalEntry, bytes]]) -> None:
+        """Read these entries of the journal instead of the file's own bytes from now on."""
+        for entry, data in entries:
+            if self._overlay and self._overlay[-1][0] + len(self._overlay[-1][1]) == entry.at:
+                self._overlay[-1][1].extend(data)
+            else:
+                self._overlay.append((entry.at, bytearray(data)))
 
     def pread(self, size: int, at: int) -> bytes:
-        return platforms.pread(self._fd, size, at)
+        data = platforms.pread(self._fd, size, at)
+        if not self._overlay:
+            return data
+        merged = bytearray(data)
+        for start, part in self._overlay:
+            first = max(start, at)
+            last = min(start + len(part), at + size)
+            if first < last:
+                merged.extend(bytes(max(0, last - at - len(merged))))
+                merged[first - at : last - at] = part[first - start : last - start]
+        return bytes(merged)
 
     def pwritev(self, buffers: Sequence[Buffer], at: int) -> int:
         return os.pwritev(self._fd, buffers, at)
@@ -48,7 +73,7 @@ class ReadOnlyFile:
         os.ftruncate(self._fd, size)
 
     def size(self) -> int:
-        return os.fstat(self._fd).st_size
+        return max([os.fstat(self._fd).st_size, *(start + len(part) for start, part in self._overlay)])
 
     def sync(self) -> None:
         """There is nothing to sync."""
@@ -84,6 +109,10 @@ class PartitionFiles:
     durable: Position | None
     """How far the log was once synced, by its checkpoint or the node's marks; None if neither can be read."""
     quarantined: bool
+    journaled: LogEntries = field(default_factory=LogEntries)
+    """The log's entries in the node's journal."""
+    needs_replay: bool = False
+    """The last walk found batches that are only in the journal."""
     damage: list[Corruption] = field(default_factory=list)
     end: Position = START
     """Where the last walk ended."""
@@ -100,8 +129,11 @@ class PartitionFiles:
             return f"{name.partition('-')[0]}-{file.read()}"
 
     @classmethod
-    def open(cls, directory: str) -> PartitionFiles:
-        """:raises NotALog: `directory` is not a partition's, or its start file is damaged."""
+    def open(cls, directory: str, journal: JournalContents | None = None) -> PartitionFiles:
+        """Open a partition's directory. `journal` is its node's, if that was read already.
+
+        :raises NotALog: `directory` is not a partition's, or its start file is damaged.
+        """
         directory = os.path.abspath(directory)
         try:
             layout = LogLayout(directory)
@@ -114,7 +146,9 @@ class PartitionFiles:
         found = layout.segments(os.listdir(directory))
         bases = [base for number, base in found if number == generation]
         quarantined = os.path.exists(layout.quarantine)
-        return cls(directory, generation, start, bases, _durable(layout, generation), quarantined)
+        journal = journal or _read_journal(layout.parent)
+        journaled = journal.entries(layout.group, layout, lambda path: Path(path).read_bytes())
+        return cls(directory, generation, start, bases, _durable(layout, generation), quarantined, journaled)
 
     def cut_off(self) -> PartitionFiles | None:
         """What a repair has cut off this log, if it is not over."""
@@ -131,18 +165,28 @@ class PartitionFiles:
     def batches(self, *, check: bool, first: Offset = 0) -> Iterator[tuple[ReadOnlyFile, FoundBatch]]:
         """Every batch, beginning with the segment that holds offset `first`. Afterwards `end` and `damage` are set."""
         self.end, self.damage = self.start.position, []
+        self.needs_replay = False
         bases = self._needed(first)
         for number, base in enumerate(bases):
             file = ReadOnlyFile(self.path(base))
             try:
                 following = bases[number + 1] if number + 1 < len(bases) else None
+                entries = self.journaled.segments.get(self.path(base), [])
                 found: tuple[int, Position] | None = (0, base)
                 while found is not None:
                     at, self.end = found
                     for last in walk(file, at, self.end, file.size(), check=check):
                         yield file, last
                         at, self.end = last.at + last.header.size, last.end
-                    found = _behind(file, at) if self._judge(base, following, at) else None
+                    if (
+                        entries and entries[-1][0].end > self.end
+                    ):  # not sooner: a running node may have compacted the segment since
+                        file.overlay(entries)
+                        entries = []
+                        found = at, self.end
+                        self.needs_replay = True
+                    else:
+                        found = _behind(file, at) if self._judge(base, following, at) else None
             finally:
                 file.close()
 
@@ -174,17 +218,35 @@ def _behind(file: ReadOnlyFile, at: int) -> tuple[int, Position] | None:
     return at, Position(header.leader_epoch - header.is_marker, header.base_offset)
 
 
+def _read_journal(partitions_directory: str) -> JournalContents:
+    """Read the journal beside a node's directory of partitions. Without an intact one, the marks show what is missing."""
+    path = NodeLayout(os.path.dirname(os.path.abspath(partitions_directory))).journal
+    with suppress(FileNotFoundError, DecodeError), closing(ReadOnlyFile(path)) as file:
+        return JournalContents.read(file)
+    return JournalContents(JournalHeader(CLOSED, 0), 0)
+
+
+def journal_notice(found: Iterable[PartitionFiles]) -> str:
+    """Return what a person has to know if the journal is not empty for these partitions; otherwise an empty text."""
+    count = sum(bool(files.journaled.segments) for files in found)
+    if not count:
+        return ""
+    return (
+        f"The node's journal is not empty: it has recent writes for {count} of these partitions, because the node runs or did not stop"
+        " cleanly. They are included here. Copy the whole data directory, not single partitions."
+    )
+
+
 def _durable(layout: LogLayout, generation: int) -> Position | None:
     places = [START]
     with suppress(FileNotFoundError, DecodeError), open(layout.checkpoint, "rb") as file:
         checkpoint = Checkpoint.decode(file.read())
         if checkpoint.generation == generation:
             places.append(checkpoint.position)
-    group = os.path.basename(layout.directory).partition("-")[0]
     with suppress(FileNotFoundError):
         marks = ReadOnlyFile(NodeLayout(os.path.dirname(layout.parent)).marks)
         try:
-            found = read_mark(marks.pread, int(group)) if group.isdigit() else None
+            found = read_mark(marks.pread, layout.group)
         finally:
             marks.close()
         if found is not None and found[0] == generation:
@@ -209,7 +271,8 @@ def partitions(directory: str) -> list[PartitionFiles]:
     found = [path for path in (os.path.join(root, name) for name in names) if os.path.exists(start_file(path))]
     if not found:
         raise NotALog(f"{directory} is neither a node's data directory nor a partition's")
-    return [PartitionFiles.open(path) for path in found]
+    journal = _read_journal(root)
+    return [PartitionFiles.open(path, journal) for path in found]
 
 
 def _whole_batches(files: PartitionFiles, first: int) -> Iterator[tuple[ReadOnlyFile, FoundBatch]]:

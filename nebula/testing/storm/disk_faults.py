@@ -187,7 +187,7 @@ def _is_whole(directory: str) -> bool:
         files = PartitionFiles.open(directory)
         for _batch in files.batches(check=True):
             pass
-        return not files.damage and not files.quarantined
+        return not (files.damage or files.quarantined or files.needs_replay)
     except (NotALog, FileNotFoundError):
         return not os.path.exists(directory)
 

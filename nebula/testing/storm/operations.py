@@ -67,6 +67,8 @@ class OperatedCluster(Protocol):
     """How many replicas a new topic may have. Where disks lose records, one replica is too few."""
     most_partitions: int
     """Of a topic."""
+    kept_partitions: int
+    """Partitions of the topic that is never deleted."""
     smaller: int
     """Logs are so many times smaller than those of a storm."""
 
@@ -97,7 +99,7 @@ async def create(cluster: OperatedCluster, dice: Random) -> None:
 async def create_kept(cluster: OperatedCluster, dice: Random) -> None:
     """Create a topic that is never deleted, so that it gets a long history."""
     configs = _sized(cluster, {"segment.bytes": "300000"})
-    await _make(cluster, cluster.topics.name(dice)[0], 3, 3, configs, kept=True)
+    await _make(cluster, cluster.topics.name(dice)[0], cluster.kept_partitions, 3, configs, kept=True)
 
 
 async def _make(

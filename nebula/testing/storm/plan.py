@@ -48,6 +48,11 @@ class Plan:
         return (3,) if any(FAULTS[name].loses for name in self.faults) else (1, 3, 3)
 
     @property
+    def kept_partitions(self) -> int:
+        """Partitions of the topic that is never deleted. A power cut should find many logs in the journal."""
+        return 50 if any(name.startswith("power-cut") for name in self.faults) else 3
+
+    @property
     def settings(self) -> dict[str, str]:
         return {
             "AUTO_CREATE": str(self.auto_create), "RETENTION_CHECK": "5", "OFFSETS_PARTITIONS": "2",

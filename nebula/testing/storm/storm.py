@@ -48,7 +48,9 @@ class Storm:
         self._timeline = Timeline(write, atlas.calm_since)
         self._client = NebulaClient.at(cluster.bootstrap)
         topics, history = OperatedTopics(not plan.auto_create), History(self._timeline.now)
-        self._world = World(cluster, self._client, topics, self._timeline, atlas, history, plan.copies)
+        self._world = World(
+            cluster, self._client, topics, self._timeline, atlas, history, plan.copies, plan.kept_partitions
+        )
         self._calm = Event()
         clients = (cluster.bootstrap, topics, self._timeline)
         self._writing = [

@@ -37,6 +37,7 @@ class World:
     """What clients did and saw."""
     copies: tuple[int, ...] = (1, 3, 3)
     """How many replicas a new topic may have. Where disks lose records, one replica is too few."""
+    kept_partitions: int = 3
     exits: list[str] = field(default_factory=list)
     """Nodes that ended by themselves, or with a wrong exit code."""
     most_partitions: int = 8

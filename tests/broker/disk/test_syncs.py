@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import gc
 import os
+import random
 import tempfile
 from typing import Any
 
@@ -12,8 +13,13 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.disk import system as module
 from nebula.broker.disk.commit import GroupCommit
+from nebula.broker.disk.descriptors import Descriptors
+from nebula.broker.disk.files import RealDisk
 from nebula.broker.disk.system import SYNCFS_FROM_FILES
 from tests.broker.disk.test_commit import CalledReactor
+from tests.simulator.clock import SimulatedClock
+from tests.simulator.cluster.machine import Machine
+from tests.simulator.cluster.network import SimulatedNetwork
 
 
 class ManyFilesTests(SynchronousTestCase):
@@ -65,6 +71,43 @@ class ManyFilesTests(SynchronousTestCase):
         self.syncfs_error = None
         self.sync_error = OSError(errno.EIO, "our own")
         self.assertEqual((self.round(self.files), self.syncfs_calls), (self.sync_error, 1))
+
+
+class SyncFilesTests(SynchronousTestCase):
+    """`RealDisk.sync_files`, which the journal's checkpoints use, on a simulated machine."""
+
+    def setUp(self) -> None:
+        machine = Machine(SimulatedNetwork(SimulatedClock(), random.Random(1)), "127.0.0.1", random.Random(1))
+        self.system = machine.boot()
+        self.files = machine.files
+        self.disk = RealDisk(Descriptors(0, self.system), self.system, self.system.syncfs_from_now("/"))
+
+    def write(self, count: int) -> list[str]:
+        paths = [f"/logs/{number}/segment" for number in range(count)]
+        for path in paths:
+            self.disk.makedirs(os.path.dirname(path))
+            file = self.disk.open(path, create=True)
+            file.pwritev([b"records"], 0)
+            file.close()
+            self.disk.sync_dir(os.path.dirname(path))
+        return paths
+
+    def test_contents_and_deletions(self) -> None:
+        """If this failed, a power cut after a checkpoint would lose batches, or bring a deleted log back with holes."""
+        for count in (3, SYNCFS_FROM_FILES):
+            paths = self.write(count)
+            self.disk.rmtree("/logs/0")
+            self.disk.sync_files(paths)
+            found = [self.files.durable(os.path.dirname(path)) for path in paths]
+            self.assertEqual((found, self.files.opened), ([[], *[[b"records"]] * (count - 1)], 0))
+
+    def test_an_error_that_was_reported_elsewhere(self) -> None:
+        """If this failed, a checkpoint would free the journal after a sync of the segment had failed (durability rule 3)."""
+        (path,) = self.write(1)
+        self.files.failing = True
+        self.assertRaises(OSError, self.disk.open(path, kept=True).sync)
+        self.files.failing = False
+        self.assertRaises(OSError, self.disk.sync_files, [path])
 
 
 class FromNowTests(SynchronousTestCase):

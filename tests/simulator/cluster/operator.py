@@ -29,6 +29,7 @@ class Operator(User):
     """Somebody who changes topics all the time: an `OperatedCluster`."""
 
     most_partitions, smaller = 6, 48
+    kept_partitions = 3
 
     def __init__(self, cluster: SimulatedCluster, name: str) -> None:
         super().__init__(cluster, name, timeout=PATIENCE_S)
