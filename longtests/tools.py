@@ -23,6 +23,7 @@ PACKAGES = {
     "mkfs.ext4": "e2fsprogs",
     "mvn": "maven",
     "nft": "nftables",
+    "nginx": "nginx-light",
     "node": "nodejs",
     "npm": "npm",
     "prometheus": "prometheus",

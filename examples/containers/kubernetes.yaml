@@ -49,6 +49,7 @@ spec:
         runAsUser: 10001
         runAsGroup: 10001
         fsGroup: 10001
+        fsGroupChangePolicy: OnRootMismatch  # otherwise the kubelet visits every segment file at each start
         seccompProfile: {type: RuntimeDefault}
       topologySpreadConstraints:
         - maxSkew: 1
@@ -74,6 +75,11 @@ spec:
               value: "tcp:8001:interface=0.0.0.0"
             - name: NEBULA_SECRET_FILE
               value: "/etc/nebula/secret"
+          startupProbe:  # recovering many partitions may take minutes
+            httpGet: {path: /healthz, port: 8001, scheme: HTTPS}
+            periodSeconds: 5
+            timeoutSeconds: 5
+            failureThreshold: 360
           readinessProbe:
             httpGet: {path: /readyz, port: 8001, scheme: HTTPS}
             periodSeconds: 5

@@ -142,7 +142,9 @@ class UnitTests(SynchronousTestCase):
         (word,) = [w for w in shlex.split(line) if "toml" in w]
         self.assertEqual(word.replace("%%", "%").replace("$$", "$"), 'a "b" $HOME %n\\c.toml')
         self.assertEqual(quoted("tcp:7001:interface=127.0.0.1"), "tcp:7001:interface=127.0.0.1")
-        for bad in ("n1\nUser=root", "n1\x00"):
+        lines = unit("n1", [], twistd="/x", user="%n", directory="/data/%h\\").splitlines()
+        self.assertLessEqual({"User=%%n", "WorkingDirectory=/data/%%h\\/"}, set(lines))
+        for bad in ("n1\nUser=root", "n1\x00", "n1\\"):
             with self.assertRaises(ValueError):
                 unit(bad, [], twistd="/x", user="nebula", directory="/x")
         with self.assertRaises(ValueError):

@@ -74,6 +74,6 @@ class ContainerTests(SynchronousTestCase):
         self.assertFalse(pod["enableServiceLinks"])
         paths = {mount["mountPath"] for mount in container["volumeMounts"]}
         self.assertEqual(paths, {dict(self.steps)["VOLUME"], os.path.dirname(settings.secret_file)})
-        for probe in ("readinessProbe", "livenessProbe"):
+        for probe in ("startupProbe", "readinessProbe", "livenessProbe"):
             get: Any = container[probe]["httpGet"]
             self.assertIn(f"tcp:{get['port']}:", settings.listen_http)

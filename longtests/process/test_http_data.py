@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import base64
+import gzip
 import io
 import json
 import random
 import signal
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 from http.client import IncompleteRead
+from urllib.request import urlopen
 
 import pyarrow as pa
 from openapi_spec_validator import validate
@@ -17,7 +20,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import NebulaClient
 from nebula.schemas import RegistryRefusal
-from nebula.testing.processes import ProcessCluster
+from nebula.testing import Broker
+from nebula.testing.processes import ProcessCluster, eventually
 from tests.cli.running import nebula
 from tests.fuzzing.inputs import mutated
 from tests.fuzzing.schemas import PROTOBUF
@@ -89,6 +93,55 @@ class HttpDataTests(SynchronousTestCase):
             ]
             said = self.port(method.upper(), f"{self.records}?strange=1").json["error"]["text"]
             self.assertEqual(sorted(said.rstrip(".").split(": ")[1].split(", ")), sorted(named))
+
+    def test_nothing_is_stored_of_a_refused_request(self) -> None:
+        """If this failed, a sender that fixes one line and posts the file again would store the other lines twice."""
+        with NebulaClient(self.cluster.bootstrap) as client:
+            client.create_topic(self.topic, 2, configs={"cleanup.policy": "compact"})
+        good = {"key": "k", "value": "v", "partition": 0}
+        for status, change in (
+            (413, {"value": "x" * (1 << 20)}),
+            (422, {"key": None}),
+            (400, {"timestamp": 1_766_300_000}),
+            (400, {"partition": 2}),
+        ):
+            self.assertEqual(self.port.publish(self.topic, good, good | {"partition": 1} | change).status, status)
+        self.assertEqual(self.port("GET", self.records).rows, [])
+
+    def test_webhooks_and_methods(self) -> None:
+        """If this failed, a sender's own parameters or a compressed schema would be refused, or a refusal lack its header."""
+        self.assertEqual(self.port("POST", f"{self.records}?ignore_unknown&token=1", b"v").status, 200)
+        body = gzip.compress(json.dumps({"schema": '"int"'}).encode())
+        self.assertEqual(
+            self.port("POST", f"/subjects/{self.topic}/versions", body, {"content-encoding": "gzip"}).status, 200
+        )
+        self.assertEqual(
+            self.port("POST", self.records, b"", {"content-encoding": "br"}).headers["accept-encoding"], "gzip"
+        )
+        allowed = [self.port("PUT", path).headers["allow"] for path in (self.records, "/subjects")]
+        self.assertEqual(allowed, ["GET, HEAD, POST", "GET, HEAD"])
+        self.assertEqual(
+            [self.port("GET", path).status for path in ("/subjects/%FF/versions", "/topics/%FF/records")], [400] * 2
+        )
+
+    def test_reader_limit(self) -> None:
+        """If this failed, the limit would be off by one, or would end a browser's stream for good."""
+        self.port.publish(self.topic, {"value": 1})
+        stream = f"{self.records}?format=events"
+        with ExitStack() as stack:
+            self.assertEqual({stack.enter_context(self.port.begin("GET", stream)).status for _ in range(64)}, {200})
+            self.assertEqual(self.port("GET", stream).status, 503)
+            browser = self.port("GET", stream, None, {"accept": "text/event-stream"})
+            self.assertEqual((browser.status, browser.body[:14]), (200, b"retry: 1000\n: "))
+        eventually("the streams have ended", lambda: self.port("GET", self.records).status == 200)
+        self.assertEqual(self.port("GET", f"{stream}&from=0&limit=1").body[-19:], b"retry: 2147483647\n\n")
+
+    def test_first_use_of_the_schemas_topic(self) -> None:
+        """If this failed, one record sent to `_schemas` too early would disable the registry."""
+        with Broker() as broker:
+            broker.client().publish("_schemas", "k", "v")
+            with urlopen(f"{broker.registry_url}/subjects/a/versions", b'{"schema": "\\"int\\""}', 60) as response:
+                self.assertEqual(json.load(response)["id"], 1)
 
     def test_endless_work(self) -> None:
         """If this failed, a pattern or a value of a few bytes would hold the node, or the registry for good."""

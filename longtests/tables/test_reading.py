@@ -166,6 +166,23 @@ class ReadingTests(SynchronousTestCase):
             found, {"n": [7, 0, None], "tags": [["a"], [], None], "_error": [None, None, "schema 0 is unknown"]}
         )
 
+    def test_json_schema(self) -> None:
+        """If this failed, a JSON Schema would be read as Avro: its table would crash, or get columns that no record has."""
+        item = {"type": "object", "properties": {"value": {"type": "integer"}}}
+        for number, schema in enumerate((item, {"$defs": {"Item": item}, "$ref": "#/$defs/Item"}, {"anyOf": [item]})):
+            named = self.register(f"j{number}-value", "JSON", json.dumps(schema))
+            self.fill(f"j{number}", [named + b'{"value": 3, "x": 1.5, "sum": 12345678901234567.89}'])
+            table = self.client.table(f"j{number}", types={"sum": "decimal(20,2)"})
+            found = table.select(table.column_names[5:]).to_pylist()
+            self.assertEqual(found, [{"value": 3, "x": 1.5, "sum": Decimal("12345678901234567.89")}])
+
+    def test_consume_into_a_pipe(self) -> None:
+        """If this failed, a script from before Nebula had a registry would get JSON instead of bytes, or wrong sizes."""
+        value = self.register("old-value", "AVRO", '"int"') + b"\x54"
+        self.fill("old", [value])
+        consume = ("consume", "old", "-e", "-f", "%S %s", "-b", self.broker.bootstrap)
+        self.assertEqual([nebula(*consume).out, nebula(*consume, "--decode").out], [f"6 {value.decode()}", "6 42"])
+
     def both_ways(self, topic: str) -> pyarrow.Table:
         """A topic's fields, which are the same by the client, by HTTP and through Parquet."""
         table = self.client.table(topic)

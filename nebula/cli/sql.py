@@ -223,6 +223,8 @@ class SqlQuery:
 
         def printing(data: bytes) -> None:
             self.printed = self.printed or bool(data)
+            if sys.stdout.isatty() and self._form == "csv":  # a record must not control the terminal
+                data = "\n".join(map(printable, data.split(b"\n"))).encode()
             sys.stdout.buffer.write(data)
 
         if self._path is None:

@@ -8,8 +8,11 @@ import sys
 import traceback
 from dataclasses import make_dataclass
 from datetime import UTC, datetime
+from decimal import Decimal
+from enum import Enum
 from types import SimpleNamespace
 from typing import Any
+from uuid import UUID
 
 from twisted.internet.testing import MemoryReactorClock
 from twisted.trial.unittest import SynchronousTestCase
@@ -207,6 +210,19 @@ class JSONTests(SynchronousTestCase):
         self.assertEqual(encoded(model, "value"), b'{"mode":"json"}')
         self.assertEqual(encoded(line(2, [model]), "value"), b'{"count":2,"model":[{"mode":"json"}]}')
         self.assertRaises(InvalidRecord, encoded, line, "value")
+
+    def test_fields_of_dataclasses(self) -> None:
+        """If this failed, an ordinary dataclass would be refused, or its decimals rounded."""
+        parts = [
+            datetime(2026, 1, 2, tzinfo=UTC),
+            {"sum": Decimal("1.10")},
+            UUID(int=1),
+            Enum("State", {"OPEN": "open"})("open"),
+        ]
+        self.assertEqual(
+            encoded(make_dataclass("Order", ["parts"])(parts), "value"),
+            b'{"parts":["2026-01-02T00:00:00+00:00",{"sum":"1.10"},"00000000-0000-0000-0000-000000000001","open"]}',
+        )
 
     def test_cells_of_a_data_frame(self) -> None:
         """If this failed, the rows of a table would be refused for their numbers, or published as something else."""

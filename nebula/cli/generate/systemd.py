@@ -77,18 +77,23 @@ def unit(node: str, arguments: Sequence[str], *, twistd: str, user: str, directo
     for text in (node, user, twistd, directory, *arguments):
         if not text.isprintable():
             raise ValueError(f"{text!r} cannot stand in a systemd unit")
+    for name in (node, user):
+        if name.endswith("\\"):
+            raise ValueError(f"{name!r} ends with a backslash, which would join two lines of a systemd unit")
     for path in (twistd, directory):
         if not path.startswith("/"):
             raise ValueError(f"systemd needs absolute paths, not {path!r}")
     words = [twistd, "-n", "--pidfile=", "nebula", "--id", node, "--data-dir", directory]
     words += [*(("--workers", str(workers)) if workers > 1 else ()), *arguments]
     homely = any(word.startswith(HOMES) for word in words)
-    ours = directory.startswith("/var/lib/") and PLAIN.fullmatch(directory)
+    ours = directory.startswith("/var/lib/") and PLAIN.fullmatch(directory) and ":" not in directory
+    # WorkingDirectory has no quoting. The slash protects a final backslash or space.
+    working = directory + "/" if directory.endswith(("\\", " ")) else directory
     folder = directory.removeprefix("/var/lib/").replace("%", "%%")
     state = f"StateDirectory={folder}\nStateDirectoryMode=0700\n" if ours else ""
     return UNIT.format(
-        node=node.replace("%", "%%"), command=" ".join(map(quoted, words)), user=user, stop=STOP_S * workers, watchdog=WATCHDOG_S,
-        directory=directory.replace("%", "%%"), home="read-only" if homely else "yes", state=state,
+        node=node.replace("%", "%%"), command=" ".join(map(quoted, words)), stop=STOP_S * workers, watchdog=WATCHDOG_S,
+        user=user.replace("%", "%%"), directory=working.replace("%", "%%"), home="read-only" if homely else "yes", state=state,
         writable=_item(directory), reload="ExecReload=/bin/kill -USR2 $MAINPID\n" if workers > 1 else "",
     )  # fmt: skip
 

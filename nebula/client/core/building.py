@@ -6,9 +6,12 @@ import json
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import fields, is_dataclass
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, date, datetime, time, timedelta
+from decimal import Decimal
+from enum import Enum
 from functools import cache
 from typing import Any, ClassVar, NamedTuple, Protocol
+from uuid import UUID
 
 from nebula.client.core.field_texts import fields_in_help
 from nebula.errors.client import InvalidRecord
@@ -69,7 +72,32 @@ def encoded(thing: Any, what: str) -> bytes | None:
 
 
 def _has_fields(thing: Any) -> bool:
-    return not isinstance(thing, type) and (hasattr(thing, "model_dump") or is_dataclass(thing))
+    return not isinstance(thing, type) and (
+        hasattr(thing, "model_dump") or is_dataclass(thing) or _is_pydantic_v1(thing)
+    )
+
+
+def _is_pydantic_v1(thing: Any) -> bool:
+    return hasattr(type(thing), "__fields_set__") and hasattr(thing, "json")
+
+
+def _pydantic_v1_value(model: Any, value: Any) -> Any:
+    return (
+        str(value) if isinstance(value, Decimal) else model.__json_encoder__(value)
+    )  # its own encoder rounds decimals
+
+
+def _field_value(value: Any) -> Any:
+    """The value of a dataclass's field, with times, decimals, UUIDs and enums as pydantic writes them."""
+    if isinstance(value, Enum):
+        return _field_value(value.value)
+    if isinstance(value, Mapping):
+        return {name: _field_value(each) for name, each in value.items()}
+    if isinstance(value, list | tuple):
+        return [_field_value(each) for each in value]
+    if isinstance(value, date | time):
+        return value.isoformat()
+    return str(value) if isinstance(value, Decimal | UUID) else value
 
 
 def _plain(thing: Any) -> Any:
@@ -79,7 +107,9 @@ def _plain(thing: Any) -> Any:
     if _has_fields(thing):
         if hasattr(thing, "model_dump"):
             return thing.model_dump(mode="json")
-        return {each.name: getattr(thing, each.name) for each in fields(thing)}
+        if not is_dataclass(thing):
+            return json.loads(thing.json(encoder=lambda each: _pydantic_v1_value(thing, each)))
+        return {each.name: _field_value(getattr(thing, each.name)) for each in fields(thing)}
     found = thing.item() if hasattr(thing, "dtype") and getattr(thing, "shape", None) == () else None
     if isinstance(found, bool | int | float):
         return found
@@ -90,7 +120,8 @@ def _as_json(thing: Any) -> bytes:
     try:
         return json.dumps(thing, ensure_ascii=False, allow_nan=False, separators=(",", ":"), default=_plain).encode()
     except (TypeError, ValueError, RecursionError) as bad:
-        hint = "; json.dumps(value, default=str) writes such things as text" if isinstance(bad, TypeError) else ""
+        plain = "dataclasses.asdict(value)" if is_dataclass(thing) else "value"
+        hint = f"; json.dumps({plain}, default=str) writes such things as text" if isinstance(bad, TypeError) else ""
         hint = "; JSON has neither NaN nor infinity: give None" if "not JSON compliant" in str(bad) else hint
         raise InvalidRecord(f"a value cannot be written as JSON: {bad}{hint}") from None
 
