@@ -78,7 +78,7 @@ def members(text: str) -> Iterator[tuple[str, str]]:
     while more:
         name = ""
         if closing == "}":
-            _expect('"', text, at)
+            _expect('"', text, at, "a name in double quotes")
             name, at = _skip_value(text, at)
             at = _after_space(text, at)
             _expect(":", text, at)
@@ -99,6 +99,6 @@ def _after_space(text: str, at: int) -> int:
     return space.end() if space else at
 
 
-def _expect(char: str, text: str, at: int) -> None:
+def _expect(char: str, text: str, at: int, what: str = "") -> None:
     if not text.startswith(char, at):
-        raise json.JSONDecodeError(f"Expecting {char!r}", text, at)
+        raise json.JSONDecodeError(f"Expecting {what or repr(char)}", text, at)

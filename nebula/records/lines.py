@@ -102,6 +102,10 @@ def parse_line(line: bytes) -> RecordLine | None:
     try:
         row = _fields(_decoded(line))
         headers = list(islice(_headers(row.get("headers", "null")), MAX_HEADERS + 1))
+    except json.JSONDecodeError as error:
+        if error.msg == "Extra data":
+            raise ValueError("more text follows the record; end each record with a line feed") from None
+        raise ValueError(f"it is not valid JSON at character {error.pos + 1}: {error.msg}") from None
     except RecursionError:
         raise ValueError("it is nested too deeply") from None
     if len(headers) > MAX_HEADERS:
@@ -125,7 +129,8 @@ def _decoded(line: bytes) -> str:
 def _fields(text: str) -> dict[str, str]:
     """The source text of each field."""
     if not text.lstrip(WHITESPACE).startswith("{"):
-        raise ValueError("it is not a JSON object")
+        hint = "; `jq -c '.[]'` turns an array into lines" if text.lstrip().startswith("[") else ""
+        raise ValueError(f"it is not a JSON object{hint}")
     row: dict[str, str] = {}
     for name, source in members(text):
         if name in row and name in FIELDS:

@@ -54,7 +54,7 @@ class LineTests(SynchronousTestCase):
         """If this failed, a part of an ambiguous line would be dropped silently, or the error would not name the cause."""
         for rest, cause in {
             ', "value": 2}': "twice",
-            "} {}": "Extra data",
+            "} {}": "line feed",
             ",}": "Expecting",
             ', "headers": ["ab"]}': "pair",
             ', "headers": [["a", 1, 2]]}': "pair",
