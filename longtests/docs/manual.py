@@ -38,7 +38,7 @@ PLAYED = {"console", "sh", "python", "toml"}
 CODE = re.compile(r"^```(?P<kind>[^\n]*)\n(?P<text>.*?)^```$|(?<=\n\n)(?P<indented>(?: {4}[^\n]*\n)+)", re.M | re.S)
 OURS = re.compile(r"python3? |nebula |twistd |trial ")
 FOREIGN = re.compile(r"(npm|node|go|mvn|cargo|apt-get|docker|kubectl) ")
-UNWELL = re.compile(r"nebula: |BAD |.* DAMAGED |.*One more failure|The disk of ")
+UNWELL = re.compile(r"nebula: |BAD |.* DAMAGED |.*One more failure|.* cannot elect a leader|The disk of ")
 """Expected lines of a command that ends with an exit code of its own."""
 SERVER = re.compile(r"nebula dev\b|twistd -n nebula\b")
 BENCHMARK = re.compile(r"python (benchmarks/\w+\.py)([^#\n]*)")

@@ -244,6 +244,19 @@ def told(client: NebulaClient, path: str, node: int | None = None, timeout: floa
     return None
 
 
+def cluster_report(client: NebulaClient) -> Any:
+    """Return the report "cluster" of a registered node. A node with a new disk knows nothing of the cluster until it is registered."""
+    report = client.report("cluster")
+    if report is None or reporter_id(report):
+        return report
+    return first_answer(lambda node: told(client, "cluster", node.id, timeout=None), client.nodes()) or report
+
+
+def reporter_id(report: Any) -> int:
+    """Return the id of the node that a report "cluster" comes from; 0 if it is not registered."""
+    return next((row["id"] for row in report.get("nodes", ()) if row["node"] == report.get("seen_from")), 0)
+
+
 def told_rows(client: NebulaClient, path: str) -> tuple[float, list[dict[str, Any]]]:
     """All pages of a list that the nodes tell beyond Kafka's calls, and the time that they are of. No rows if they tell nothing."""
     at, rows = 0.0, list[dict[str, Any]]()

@@ -15,7 +15,17 @@ import click
 from nebula.addresses import text_of
 from nebula.broker.monitoring.types import ProblemKind
 from nebula.cli import replica_moves
-from nebula.cli.cluster import ELECTION_S, brokers_option, connect, contact_error, ignored_http, together, why_silent
+from nebula.cli.cluster import (
+    ELECTION_S,
+    brokers_option,
+    cluster_report,
+    connect,
+    contact_error,
+    ignored_http,
+    reporter_id,
+    together,
+    why_silent,
+)
 from nebula.cli.output import counted, output_option, show, slowly
 from nebula.cli.running import UNHEALTHY
 from nebula.cli.upgrade import behind, upgrade_levels
@@ -62,7 +72,7 @@ class Finding(NamedTuple):
 def doctor(verbose: bool, brokers: Any, output: str) -> int:
     """Say in a sentence whether the cluster is well, and what to do. Exits with code 10 if something is wrong."""
     with slowly("the nodes answer slowly; still asking ..."), connect(brokers) as client:
-        first, levels = client.report("cluster"), upgrade_levels(client)
+        first, levels = cluster_report(client), upgrade_levels(client)
         upgrading = list(_upgrade(levels))
         if levels is not None and FIRST in levels["nodes"].values():
             first, findings = levels, [*upgrading, *examine(client, foreign=False)]
@@ -105,12 +115,12 @@ def _look(client: Any, first: Any) -> list[Finding]:
         return dict(zip(up, together(lambda node: contact_error(addresses[node]), up), strict=True))
 
     reasons = silent(first)
-    told = steady(lambda: client.report("cluster"), {node for node, why in reasons.items() if why is not None})
+    told = steady(lambda: cluster_report(client), {node for node, why in reasons.items() if why is not None})
     findings = list(_findings(client, told, addresses, reasons))
     if consistent(findings) is findings:
         return findings
     time.sleep(LASTS_S)
-    told = client.report("cluster")
+    told = cluster_report(client)
     return lasting(findings, list(_findings(client, told, addresses, silent(told))))
 
 
@@ -201,7 +211,7 @@ def _findings(
     yield from _security(
         client, [node for node in told["nodes"] if node["state"] == "up" and not reasons.get(node["id"])]
     )
-    yield from _groups(client)
+    yield from _groups(client, reporter_id(told) or None)
     yield from _placement(client, told["nodes"])
 
     def one(node: dict[str, Any]) -> list[Finding]:
@@ -225,9 +235,9 @@ def _clock(ahead_s: float) -> Finding:
     )
 
 
-def _groups(client: Any) -> Iterator[Finding]:
+def _groups(client: Any, node: int | None) -> Iterator[Finding]:
     """How many groups there are, and what somebody should know of them. It may be over in a moment, so nothing is called bad."""
-    told = client.report(f"groups?sort=-trouble&rows={GROUPS}") or {}
+    told = client.report(f"groups?sort=-trouble&rows={GROUPS}", node=node) or {}
     ill = [f"{row['group']}: {row['trouble']}" for row in told.get("rows", ()) if row["trouble"]]
     if "total" in told:
         text = "; ".join([counted(told["total"], "group"), *ill]) + (". See `nebula explain GROUP`" if ill else "")
@@ -318,6 +328,14 @@ def _unreached(name: str, why: ClientError) -> Finding:
     if isinstance(why, CertificateRefused):
         do = f"Set NEBULA_CA to a file with the authority that signed the certificate of {name}. Clients must trust it, too."
         return Finding("bad", "address", name, f"{text}. This command does not trust its certificate", do)
+    if "has not caught up" in text:
+        return Finding(
+            "bad",
+            "ready",
+            name,
+            "serves no clients, because it has not caught up with the cluster",
+            f"Read /readyz of {name}.",
+        )
     text = f"{text}. Clients use this address: is --advertise right?"
     return Finding("bad", "address", name, text, f"Correct --advertise of {name}.")
 

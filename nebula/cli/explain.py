@@ -10,7 +10,16 @@ from typing import Any
 import click
 
 from nebula.cli import names, replica_moves
-from nebula.cli.cluster import TELLS_S, brokers_option, connect, is_nebula, place_of, together, told, why_silent
+from nebula.cli.cluster import (
+    TELLS_S,
+    brokers_option,
+    cluster_report,
+    connect,
+    is_nebula,
+    place_of,
+    together,
+    why_silent,
+)
 from nebula.cli.group_life import rebalances, trouble
 from nebula.cli.output import counted
 from nebula.cli.transactions import age, typed_name
@@ -148,7 +157,10 @@ def _held_up(client: Any, place: TopicPartition) -> Iterator[str]:
 
 def _lost(client: Any, name: str) -> str:
     """Explain that the partition has lost too many disks to hold an election; return an empty string if it has not."""
-    lost = (told(client, "cluster") or {}).get("lost", ())
+    try:
+        lost = (cluster_report(client) or {}).get("lost", ())
+    except ClientError:
+        return ""
     return next(
         (
             " ".join(lost_advice(each["name"], each["new_disks"], each["empty"]))

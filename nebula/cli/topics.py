@@ -9,7 +9,7 @@ from typing import Any
 import click
 
 from nebula.cli import names, replica_moves
-from nebula.cli.cluster import brokers_option, connect, place_of, told_rows
+from nebula.cli.cluster import brokers_option, cluster_report, connect, place_of, told_rows
 from nebula.cli.output import counted, output_option, show, show_one
 from nebula.cli.running import FAILED, UNHEALTHY
 from nebula.cluster.config_units import in_words, plain_number
@@ -300,7 +300,7 @@ def recreate(name: str, yes: bool, brokers: Any) -> int:
     with connect(brokers) as client:
         topic, partition = place_of(client, name)
         numbers = [each.partition for each in client.describe_topic(topic, offsets=False).partitions]
-        empty = {each["name"] for each in (client.report("cluster") or {}).get("lost", ()) if each["empty"]}
+        empty = {each["name"] for each in (cluster_report(client) or {}).get("lost", ()) if each["empty"]}
         lost = [number for number in numbers if partition in (None, number) and f"{topic}-{number}" in empty]
         if not lost:
             raise click.ClickException(

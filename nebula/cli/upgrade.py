@@ -27,7 +27,8 @@ def upgrade_levels(client: Any) -> dict[str, Any] | None:
             told = client.report("levels", node=node, timeout=TELLS_S)
         except ClientError:
             return None
-        return told if told is not None and "nodes" in told else None  # the release before answers with an error
+        # The first release responds with an error, and a node that is not registered yet does not know the cluster's level.
+        return told if told is not None and told.get("id") else None
 
     levels = ask(None) or next(filter(None, together(ask, [node.id for node in client.nodes()])), None)
     if levels is None:
