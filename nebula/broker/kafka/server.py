@@ -72,7 +72,7 @@ class ClientProtocol(FramedProtocol):
         self.software = ""
         self.writable = Writable()
         """What it may publish to, as far as that was asked (`client_sockets.py`)."""
-        self.max_pending = MAX_PENDING_RESPONSES
+        self.max_responses = MAX_PENDING_RESPONSES
         self.paused = False
         """No request is looked at now."""
         self._blocked = False
@@ -268,7 +268,7 @@ class ClientProtocol(FramedProtocol):
         if not self.asked and self.gate is None:
             self._server.connections.spoke(self)
         self.asked = slot.began
-        if len(self.row) >= self.max_pending:
+        if len(self.row) >= self.max_responses:
             self._hold()
         return slot
 
@@ -336,7 +336,7 @@ class ClientProtocol(FramedProtocol):
     def limit_frames(self, size: int | None = None) -> None:
         """Take no larger frame from now on; None: the usual size, for the client has logged in."""
         self._frames.max = size or self.max_frame
-        self.max_pending = MAX_PENDING_UNAUTHENTICATED if size else MAX_PENDING_RESPONSES
+        self.max_responses = MAX_PENDING_UNAUTHENTICATED if size else MAX_PENDING_RESPONSES
         if size is None:
             self.writable = Writable()  # the old one says what whoever had logged in before may do
             self._server.connections.spoke(self)
@@ -423,7 +423,7 @@ class ClientProtocol(FramedProtocol):
         """End the pause if nothing speaks for it any more: first with what was read already."""
         if not self.paused or self._blocked or self._held or self._waits or self._leaving:
             return
-        if self._unsent > self.high_water or len(self.row) >= self.max_pending // 2:
+        if self._unsent > self.high_water or len(self.row) >= self.max_responses // 2:
             return
         self.paused = False
         while self._later and self.open and not self.paused:

@@ -275,6 +275,11 @@ class PauseTests(SynchronousTestCase):
         self.assertGreater(len(self.transport.value()), ASKED * 550)
         self.assertEqual(self.transport.producerState, "producing")
 
+    def test_a_large_response_may_be_queued(self) -> None:
+        """If this failed, a consumer would be disconnected whenever a response does not fit into the socket's buffer."""
+        self.connection._pending(50 << 20)
+        self.assertFalse(self.transport.disconnecting)
+
     def test_the_end_of_the_connection(self) -> None:
         """Broken: what a client had asked for is looked up for nobody."""
         self.connection.connectionLost()
