@@ -53,8 +53,6 @@ INHERITED = (
 )
 """Configs that decide which records a topic keeps and accepts. If a topic has one from a default that is not restored with it, such as
 a line in Kafka's server.properties, the value becomes the topic's own."""
-GROUP_TOPICS = ("__consumer_offsets", "__share_group_state")
-"""The internal topics that hold the positions of groups."""
 CHUNK_NAME = re.compile(r"topics/([0-9a-f]+)/(\d+)/(\d+)-(\d+)\.batches")
 CATALOG_NAME = re.compile(r"catalogs/(.+)\.json")
 MOMENT = "%Y-%m-%dT%H-%M-%SZ"
@@ -231,18 +229,16 @@ class Making:
 
     def _look_at_groups(self, topics: Collection[str] | None) -> None:
         """Groups that cannot be read keep the positions of the previous backup."""
-        internal = self._client.describe_topics(GROUP_TOPICS, offsets=False)
-        leaderless = [
-            TopicPartition(each.name, part.partition)
-            for each in internal
-            for part in each.partitions
-            if part.leader < 0
-        ]
-        dead = sorted(set(leaderless) - self._cluster.available_offsets(leaderless).keys())
-        groups = self._client.groups()
+        dead = False
+        try:
+            groups = self._cluster.all_groups()
+        except ClientError as failed:
+            if not is_transient(failed):
+                raise
+            dead = True
+            groups = self._client.groups()
+            self.catalog.incomplete.append(["", f"some groups ({failed.text or failed.what})"])
         read = side_by_side(lambda group: self._look_at_group(group, topics), groups)
-        if dead:
-            self.catalog.incomplete.append(["", f"the groups in {', '.join(map(str, dead))} (no leader)"])
         stale = {group.name for group, done in zip(groups, read, strict=True) if not done}
         for name, commits in self._previous.groups.items():
             if dead or name in stale:

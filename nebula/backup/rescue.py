@@ -17,7 +17,7 @@ from itertools import islice
 from typing import Any, NamedTuple
 
 from nebula.backup.catalog import Catalog
-from nebula.backup.cluster_access import ClusterAccess, ShareProgress, side_by_side
+from nebula.backup.cluster_access import GROUP_TOPICS, ClusterAccess, ShareProgress, side_by_side
 from nebula.backup.making import INHERITED, RESTORING
 from nebula.backup.state_writer import StateWriter
 from nebula.broker.disk.offline import (
@@ -77,13 +77,30 @@ class Survivor:
         self.partitions = [(place, files) for files in found if (place := _place(files)) is not None]
         self.state: ClusterState | None = None
         """The cluster's state as far as this node had it; None if it cannot be read."""
-        for path in glob(os.path.join(escape(os.path.dirname(found[0].directory)), CONTROLLER + "*")):
+        root = escape(os.path.dirname(found[0].directory))
+        for path in glob(os.path.join(root, CONTROLLER + "*")):
             with suppress(NotALog, DecodeError, InvalidBatch):
                 self.state = _replayed(PartitionFiles.open(path))
+        self.internal = [(place, files) for place, files in self.partitions if place.topic in INTERNAL]
+        """The node's replicas of the internal topics."""
+        for path in () if self.whole else glob(os.path.join(root, "*-__*")):
+            with suppress(NotALog):
+                files = PartitionFiles.open(path)
+                if (place := _place(files)) is not None and place.topic in INTERNAL:
+                    self.internal.append((place, files))
+
+    @property
+    def has_all_groups(self) -> bool:
+        """Does the node have a replica of every partition that holds positions of groups?"""
+        known = self.state.topics.topics if self.state is not None else {}
+        wanted = {
+            (name, number) for name in GROUP_TOPICS if name in known for number in range(len(known[name].partitions))
+        }
+        return wanted <= {place for place, _files in self.internal}
 
     def _newest_values(self, topic: str) -> Iterator[tuple[bytes, bytes]]:
         """The last committed value of each key in an internal topic."""
-        for files in (files for place, files in self.partitions if place.topic == topic):
+        for files in (files for place, files in self.internal if place.topic == topic):
             newest = {
                 bytes(record.key or b""): record.value
                 for record, state in judged_records(files, files.start.log_start)
@@ -244,6 +261,10 @@ class Rescue:
         if self.everything and state is not None:
             defaults |= state.topics.defaults
             self.notes.append(self._summary(state))
+        if self._target is None and not self._survivor.has_all_groups:
+            self.notes.append(
+                "this node lacks some partitions of the internal topics, so the positions of some groups are not rescued"
+            )
         expired = Counter[str]()
         horizons = {name: self._horizon_ms(cluster, name, defaults) for name in self._topics}
         for place, files in self.partitions:

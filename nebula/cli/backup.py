@@ -87,7 +87,7 @@ def list_(place: str, output: str) -> int:
     rows = [
         {
             "moment": each.made, "topics": len(each.topics), "records": each.records, "groups": len(each.groups),
-            "users": None if each.users is None else len({user for user, *_rest in each.users}),
+            "users": None if each.users is None else len({user for user, *_rest in each.users}), "complete": not each.incomplete,
         }
         for each in readable(where, moments(where), damaged)
     ]  # fmt: skip

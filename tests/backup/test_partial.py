@@ -7,6 +7,7 @@ import os
 import shutil
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
+from itertools import chain, repeat
 from tempfile import mkdtemp
 from typing import Any
 from unittest import mock
@@ -20,6 +21,7 @@ from nebula.backup.cluster_access import ClusterAccess
 from nebula.backup.making import chosen, thin_out
 from nebula.backup.places import BackupDirectory
 from nebula.backup.restoring import WHILE_FILLED
+from nebula.broker.coordinators.consumer_groups import Coordinators
 from nebula.cluster.shares.partition import StoredSpan
 from nebula.errors.client import InvalidReplication, InvalidRequest, TimedOut
 from nebula.levels import FOURTH
@@ -133,6 +135,20 @@ class PartialTests(SynchronousTestCase):
             ran = self.create()
         self.assertEqual((ran.code, "except group billing" in ran.err), (1, True))
         self.assertEqual(chosen(self.place, None).groups, before.groups)
+
+    def test_coordinator_that_loads(self) -> None:
+        """If this failed, a backup during a fail-over would lack the groups of the new coordinator, and exit with status 0."""
+        self.client.reset_group("billing", "orders", 2)
+        loading = mock.PropertyMock(side_effect=chain([True] * 3, repeat(False)))
+        with mock.patch.object(Coordinators, "loading", loading):
+            catalog = back_up(self.client, self.place, now=DAY).catalog
+        self.assertEqual((list(catalog.groups), catalog.incomplete), (["billing"], []))
+        with mock.patch.object(ClusterAccess, "all_groups", side_effect=TimedOut("no leader")):
+            self.client.delete_group("billing")  # so no node lists it
+            self.assertIn("except some groups (no leader)", self.create().err)
+        self.assertEqual(chosen(self.place, None).groups, catalog.groups)
+        listed = json.loads(nebula("backup", "list", self.place.path, "-o", "json").out)
+        self.assertEqual([row["complete"] for row in listed], [True, False])
 
     def test_refusals(self) -> None:
         """If this failed, one config or topic that this cluster refuses would leave all topics empty, and all groups out."""

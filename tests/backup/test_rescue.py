@@ -76,6 +76,14 @@ class RescueTests(SynchronousTestCase):
         with mock.patch.object(NebulaClient, "offsets", return_value={0: (-1, -1)}):
             return self.rescue(self.data)
 
+    def test_groups_of_one_partition(self) -> None:
+        """If this failed, groups would begin anew in a partition that a second survivor supplies, or nobody would hear of lost groups."""
+        (directory,) = glob(f"{self.data}/partitions/*-orders-1")
+        self.assertNotIn("some groups", self.rescue(directory, "--yes").err)
+        self.assertEqual(self.client.group_offsets("unknown"), {SECOND: 1})
+        shutil.rmtree(*glob(f"{self.data}/partitions/*-__consumer_offsets-0"))
+        self.assertIn("the positions of some groups are not rescued", self.rescue(self.data).err)
+
     def test_one_partition(self) -> None:
         """If this failed, a partition that is rescued by itself would get default retention, with or without the controller's log."""
         (directory,) = glob(f"{self.data}/partitions/*-orders-0")

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import base64
 import contextlib
 import dataclasses
+import json
 import os
 import shutil
 from collections.abc import Callable
@@ -11,6 +13,7 @@ from contextlib import ExitStack
 from tempfile import mkdtemp
 from typing import Any
 from unittest import mock
+from urllib.request import Request, urlopen
 
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -31,6 +34,7 @@ from nebula.testing.processes import eventually
 from tests.cli.running import nebula
 
 PASSWORD = "the first password"
+SUBJECT = "/subjects/unused-value/versions"
 
 
 def fill(client: NebulaClient, writer: NebulaClient) -> None:
@@ -76,6 +80,17 @@ def fill(client: NebulaClient, writer: NebulaClient) -> None:
     )
     client.alter_quota({"user": "alice", "client-id": None}, {"producer_byte_rate": 1e6})
     client.alter_quota({"ip": "10.0.0.7"}, {"connection_creation_rate": 5})
+
+
+def registry(broker: Broker, path: str, body: object = None) -> Any:
+    """The response of the schema registry to a GET, or with a body to a POST."""
+    headers = {
+        "Authorization": f"Basic {base64.b64encode(f'admin:{PASSWORD}'.encode()).decode()}",
+        "Content-Type": "application/vnd.schemaregistry.v1+json",
+    }
+    request = Request(broker.registry_url + path, None if body is None else json.dumps(body).encode(), headers)
+    with urlopen(request, timeout=60) as response:
+        return json.load(response)
 
 
 def values(configs: dict[str, Any]) -> dict[str, tuple[str, int]]:
@@ -199,6 +214,8 @@ class StateTests(SynchronousTestCase):
                 "the transaction is complete",
                 lambda: not client.open_transactions() and len(records(client, False)["orders"]) == 32,
             )
+            registry(old, SUBJECT, {"schema": '"string"'})
+            schema = registry(old, f"{SUBJECT}/latest")
             before = {kind: describe(client) for kind, describe in KINDS.items()}
             self.assertEqual([kind for kind in KINDS if before[kind] == empty[kind]], [], "`fill` leaves these out")
             self.command(old, "backup", "create", place)
@@ -209,6 +226,7 @@ class StateTests(SynchronousTestCase):
                 self.command(new, *words)
                 for kind in KINDS.keys() - other:
                     self.assertTrue(KINDS[kind](client) == before[kind], f"{words[1]} changes the {kind}")
+                self.assertEqual(registry(new, f"{SUBJECT}/latest"), schema)
                 client.publish("jobs", None, "new")
                 with client.consume("jobs", group="workers", protocol="share", timeout=60) as jobs:
                     self.assertEqual(next(iter(jobs)).text(), "new", "the others are finished or delayed")
