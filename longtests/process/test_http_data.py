@@ -173,7 +173,7 @@ class HttpDataTests(SynchronousTestCase):
             self.assertEqual(NodePort(cluster, leader).register("c", "string").json.get("id"), 3)
 
     def test_hostile_protobuf(self) -> None:
-        """If this failed, a text or a descriptor would raise what nobody expects, or crash protoc."""
+        """If this failed, a text or a descriptor would raise what nobody expects, or crash Google's library."""
         rng = random.Random(1)
         for _ in range(500):
             PROTOBUF.attempt(mutated(rng, PROTOBUF.seeds))

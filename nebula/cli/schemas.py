@@ -18,14 +18,15 @@ from urllib.request import HTTPRedirectHandler, HTTPSHandler, ProxyHandler, Requ
 import click
 
 from nebula.addresses import text_of
-from nebula.cli.cluster import USUAL, brokers_option, login, named, trusted
+from nebula.cli import contexts
+from nebula.cli.cluster import USUAL, brokers_option, connect, login, named, trusted
 from nebula.cli.command_groups import LazyGroup
 from nebula.cli.output import output_option, printable, show
 from nebula.ports import Ports
 from nebula.schemas import RegistryRefusal, UndecodableValue
 from nebula.schemas.api import LEVELS, MAX_REQUEST_BYTES
 from nebula.schemas.store import SCHEMAS_TOPIC
-from nebula.schemas.values import UNSEEN, SchemaDecoder, framing, jsonable
+from nebula.schemas.values import UNSEEN, SchemaDecoder, decoded_json, framing
 from nebula.text_files import UnclearText, lines_as_utf8
 
 if TYPE_CHECKING:
@@ -70,6 +71,8 @@ def asks_registry(command: Callable[..., None]) -> Callable[..., None]:
     def with_ask(registry: str | None, brokers: list[tuple[str, int]], **more: Any) -> None:
         if registry and not re.match(r"https?://[!-~]+$", registry):
             raise click.UsageError(f"--registry {registry}: it is a URL such as http://127.0.0.1:8001")
+        if not registry:
+            _adopt_context(brokers)
         context = trusted()
         nodes = [
             text_of((host, Ports.of_clients(port).http))
@@ -79,6 +82,15 @@ def asks_registry(command: Callable[..., None]) -> Callable[..., None]:
         command(lambda *request: _ask(urls, context, *request), **more)
 
     return with_ask
+
+
+def _adopt_context(brokers: list[tuple[str, int]]) -> None:
+    """If the cluster requires authentication or TLS and has a context, take the credentials from that, as all other commands do."""
+    from nebula.errors import ClientError
+
+    if not login() and contexts.with_node(brokers[0]) is not None:
+        with suppress(ClientError):  # the registry's own response says what is wrong
+            connect(brokers).close(0)
 
 
 def _ask(urls: list[str], context: ssl.SSLContext | None, method: str, path: str, body: object = None) -> Any:
@@ -262,10 +274,12 @@ def decoded_records(
     def decoded(record: Message, part: str) -> bytes | None:
         data: bytes | None = getattr(record, part)
         framed = framing(data, record.headers, part)
+        subject = f"{record.topic}-{part}"
         try:
-            if framed is not None and decoder.schema(framed[0], f"{record.topic}-{part}") is not None:
-                value = decoder.decode(data, record.topic, part, record.headers)
-                return json.dumps(jsonable(value), ensure_ascii=False).encode("utf-8", "backslashreplace")
+            if framed is not None and (schema := decoder.schema(framed[0], subject)) is not None:
+                return decoded_json(schema, framed[1]).encode("utf-8", "backslashreplace")
+            if framed is not None and part == "value" and (why := decoder.why_foreign(framed[0], subject)):
+                raise UndecodableValue(why)
             if framed is not None and part == "value" and "unseen" in told and user:
                 raise UndecodableValue(UNSEEN.format(user=user))
         except (UndecodableValue, RegistryRefusal, ClientError, RecursionError) as error:

@@ -1,19 +1,30 @@
 """Schemas of records: Avro, JSON Schema and Protobuf, and a registry of them that is Confluent's in its API and in its records.
 
-    `store`     what the records of the topic `_schemas` say
-    `api`       what each request is answered, and which records it adds
-    `values`    keys and values of records, decoded by the schemas that they name
+    `store`        the state that the records of the topic `_schemas` describe
+    `api`          the response to each request, and the records that it adds
+    `contracts`    metadata and rules of a schema
+    `values`       keys and values of records, decoded by the schemas that they name
     `avro_schemas`, `json_schemas`, `protobuf_schemas`    each kind's parser, rules of compatibility and decoder
-    `__main__`  the process in which a node lets these three work
+    `proto_text`, `proto_descriptors`    the text of a `.proto` file, and its descriptor
+    `comparison`   comparing types that contain themselves
+    `__main__`     the process in which a node parses schemas and decodes values
 
-Only these three need the extra `schemas`, and `parsed` imports them when they are needed.
+Only the modules of the three kinds need the extra `schemas`, and `parsed` imports them on demand.
+
+Parsing is lenient, because whatever another registry or an earlier release has stored must stay usable. `ParsedSchema.validate` has the
+further checks for new schemas.
 """
 
 from __future__ import annotations
 
 import json
+import re
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
 from functools import lru_cache
 from importlib import import_module
+from json.encoder import encode_basestring
 from typing import Any, NamedTuple, Protocol
 
 from nebula.model import NebulaError
@@ -51,7 +62,10 @@ class SchemaText(NamedTuple):
 
 
 class ParsedSchema(Protocol):
-    """A valid schema of any kind."""
+    """A parsed schema of any kind."""
+
+    kind: str
+    """A key of KINDS."""
 
     def stored(self, normalize: bool) -> str:
         """The text that a registry keeps."""
@@ -59,11 +73,20 @@ class ParsedSchema(Protocol):
     def canonical(self, normalize: bool) -> str:
         """A text that is the same for all spellings of this schema; with `normalize` also for all orders that mean nothing."""
 
+    def validate(self) -> None:
+        """Apply the checks that only a new schema must pass. Stored and imported schemas are exempt. :raises ValueError: one fails."""
+
+    def field_names(self) -> set[str]:
+        """The names of the top-level fields."""
+
     def cannot_read(self, writer: Any) -> list[tuple[str, str]]:
-        """Why a reader with this schema cannot read all that `writer`, of the same kind, allows: kinds of trouble, and sentences."""
+        """Why a reader with this schema cannot read all that `writer`, of the same kind, allows: Confluent's error types, and sentences."""
 
     def decode(self, payload: bytes) -> Any:
-        """What follows a schema's id in a record, as dicts, lists and plain values. It raises whatever its library raises."""
+        """Decode the bytes behind a schema id to dicts, lists and plain values. No value is rounded, and no byte is left over.
+
+        It raises whatever its library raises.
+        """
 
 
 @lru_cache(maxsize=64)
@@ -74,23 +97,37 @@ def parsed(schema: SchemaText) -> ParsedSchema:
     except ImportError as missing:
         text = f"{schema.kind} schemas need the package {missing.name}: pip install 'nebula[schemas]'"
         raise RegistryRefusal(50101, text) from None
-    try:
+    with refusing_invalid(schema.kind):
         found: ParsedSchema = module.parse(schema.text, schema.imports)
         found.canonical(False).encode()  # JSON can spell half a letter, which no record can hold
-    except Exception as wrong:  # for some faults the libraries raise whatever their code runs into
-        why = "it is nested too deeply" if isinstance(wrong, RecursionError) else str(wrong) or type(wrong).__name__
-        raise RegistryRefusal(42201, f"Invalid {schema.kind} schema: {why[:2000]}") from None
     return found
 
 
-def read_json(text: str | bytes) -> Any:
-    """JSON from a stranger. :raises ValueError: it is none, or deeper than MAX_DEPTH."""
+@contextmanager
+def refusing_invalid(kind: str) -> Iterator[None]:
+    """Turn any error of a parser into the registry's refusal."""
+    try:
+        yield
+    except Exception as wrong:  # for some faults the libraries raise whatever their code runs into
+        why = "it is nested too deeply" if isinstance(wrong, RecursionError) else str(wrong) or type(wrong).__name__
+        raise RegistryRefusal(42201, f"Invalid schema of type {kind}: {why[:2000]}") from None
+
+
+def refuse_duplicates(what: str, names: Iterable[object]) -> None:
+    """:raises ValueError: a name occurs twice. The message begins with `what`."""
+    for name, count in Counter(names).items():
+        if count > 1:
+            raise ValueError(f"{what} {name} twice")
+
+
+def read_json(text: str | bytes, parse_float: Callable[[str], Any] | None = None) -> Any:
+    """Parse untrusted JSON. :raises ValueError: it is not JSON, or deeper than MAX_DEPTH."""
 
     def no_number(word: str) -> None:
         raise ValueError(f"{word} is not JSON")
 
     try:
-        found = json.loads(text, parse_constant=no_number)
+        found = json.loads(text, parse_constant=no_number, parse_float=parse_float)
     except RecursionError:
         raise ValueError("it is nested too deeply") from None
     level = [found]
@@ -108,3 +145,22 @@ def _parts(whole: dict[str, Any] | list[Any]) -> Any:
 def compact_json(value: object, sort: bool = False) -> str:
     """JSON without blanks, as Confluent's registry writes it. :raises ValueError: a number is endless."""
     return json.dumps(value, ensure_ascii=False, separators=(",", ":"), sort_keys=sort, allow_nan=False)
+
+
+def jackson_json(value: Any, number: Callable[[Any], str] = str, sort: bool = False) -> str:
+    """JSON as Java's Jackson writes it, to the byte: a GUID is a digest of this text. :param number: formats a float or a decimal."""
+    if isinstance(value, dict):
+        names = sorted(value) if sort else value
+        return (
+            "{" + ",".join([f"{jackson_json(name)}:{jackson_json(value[name], number, sort)}" for name in names]) + "}"
+        )
+    if isinstance(value, list):
+        return "[" + ",".join([jackson_json(each, number, sort) for each in value]) + "]"
+    if isinstance(value, str):
+        text = encode_basestring(value)
+        return re.sub(r"\\(?:u(....)|.)", _upper_case_escape, text) if "\\u" in text else text
+    return json.dumps(value) if value is None or isinstance(value, int) else number(value)
+
+
+def _upper_case_escape(found: re.Match[str]) -> str:
+    return f"\\u{found[1].upper()}" if found[1] else found[0]

@@ -1,7 +1,7 @@
 """The process in which a node has schemas parsed and values decoded. What strangers send may take any time and memory there, or crash.
 
 A line of standard input is a task and its arguments as JSON. A line of standard output has its result, or a refusal's number and text.
-Its argument is an empty folder for the files of protoc.
+Its argument is an empty folder for temporary files.
 """
 
 from __future__ import annotations
@@ -19,8 +19,8 @@ from contextlib import suppress
 from hashlib import sha256
 from typing import Any
 
-from nebula.schemas import RegistryRefusal, SchemaText, UndecodableValue, parsed
-from nebula.schemas.values import decoded, jsonable
+from nebula.schemas import RegistryRefusal, SchemaText, UndecodableValue, parsed, refusing_invalid
+from nebula.schemas.values import decoded_json
 
 MEMORY, TASK_S = 512 << 20, 5.0
 """Bytes, and seconds of the processor for one task. Beyond them the process ends."""
@@ -37,23 +37,32 @@ def do(task: str, *arguments: Any) -> Any:
     )
     found: Any = parsed(schema)
     if task == "compare":
-        if schema.kind != rest[0].kind:
-            return [("SCHEMA_TYPE_CHANGED", "Incompatible because of different schema type")]
-        writer = parsed(rest[0])
-        try:
-            return found.cannot_read(writer)[:20]
-        except Exception as wrong:  # a pattern that Python does not know, or a `$ref` to what is no schema
-            return [("NOT_COMPARABLE", f"The schemas cannot be compared: {wrong!r}"[:500])]
+        return _compare(found, parsed(rest[0]), any(rest[1:]))
     if task == "decode":
         try:
-            text = json.dumps(jsonable(decoded(found, base64.b64decode(arguments[1]))), ensure_ascii=False)
+            text = decoded_json(found, base64.b64decode(arguments[1]))
         except (UndecodableValue, RecursionError):
             return None
         return text if len(text) <= MAX_DISPLAYED_BYTES else None
-    if task == "serialized":
-        return found.serialized()
-    digest = sha256(found.canonical(rest[0]).encode()).hexdigest()
-    return digest if task == "digest" else (found.stored(rest[0]), digest)
+    with refusing_invalid(schema.kind):
+        if task == "validate":
+            found.validate()
+            return sorted(found.field_names())
+        if task == "serialized":
+            return found.serialized()
+        if task == "resolved":
+            return found.canonical(False)
+        digest = sha256(found.canonical(rest[0]).encode()).hexdigest()
+        return digest if task == "digest" else (found.stored(rest[0]), digest)
+
+
+def _compare(reader: Any, writer: Any, lenient: bool) -> Any:
+    if reader.kind != writer.kind:
+        return [("SCHEMA_TYPE_CHANGED", "Incompatible because of different schema type")]
+    try:
+        return (reader.cannot_read(writer, lenient) if reader.kind == "JSON" else reader.cannot_read(writer))[:20]
+    except Exception as wrong:  # a stored schema may have a keyword or a pattern that cannot be used
+        return [("NOT_COMPARABLE", f"The schemas cannot be compared: {wrong!r}"[:500])]
 
 
 def serve(do: Callable[..., Any], memory: int, task_s: float, idle_s: float | None) -> None:

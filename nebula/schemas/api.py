@@ -13,8 +13,18 @@ from itertools import islice
 from typing import Any, NamedTuple, Protocol, TypeVar
 
 from nebula.schemas import KINDS, RegistryRefusal, SchemaText, compact_json, read_json
+from nebula.schemas.contracts import (
+    NORMAL_FORMS,
+    VERSION,
+    configured,
+    has_contract_of,
+    property_of,
+    reserved_names,
+    with_version,
+)
 from nebula.schemas.store import (
     DEFAULT,
+    GLOBAL,
     LAST_ID,
     SchemaRecord,
     SchemaStore,
@@ -28,7 +38,17 @@ from nebula.schemas.store import (
 T = TypeVar("T")
 LEVELS = ("NONE", *(f"{way}{reach}" for way in ("BACKWARD", "FORWARD", "FULL") for reach in ("", "_TRANSITIVE")))
 MODES = ("READWRITE", "READONLY", "READONLY_OVERRIDE", "IMPORT")
-CONFIGS = {"compatibility": str, "normalize": bool, "alias": str, "compatibilityGroup": str}
+CONFIGS = {
+    "compatibility": str, "compatibilityGroup": str, "compatibilityPolicy": str, "alias": str, "aliasForDeks": str,
+    "normalize": bool, "validateFields": bool, "validateNewSchemas": bool, "validateRules": bool,
+    "defaultMetadata": dict, "overrideMetadata": dict, "defaultRuleSet": dict, "overrideRuleSet": dict,
+}  # fmt: skip
+JSON_TYPES = {str: "a string", bool: "true or false", dict: "an object"}
+CHOICES = {"compatibility": LEVELS, "compatibilityPolicy": ("STRICT", "LENIENT")}
+RECORD_KEYS = ("subject", "ts", "offset")
+"""In the record of a config or a mode, and no part of it."""
+MAX_CONFIG_LENGTH = 20_000
+"""Characters of one subject's config as JSON."""
 USUAL: Mapping[str, dict[str, Any]] = {"CONFIG": {"compatibilityLevel": "BACKWARD"}, "MODE": {"mode": "READWRITE"}}
 MAX_REQUEST_BYTES, MAX_RECORD_BYTES, MAX_SUBJECT_LENGTH = 2 << 20, 1_000_000, 500
 MAX_TOTAL_SCHEMA_BYTES, MAX_SUBJECTS = 128 << 20, 50_000
@@ -70,8 +90,8 @@ class RegistryRequest(NamedTuple):
     body: str
 
     def route(self) -> tuple[str, list[str], str]:
-        """The method of `RegistryCall`, its arguments, and the context that the path names. :raises RegistryRefusal: there is none."""
-        path, context = list(self.path), DEFAULT
+        """The method of `RegistryCall`, its arguments, and the path's context or nothing. :raises RegistryRefusal: there is no route."""
+        path, context = list(self.path), ""
         if path[0] == "contexts" and len(path) > 2:
             context, path = "." + path[1].strip(":").removeprefix("."), path[2:]
         others = False
@@ -96,7 +116,8 @@ class RegistryCall:
         self._parse = parse
         self._rights = rights
         self._request = request
-        self._name, self._arguments, self._context = request.route()
+        self._name, self._arguments, self._named_context = request.route()
+        self._context = self._named_context or DEFAULT
         self.records: list[SchemaRecord] = []
         """What must be in the topic before the answer is given."""
 
@@ -132,7 +153,7 @@ class RegistryCall:
     def _content(self, subject: str, said: dict[str, Any]) -> dict[str, Any]:
         """The schema in a request. References to the latest version get its number."""
         try:
-            content = content_of(said)
+            content = content_of(said | {part: normal(said.get(part)) for part, normal in NORMAL_FORMS.items()})
         except ValueError as wrong:
             raise RegistryRefusal(42201, f"Invalid schema: {wrong}") from None
         for each, (_name, there, version) in zip(
@@ -150,7 +171,7 @@ class RegistryCall:
     def _subject(self, said: str, operation: str = "") -> str:
         """The subject that is meant, once the right is checked."""
         subject = self._qualified(said)
-        if self._name.rpartition("_")[2] not in ("config", "mode"):
+        if not self._is_about_settings():
             alias = self._store.settings.get(("CONFIG", subject), {}).get("alias")
             if alias and isinstance(alias, str):
                 subject = (
@@ -161,6 +182,13 @@ class RegistryCall:
         if operation:
             self._need(operation, subject)
         return subject
+
+    def _is_about_settings(self) -> bool:
+        return self._name.rpartition("_")[2] in ("config", "mode")
+
+    def _namesakes(self, subject: str) -> list[str]:
+        """Where a version is looked for: a request that names no context also finds the subject in others."""
+        return [subject] if self._named_context else self._store.namesakes(subject)
 
     # ── rights ──────────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -184,9 +212,10 @@ class RegistryCall:
     # ── reading ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
     async def _told(self, found: SchemaVersion, *left_out: str) -> dict[str, Any]:
-        told = {name: each for name, each in found.value().items() if name not in left_out}
-        if found.kind == "PROTOBUF" and self._asked("format") == "serialized":
-            told["schema"] = await self._parse("serialized", self._store.text(found.subject, found.content))
+        """A version as a response has it, in the format that the request asks for."""
+        told = {name: each for name, each in _response(found).items() if name not in left_out}
+        if (found.kind, self._asked("format")) in (("PROTOBUF", "serialized"), ("AVRO", "resolved")):
+            told["schema"] = await self._parse(self._asked("format"), self._store.text(found.subject, found.content))
         return told
 
     def _all(self, subject: str, deleted: bool) -> list[SchemaVersion]:
@@ -203,11 +232,17 @@ class RegistryCall:
         found = [each for each in self._all(subject, deleted) if latest or each.version == number]
         if not found:
             raise RegistryRefusal(40402, f"Version {number} not found.")
-        return found[-1]
+        return ([each for each in found if not each.deleted] or found)[-1]
 
     def _read_one(self, said: str, version: str) -> SchemaVersion:
-        subject = self._subject(said)
-        self._readable(subject, self._store.subjects.get(subject, {}).get(_number(version) or 0))
+        subject, number = self._subject(said), _number(version)
+        having = (
+            each
+            for each in self._namesakes(subject)
+            if any(number in (None, one.version) for one in self._store.versions(each, self._flag("deleted")))
+        )
+        subject = next(having, subject)
+        self._readable(subject, self._store.subjects.get(subject, {}).get(number or 0))
         return self._one(subject, version, self._flag("deleted"))
 
     def _named(self, name: int | str | None, said: str) -> list[SchemaVersion]:
@@ -230,9 +265,7 @@ class RegistryCall:
         ]
 
     def _prefixed(self, usual: str) -> list[str]:
-        context, start = context_of(
-            self._qualified(self._asked("subjectPrefix", usual if self._context == DEFAULT else ""))
-        )
+        context, start = context_of(self._qualified(self._asked("subjectPrefix", "" if self._named_context else usual)))
         named = ((subject, *context_of(subject)) for subject in sorted(self._store.subjects))
         return [subject for subject, within, name in named if context in ("*", within) and name.startswith(start)]
 
@@ -249,15 +282,28 @@ class RegistryCall:
             raise RegistryRefusal(
                 42209, "These schemas are too large for one answer: ask for fewer, with offset and limit"
             )
-        return [each.value() for each in page]
+        aliases: dict[str, list[str]] = {}
+        for kind, alias in sorted(self._store.settings) if self._flag("aliases") else ():
+            if kind == "CONFIG" and (subject := self._subject(alias)) != alias and self._sees(alias):
+                aliases.setdefault(subject, []).append(alias)
+        return [
+            _response(each) | ({"aliases": aliases[each.subject]} if each.subject in aliases else {}) for each in page
+        ]
 
     async def _by_id(self, said: str) -> Any:
-        found = self._named(_number(said), said)[0]
-        highest = {"maxId": self._store.last_ids[context_of(found.subject)[0]]} if self._flag("fetchMaxId") else {}
-        return await self._told(found, "subject", "version", "id", "deleted") | highest
+        found = self._named(_number(said), said)
+        highest = {"maxId": self._store.last_ids[context_of(found[0].subject)[0]]} if self._flag("fetchMaxId") else {}
+        return await self._one_of(found) | highest
 
     async def _by_guid(self, said: str) -> Any:
-        return await self._told(self._named(said.lower(), said)[0], "subject", "version", "id", "deleted")
+        return await self._one_of(self._named(said.lower(), said))
+
+    async def _one_of(self, versions: list[SchemaVersion]) -> dict[str, Any]:
+        """The schema of these versions. It names one that the caller may see, and prefers the subject that was asked for."""
+        asked = self._subject(self._asked("subject"))
+        visible = [each for each in versions if self._sees(each.subject)]
+        found = min(visible or versions, key=lambda each: (each.subject != asked, each.deleted))
+        return await self._told(found, "id", *(() if visible else ("subject", "version", "ts", "deleted")))
 
     async def _text_by_id(self, said: str) -> Any:
         return (await self._by_id(said))["schema"]
@@ -290,13 +336,15 @@ class RegistryCall:
     async def _having(self, said: str) -> Any:
         wanted = dict(zip(self._request.query.get("key", ()), self._request.query.get("value", ()), strict=False))
         for each in reversed(self._all(self._subject(said, "DESCRIBE"), self._flag("deleted"))):
-            if all(_property(each.content, name) == value for name, value in wanted.items()):
+            if all(property_of(each.content, name) == value for name, value in wanted.items()):
                 return await self._told(each)
         raise RegistryRefusal(40403, "Schema not found")
 
     async def _contexts(self) -> Any:
         noted = {name for kind, name in self._store.settings if kind == "CONTEXT"}
-        return self._page(sorted({DEFAULT, *noted, *(context_of(each)[0] for each in self._store.subjects)}))
+        found = {DEFAULT, *noted, *(context_of(each)[0] for each in self._store.subjects)}
+        prefix = self._asked("contextPrefix").strip(":").removeprefix(".")
+        return self._page(sorted(each for each in found if each[1:].startswith(prefix)))
 
     # ── schemas that are sent ───────────────────────────────────────────────────────────────────────────────────────
 
@@ -307,15 +355,17 @@ class RegistryCall:
             content["references"].sort(key=lambda each: each["name"])
         stored, digest = await self._parse("spell", self._store.text(subject, content), normalize)
         content = content | {"schema": stored}
+        references = sorted(self._store.referred(subject, content))
+        resolved = not references and "schemaType" not in content  # serializers for Java write Avro's references out
         candidates = [
             each
             for each in reversed(self._store.versions(subject, self._name == "look_up" and self._flag("deleted")))
             if each.kind == content.get("schemaType", "AVRO")
-            and sorted(self._store.referred(subject, each.content)) == sorted(self._store.referred(subject, content))
-            and all(each.content.get(name) == content[name] for name in ("metadata", "ruleSet") if name in content)
+            and (resolved or sorted(self._store.referred(subject, each.content)) == references)
+            and has_contract_of(each.content, content)
         ]
         for each in candidates:
-            if each.content["schema"] == stored:
+            if each.content["schema"] == stored and ("references" in each.content) == bool(references):
                 return content, each
         for each in candidates:  # another registry, or another client, may have spelt it otherwise
             try:
@@ -330,7 +380,9 @@ class RegistryCall:
         """Why a schema may not follow these versions."""
         config = self._setting("CONFIG", subject)
         level, group = str(config["compatibilityLevel"]), config.get("compatibilityGroup")
-        earlier = [each for each in earlier if not group or _property(each.content, group) == _property(content, group)]
+        earlier = [
+            each for each in earlier if not group or property_of(each.content, group) == property_of(content, group)
+        ]
         new = self._store.text(subject, content)
         for each in reversed([] if level == "NONE" else earlier if level.endswith("TRANSITIVE") else earlier[-1:]):
             old, found = self._store.text(subject, each.content), list[str]()
@@ -340,64 +392,124 @@ class RegistryCall:
                 * (not level.startswith("BACKWARD")),
             ]
             for reader, writer, who in ways:
-                for kind, text in await self._parse("compare", reader, writer):
-                    found.append(f"{{errorType:'{kind}', description:'{who}. {text}'}}")
+                for kind, text in await self._parse(
+                    "compare", reader, writer, config.get("compatibilityPolicy") == "LENIENT"
+                ):
+                    found.append(_reason(kind, f"{who}. {text}"))
             if found:
                 return [*found, f"{{oldSchemaVersion: {each.version}}}", f"{{compatibility: '{level}'}}"]
         return []
 
+    async def _validate(self, subject: str, content: dict[str, Any]) -> None:
+        """:raises RegistryRefusal: it may not be registered as a new schema."""
+        config = self._setting("CONFIG", subject)
+        if config.get("validateNewSchemas") is False:
+            return
+        fields = await self._parse("validate", self._store.text(subject, content))
+        if config.get("validateFields") is True:
+            reserved = reserved_names(content)
+            for name in sorted(reserved.intersection(fields)):
+                raise RegistryRefusal(42201, f"Invalid schema: the name of its field {name} is reserved")
+            for latest in self._store.versions(subject)[-1:]:
+                for name in sorted(reserved_names(latest.content) - reserved):
+                    raise RegistryRefusal(42201, f"Invalid schema: the name {name} must stay reserved")
+
     async def _look_up(self, said: str) -> Any:
         subject = self._subject(said, "DESCRIBE")
-        self._all(subject, self._flag("deleted"))
-        _content, same = await self._spelt(subject, self._content(subject, self._body()))
-        if same is None:
-            raise RegistryRefusal(40403, "Schema not found")
-        return await self._told(same)
+        existing = [each for each in self._namesakes(subject) if self._store.versions(each, self._flag("deleted"))]
+        self._all(next(iter(existing), subject), self._flag("deleted"))
+        for each in existing:
+            try:
+                _content, same = await self._spelt(each, self._content(each, self._body()))
+            except RegistryRefusal as refused:  # its references may exist in a later context
+                if refused.number != 42201 or len(existing) == 1:
+                    raise
+                continue
+            if same is not None:
+                return await self._told(same)
+        raise RegistryRefusal(40403, "Schema not found")
 
     async def _check(self, said: str, version: str = "") -> Any:
         subject = self._subject(said, "DESCRIBE")
         earlier = self._store.versions(subject)
+        if not earlier and _number(version):
+            raise RegistryRefusal(40402, f"Version {version} not found.")
         if version and (earlier or version.lower() not in ("latest", "-1")):
             earlier = [self._one(subject, version, False)]
-        content, _same = await self._spelt(subject, self._content(subject, self._body()))
-        found = await self._troubles(subject, self._inheriting(subject, content), earlier)
+        sent = self._content(subject, self._body())
+        content, same = await self._spelt(subject, sent)
+        content = self._completed(subject, content)
+        try:
+            if same is None:
+                await self._validate(subject, content | {"schema": sent["schema"]})
+            found = await self._troubles(subject, content, earlier)
+        except RegistryRefusal as refused:
+            if refused.number != 42201:
+                raise
+            found = [_reason("INVALID_SCHEMA", str(refused))]
         return {"is_compatible": not found} | ({"messages": found} if self._flag("verbose") else {})
 
-    def _inheriting(self, subject: str, content: dict[str, Any]) -> dict[str, Any]:
-        """A schema without metadata or rules keeps those of the version before it."""
+    def _completed(self, subject: str, content: dict[str, Any]) -> dict[str, Any]:
+        """A schema with the metadata and rules of the latest version if it has none, and with those of the subject's config."""
         before = next((each.content for each in self._store.versions(subject)[-1:]), {})
-        return {name: before[name] for name in ("metadata", "ruleSet") if name in before} | content
+        try:
+            return configured(
+                {name: before[name] for name in NORMAL_FORMS if name in before} | content,
+                self._setting("CONFIG", subject),
+            )
+        except ValueError as wrong:
+            raise RegistryRefusal(42201, f"Invalid schema: {wrong}") from None
+
+    def _to_register(self, subject: str) -> dict[str, Any]:
+        """The request's body. With metadata or rules and no schema, it means the latest schema."""
+        body = self._body()
+        latest = self._store.versions(subject)[-1:]
+        if latest and body.get("schema") in (None, "") and any(body.get(part) for part in NORMAL_FORMS):
+            return body | {name: latest[0].content.get(name) for name in ("schema", "schemaType", "references")}
+        return body
 
     async def _register(self, said: str) -> Any:
-        subject, body, store = self._subject(said, "WRITE"), self._body(), self._store
+        subject = self._subject(said, "WRITE")
+        body = self._to_register(subject)
         number, version = (_given(body, name) for name in ("id", "version"))
         self._room(subject)
-        content, same = await self._spelt(subject, self._content(subject, body))
+        sent = self._content(subject, body)
+        config = self._setting("CONFIG", subject)
+        if not number and any(config.get(name) for name, kind in CONFIGS.items() if kind is dict):
+            sent = with_version(self._completed(subject, sent), None)
+        content, same = await self._spelt(subject, sent)
         if same is not None and number in (0, same.id) and version in (0, same.version):
-            return await self._told(same, "subject", "deleted")
+            return await self._told(same, "subject", "ts", "deleted")
         importing, context = self._writable(subject) == "IMPORT", context_of(subject)[0]
         if importing != bool(number):
             raise RegistryRefusal(42205, f"Subject {subject} is not in {'import' if number else 'read-write'} mode")
-        following = max(store.subjects.get(subject, ()), default=0) + 1
-        if importing:
-            if not any(each.content == content for each in store.having(number, context)):
-                content["schema"] = body["schema"]  # as the other registry has it, so that its guid stays
+        following = max(self._store.subjects.get(subject, ()), default=0) + 1
+        if not importing:
+            content = self._next_version(subject, content, version, following)
+            if same is None:
+                await self._validate(subject, content | {"schema": sent["schema"]})
+            if found := await self._troubles(subject, content, self._store.versions(subject)):
+                text = f'Schema being registered is incompatible with an earlier schema for subject "{subject}"'
+                raise RegistryRefusal(409, f"{text}, details: [{', '.join(found)}]")
+        # Earlier releases and other registries may have stored the text as it was sent.
+        as_sent = content | {"schema": sent["schema"]}
+        stored = (each for form in (content, as_sent) for each in self._store.having(guid_of(form), context))
+        twins = [each for each in stored if _is_same(each.content, content) and number in (0, each.id)]
+        if twins:
+            new = twins[0]._replace(subject=subject, version=version or following, deleted=False)
         else:
-            if version not in (0, following):
-                raise RegistryRefusal(42201, "Invalid schema: its version is not one more than the previous version")
-            content = self._inheriting(subject, content)
-            found = await self._troubles(subject, content, store.versions(subject))
-            if found:
-                text = (
-                    f'Schema being registered is incompatible with an earlier schema for subject "{subject}", details: '
-                )
-                raise RegistryRefusal(409, f"{text}[{', '.join(found)}]")
-        guid = guid_of(content)
-        twins = (each.id for each in store.having(guid, context) if each.content == content)
-        number = number or next(twins, store.last_ids.get(context, 0) + 1)
-        new = SchemaVersion(subject, version or following, number, guid, False, content)
+            content = as_sent if importing and body.get("guid") == guid_of(as_sent) else content
+            number = number or self._store.last_ids.get(context, 0) + 1
+            new = SchemaVersion(subject, version or following, number, guid_of(content), False, content)
         self._add(new)
-        return await self._told(new, "subject", "deleted")
+        return await self._told(new, "subject", "ts", "deleted")
+
+    def _next_version(self, subject: str, content: dict[str, Any], named: int, following: int) -> dict[str, Any]:
+        """A schema with the metadata of the subject's version `following`. :param named: the version in the request, or 0."""
+        if named not in (0, following):
+            raise RegistryRefusal(42201, "Invalid schema: its version is not one more than the previous version")
+        content = self._completed(subject, content)
+        return with_version(content, following) if named or property_of(content, VERSION) is not None else content
 
     def _add(self, new: SchemaVersion) -> None:
         store, context = self._store, context_of(new.subject)[0]
@@ -418,7 +530,8 @@ class RegistryCall:
         """:raises RegistryRefusal: nothing can be kept under this name."""
         context, name = context_of(subject)
         odd = not subject.isprintable() or len(subject) > MAX_SUBJECT_LENGTH or name in ("__GLOBAL", "__EMPTY")
-        if odd or not re.fullmatch(r"\.[\w.-]*", context) or (not name and self._name == "register"):
+        reserved = (not name and self._name == "register") or (name and subject.startswith(GLOBAL))
+        if odd or reserved or not re.fullmatch(r"\.[\w.-]*", context):
             raise RegistryRefusal(
                 42208, f"The specified subject '{subject[:MAX_SUBJECT_LENGTH]}' is not a valid subject."
             )
@@ -450,7 +563,7 @@ class RegistryCall:
         self.records += [last, *(self._store.record("SCHEMA", subject, None, each.version) for each in versions)]
 
     def _unset(self, subject: str) -> None:
-        """A subject that has no version any more loses its config and its mode."""
+        """Remove the config and the mode of a subject whose last version is deleted permanently."""
         self.records += [
             self._store.record(kind, subject, None) for kind in USUAL if (kind, subject) in self._store.settings
         ]
@@ -467,11 +580,11 @@ class RegistryCall:
         self._deletable(subject, living or versions)
         if permanent:
             self._forget(subject, versions)
+            self._unset(subject)
         else:
             self.records.append(
                 self._store.record("DELETE_SUBJECT", subject, {"subject": subject, "version": versions[-1].version})
             )
-        self._unset(subject)
         return [each.version for each in living or versions]
 
     async def _delete_version(self, said: str, version: str) -> Any:
@@ -485,12 +598,12 @@ class RegistryCall:
         self._deletable(subject, [found])
         if permanent:
             self._forget(subject, [found])
+            if self._store.versions(subject, True) == [found]:
+                self._unset(subject)
         else:
             self.records.append(
                 self._store.record("SCHEMA", subject, found._replace(deleted=True).value(), found.version)
             )
-            if self._store.versions(subject) == [found]:
-                self._unset(subject)
         return found.version
 
     async def _delete_context(self, said: str) -> Any:
@@ -504,9 +617,14 @@ class RegistryCall:
     # ── configs and modes ───────────────────────────────────────────────────────────────────────────────────────────
 
     def _setting(self, kind: str, subject: str) -> dict[str, Any]:
-        """What holds for a subject: its own over its context's, and that over the registry's."""
+        """The config or mode in effect: a subject's own over its context's, and that over the global one.
+
+        The scope without a name is the default context. Only its READONLY_OVERRIDE also applies to other contexts.
+        """
         found = dict(USUAL[kind])
-        for scope in ("", qualified(context_of(subject)[0], ""), subject):
+        if self._store.settings.get((kind, ""), {}).get("mode") == "READONLY_OVERRIDE" and subject != GLOBAL:
+            return {"mode": "READONLY_OVERRIDE"}
+        for scope in (GLOBAL, qualified(context_of(subject)[0], ""), subject):
             if found.get("mode") != "READONLY_OVERRIDE":
                 found |= _plain(self._store.settings.get((kind, scope), {}))
         return found
@@ -519,7 +637,11 @@ class RegistryCall:
 
     def _get(self, kind: str, said: str, operation: str = "") -> tuple[str, dict[str, Any]]:
         subject = self._subject(said, operation or ("DESCRIBE" if context_of(said)[1] else ""))
-        if subject and (kind, subject) not in self._store.settings and (operation or not self._flag("defaultToGlobal")):
+        if (
+            subject not in ("", GLOBAL)
+            and (kind, subject) not in self._store.settings
+            and (operation or not self._flag("defaultToGlobal"))
+        ):
             number, what = (40408, "compatibility") if kind == "CONFIG" else (40409, "mode")
             raise RegistryRefusal(
                 40401 if operation else number, f"Subject '{subject}' does not have subject-level {what} configured"
@@ -540,25 +662,33 @@ class RegistryCall:
 
     async def _delete_mode(self, said: str = "") -> Any:
         subject, before = self._get("MODE", said, "ALTER_CONFIGS")
-        self.records.append(self._store.record("MODE", subject, None))
+        scopes = [subject]
+        context, name = context_of(subject)
+        if self._flag("recursive") and not name:
+            modes = (each for kind, each in self._store.settings if kind == "MODE" and each != subject)
+            scopes += [each for each in modes if context_of(each)[0] == context]
+        self.records += [self._store.record("MODE", each, None) for each in scopes]
         return before
 
     async def _put_config(self, said: str = "") -> Any:
-        subject, body = self._subject(said, "ALTER_CONFIGS"), _plain(self._body())
-        if "compatibilityLevel" in body:
-            body["compatibility"] = body.pop("compatibilityLevel")
-        for name, value in body.items():
-            if value and not isinstance(value, CONFIGS.get(name, ())):
-                raise RegistryRefusal(42203, f"Invalid config {name[:100]}: this registry knows {', '.join(CONFIGS)}")
-        new = {name: value for name, value in body.items() if isinstance(value, CONFIGS.get(name, ()))}
-        level = {"compatibilityLevel": str(new.pop("compatibility")).upper()} if "compatibility" in new else {}
-        if level.get("compatibilityLevel", "NONE") not in LEVELS or len(compact_json(new)) > 2 * MAX_SUBJECT_LENGTH:
-            raise RegistryRefusal(42203, f"Invalid compatibility level. Valid values are {', '.join(LEVELS).lower()}")
+        subject, body = self._subject(said, "ALTER_CONFIGS"), self._body()
+        if body.get("compatibility") is None and "compatibilityLevel" in body:
+            body["compatibility"] = body["compatibilityLevel"]
+        changes = {
+            name: _config_value(name, value)
+            for name, value in body.items()
+            if name not in ("compatibilityLevel", *RECORD_KEYS) and (value or name in CONFIGS)
+        }
         self._room(subject)
         self._writable(subject)
-        before = self._store.settings.get(("CONFIG", subject), {"subject": subject} if subject else {})
-        self.records.append(self._store.record("CONFIG", subject, before | new | level))
-        return new | ({"compatibility": level["compatibilityLevel"]} if level else {})
+        config = self._store.settings.get(("CONFIG", subject), {"subject": subject} if subject else {}) | {
+            "compatibilityLevel" if name == "compatibility" else name: value for name, value in changes.items()
+        }
+        config = {name: value for name, value in config.items() if value is not None}
+        if len(compact_json(config)) > MAX_CONFIG_LENGTH:
+            raise RegistryRefusal(42203, f"Invalid config: it may have {MAX_CONFIG_LENGTH:,} characters")
+        self.records.append(self._store.record("CONFIG", subject, config))
+        return _plain(changes)
 
     async def _put_mode(self, said: str = "") -> Any:
         subject, mode = self._subject(said, "ALTER_CONFIGS"), str(self._body().get("mode")).upper()
@@ -569,7 +699,7 @@ class RegistryCall:
             self._need("ALTER_CONFIGS", "")  # who chooses ids can use up all of them
         if mode == "IMPORT" and self._setting("MODE", subject)["mode"] != mode and not self._flag("force"):
             there = (each.subject for each in self._store.everything() if not each.deleted)
-            if any(subject in (each, qualified(context_of(each)[0], "")) for each in there):
+            if any(subject in (each, qualified(context_of(each)[0], ""), GLOBAL) for each in there):
                 raise RegistryRefusal(42205, "Cannot import since found existing subjects")
         self.records.append(
             self._store.record("MODE", subject, ({"subject": subject} if subject else {}) | {"mode": mode})
@@ -596,8 +726,36 @@ def _given(body: dict[str, Any], name: str) -> int:
 
 def _plain(said: dict[str, Any]) -> dict[str, Any]:
     """A config or a mode without what only its record needs."""
-    return {name: each for name, each in said.items() if each is not None and name not in ("subject", "ts", "offset")}
+    return {name: each for name, each in said.items() if each is not None and name not in RECORD_KEYS}
 
 
-def _property(content: dict[str, Any], name: object) -> Any:
-    return (content.get("metadata", {}).get("properties") or {}).get(str(name))
+def _config_value(name: str, value: Any) -> Any:
+    """A config as it is stored; None removes it. :raises RegistryRefusal: it is unknown, or its value is invalid."""
+    if name not in CONFIGS:
+        raise RegistryRefusal(42203, f"Invalid config {name[:100]}: this registry knows {', '.join(CONFIGS)}")
+    if value is None:
+        return None
+    if name in CHOICES and str(value).upper() not in CHOICES[name]:
+        what = "compatibility level" if name == "compatibility" else name
+        raise RegistryRefusal(42203, f"Invalid {what}. Valid values are {', '.join(CHOICES[name]).lower()}")
+    try:
+        if not isinstance(value, CONFIGS[name]):
+            raise ValueError(f"it must be {JSON_TYPES[CONFIGS[name]]}")
+        if isinstance(value, dict):
+            return NORMAL_FORMS["metadata" if name.endswith("Metadata") else "ruleSet"](value)
+    except ValueError as wrong:
+        raise RegistryRefusal(42203, f"Invalid config {name}: {wrong}") from None
+    return str(value).upper() if name in CHOICES else value
+
+
+def _response(version: SchemaVersion) -> dict[str, Any]:
+    return version.value() | {"schemaType": version.kind} | ({"ts": version.timestamp} if version.timestamp > 0 else {})
+
+
+def _reason(kind: str, description: str) -> str:
+    return f"{{errorType:'{kind}', description:'{description}'}}"
+
+
+def _is_same(stored: dict[str, Any], content: dict[str, Any]) -> bool:
+    """Whether a stored schema is this one, apart from its spelling, given that their GUIDs agree."""
+    return stored.get("schemaType") == content.get("schemaType") and has_contract_of(stored, content)

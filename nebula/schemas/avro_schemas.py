@@ -1,121 +1,175 @@
-"""Avro: Apache's library parses and compares schemas, and fastavro decodes."""
+"""Avro schemas: parsed, printed and compared by the rules of Avro for Java, which Confluent's registry uses. fastavro decodes.
+
+The Python libraries refuse schemas that Java accepts, and print them differently. The printed text decides a schema's id and GUID.
+"""
 
 from __future__ import annotations
 
-import warnings
-from collections.abc import Sequence
+import math
+import re
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
+from datetime import UTC, date, datetime, timedelta
+from decimal import Decimal
 from functools import cached_property
 from io import BytesIO
+from struct import unpack
 from typing import Any
+from uuid import UUID
 
 import fastavro
-from avro.compatibility import ReaderWriterCompatibilityChecker
-from avro.name import Names
-from avro.schema import RecordSchema, make_avsc_object
+from fastavro.read import LOGICAL_READERS
 
-from nebula.schemas import compact_json, read_json
+from nebula.schemas import jackson_json, read_json, refuse_duplicates
+from nebula.schemas.comparison import Incompatibility, SchemaComparison
+from nebula.schemas.values import BRANCH_KEY
 
 PRIMITIVE = ("null", "boolean", "int", "long", "float", "double", "bytes", "string")
 NAMED = ("record", "error", "enum", "fixed")
-FIRST = ("type", "name", "namespace", "doc", "fields", "symbols", "size", "items", "values", "default", "order")
-"""The order in which Avro for Java writes attributes, and so Confluent's registry. Others follow."""
-SENTENCES = {
-    "reader_field_missing_default_value": "The reader has a field without a default that the writer lacks",
-    "missing_enum_symbols": "The reader's enum lacks symbols, and has no default",
-    "name_mismatch": "A type has another name, and no alias",
+ELEMENTS = {"array": "items", "map": "values"}
+"""The attribute that has the type of the elements."""
+TYPE_WORDS = {*PRIMITIVE, *ELEMENTS, "record", "enum", "fixed", "union"}
+"""Java refers to a named type with such a name by its full name."""
+TYPE_ATTRIBUTES = {"type", "name", "namespace", "doc", "fields", "symbols", "size", "items", "values", "aliases"}
+FIELD_ATTRIBUTES = {"name", "type", "doc", "default", "order", "aliases"}
+"""Any other attribute is a custom property."""
+JSON_TYPES: dict[str, tuple[type, ...]] = {
+    "null": (type(None),),
+    "boolean": (bool,),
+    "float": (int, float),
+    "double": (int, float),
 }
+"""Of defaults."""
+PROMOTIONS = {
+    "int": ("long", "float", "double"), "long": ("float", "double"), "float": ("double",), "string": ("bytes",), "bytes": ("string",),
+}  # fmt: skip
+"""The other types that can read a type."""
+SENTENCES = {
+    "READER_FIELD_MISSING_DEFAULT_VALUE": "The reader has a field without a default that the writer lacks",
+    "MISSING_ENUM_SYMBOLS": "The reader's enum lacks symbols, and has no default",
+    "NAME_MISMATCH": "A type has another name, and no alias",
+    "FIXED_SIZE_MISMATCH": "A fixed type has another size",
+    "MISSING_UNION_BRANCH": "No branch of the reader's union can read the writer's type",
+    "TYPE_MISMATCH": "The reader's type cannot read the writer's",
+    "AMBIGUOUS_FIELD_ALIAS": "The reader's field matches several of the writer's by its name and aliases",
+}
+STRING_OR_COMMENT = re.compile(r'("(?:[^"\\]|\\.)*+")|//[^\n]*|/\*.*?\*/', re.S)
+ABSENT: Any = object()
+"""The default of a field or enum that has none."""
 
 
-class IndexedRecord(RecordSchema):
-    """The library makes this dict anew for each field that it compares, which takes seconds for a few thousand."""
+@dataclass(eq=False)
+class AvroField:
+    name: str
+    type: AvroType
+    doc: str | None
+    default: Any
+    order: str
+    aliases: list[str]
+    properties: dict[str, Any]
 
-    @cached_property
-    def fields_dict(self) -> dict[str, Any]:
-        return {each.name: each for each in self.fields}
+
+@dataclass(eq=False)
+class AvroType:
+    """One type. While a schema is parsed, the kind `reference` stands for a named type that may be defined later."""
+
+    kind: str
+    name: str = ""
+    namespace: str = ""
+    doc: str | None = None
+    aliases: list[str] = field(default_factory=list)
+    """Full names."""
+    properties: dict[str, Any] = field(default_factory=dict)
+    parts: list[AvroType] = field(default_factory=list)
+    """The branches of a union, or the element type of an array or map."""
+    fields: list[AvroField] = field(default_factory=list)
+    symbols: list[str] = field(default_factory=list)
+    default: Any = ABSENT
+    size: int = 0
+
+    @property
+    def full_name(self) -> str:
+        return _full_name(self.name, self.namespace)
+
+    @property
+    def is_record(self) -> bool:
+        return self.kind in ("record", "error")
 
 
 class AvroSchema:
+    kind = "AVRO"
+
     def __init__(self, text: str, imports: Sequence[tuple[str, str]]) -> None:
-        names = Names()
-        # The library warns of unknown logical types, which the specification allows.
-        with warnings.catch_warnings(action="ignore"):
-            for each in dict.fromkeys(each for _name, each in imports):
-                make_avsc_object(_spelt(read_json(each), "", False), names)
-            self._json = read_json(text)
-            self._schema = make_avsc_object(_spelt(self._json, "", False), names)
-        for named in names.names.values():  # the library compares aliases with full names
-            aliases: Any = named.props.get("aliases") or ()
-            space = named.fullname.rpartition(".")[0]
-            named.set_prop("aliases", [each if "." in each or not space else f"{space}.{each}" for each in aliases])
-            if type(named) is RecordSchema:
-                named.__class__ = IndexedRecord
+        parser = AvroParser()
+        for each in dict.fromkeys(each for _name, each in imports):
+            parser.parse(each)
+        self._imported = set(parser.named)
+        parser.flaws.clear()
+        self._root = parser.link(parser.parse(text))
+        self._flaws = parser.flaws
+        self._named = parser.named
+
+    def stored(self, normalize: bool) -> str:
+        return jackson_json(AvroPrinter(self._imported, normalize).type(self._root), _java_double)
 
     def canonical(self, normalize: bool) -> str:
-        return compact_json(_spelt(self._json, "", normalize))
+        """The text with referenced types written out, as serializers for Java send it."""
+        return jackson_json(AvroPrinter((), normalize).type(self._root), _java_double)
 
-    stored = canonical
+    def validate(self) -> None:
+        for flaw in self._flaws:
+            raise ValueError(flaw)
+        for named in (each for name, each in self._named.items() if name not in self._imported):
+            names = [named.name, *named.symbols, *(each.name for each in named.fields)]
+            for name in (*names, *(named.namespace.split(".") if named.namespace else ())):
+                if not re.fullmatch(r"[^\W\d]\w*", name):
+                    raise ValueError(f"the name {name!r} must be letters, digits and _, and not begin with a digit")
+            for each in named.fields:
+                if each.default is not ABSENT and not _fits(each.default, each.type):
+                    default = jackson_json(each.default, _java_double)[:100]
+                    raise ValueError(f"the default {default} of the field {each.name} does not fit its type")
+
+    def field_names(self) -> set[str]:
+        return {each.name for each in self._root.fields}
 
     def cannot_read(self, writer: AvroSchema) -> list[tuple[str, str]]:
-        found = ReaderWriterCompatibilityChecker().get_compatibility(self._schema, writer._schema)
-        kinds = list(dict.fromkeys(each.name for each in found.incompatibilities))
-        places = ", ".join(sorted(found.locations - {"/"})) or "/"
-        details = f"{'; '.join(sorted(found.messages))} (at {places})"
-        return [(kind.upper(), f"{SENTENCES.get(kind, 'Types do not fit')}: {details}") for kind in kinds]
+        found = AvroComparison().compare(writer._root, self._root)
+        return [(kind, f"{SENTENCES[kind]} (at {path or '/'})") for kind, path in found]
 
     @cached_property
     def definition(self) -> Any:
-        """The schema as JSON, with the types that it refers to in their places."""
-        return self._schema.to_json()
+        """The schema as JSON, with the types that it refers to in their places, and full names in references."""
+        return AvroPrinter((), full_names=True).type(self._root)
 
     @cached_property
     def for_fastavro(self) -> Any:
-        """The schema as fastavro's readers take it."""
+        """The schema as fastavro's readers and writers take it."""
         return fastavro.parse_schema(_without_defaults(self.definition))
 
+    @cached_property
+    def _for_decoding(self) -> Any:
+        return fastavro.parse_schema(_decoding_schema(self._root, {}))
+
     def decode(self, payload: bytes) -> Any:
-        if self._json == "bytes":  # Confluent's serializers write no length then
-            return payload
-        return fastavro.schemaless_reader(BytesIO(payload), self.for_fastavro, None)
+        root = self._root
+        if root.kind == "bytes" and not (root.properties and _is_length_prefixed(payload)):
+            return payload  # Confluent's serializers write no length then
+        source = BytesIO(payload)
+        value = fastavro.schemaless_reader(source, self._for_decoding, None)
+        if source.tell() != len(payload):
+            raise ValueError(f"{len(payload) - source.tell()} bytes are left over")
+        return value
 
 
 parse = AvroSchema
 
 
-def _spelt(schema: Any, space: str, sort: bool) -> Any:
-    """A schema in one spelling, within the namespace `space`. `sort`: attributes of the user's own are sorted."""
-    if isinstance(schema, list):
-        return [_spelt(each, space, sort) for each in schema]
-    if isinstance(schema, str):
-        within, _, name = schema.rpartition(".")
-        return name if within == space and name not in PRIMITIVE else schema
-    if not isinstance(schema, dict) or not isinstance(schema.get("type"), str):
-        raise ValueError(f"{compact_json(schema)[:100]} is no type")
-    schema, kind = dict(schema), schema["type"]
-    if kind in NAMED:
-        if not isinstance(schema.get("name"), str):
-            raise ValueError(f"a type {kind} has no name")
-        within, dot, schema["name"] = schema["name"].rpartition(".")
-        said = schema.pop("namespace", None)
-        own = within if dot else space if said is None else said
-        schema, space = schema | ({"namespace": own} if own != space else {}), own
-    elif kind not in ("array", "map") and (len(schema) == 1 or kind not in PRIMITIVE):
-        return _spelt(kind, space, sort)
-    for part in {"array": ["items"], "map": ["values"]}.get(kind, []):
-        schema[part] = _spelt(schema.get(part), space, sort)
-    if kind in ("record", "error"):
-        fields = schema.get("fields")
-        if not isinstance(fields, list) or not all(isinstance(each, dict) and "name" in each for each in fields):
-            raise ValueError(f"the record {schema['name']} needs a list of fields, each with a name")
-        schema["fields"] = [
-            {"name": each["name"]} | _ordered(each | {"type": _spelt(each.get("type"), space, sort)}, sort)
-            for each in fields
-        ]
-    return _ordered(schema, sort)
-
-
-def _ordered(attributes: dict[str, Any], sort: bool) -> dict[str, Any]:
-    names = [*(name for name in FIRST if name in attributes), *(sorted(attributes) if sort else attributes)]
-    return {name: attributes[name] for name in names}
+def _full_name(name: str, namespace: str) -> str:
+    """The full name that `name` means within a namespace."""
+    if "." in name:
+        return name.removeprefix(".")
+    return f"{namespace}.{name}" if namespace else name
 
 
 def _without_defaults(schema: Any) -> Any:
@@ -125,3 +179,367 @@ def _without_defaults(schema: Any) -> Any:
     if isinstance(schema, dict):
         return {name: _without_defaults(each) for name, each in schema.items() if name != "default"}
     return schema
+
+
+# ── parsing ─────────────────────────────────────────────────────────────────────────────────────────────────────────
+
+
+class AvroParser:
+    """Parses a schema's references and then the schema. All methods raise ValueError for what no version of Avro for Java reads."""
+
+    def __init__(self) -> None:
+        self.named: dict[str, AvroType] = {}
+        """By full name. A name may be defined again, if all definitions are alike."""
+        self.flaws: list[str] = []
+        """What Java refuses and release 0.2.0 has stored. The parser ignores it."""
+        self._types: list[AvroType] = []
+
+    def parse(self, text: str) -> AvroType:
+        return self._type(read_json(STRING_OR_COMMENT.sub(lambda found: found[1] or " ", text)), "")
+
+    def link(self, root: AvroType) -> AvroType:
+        """Replace all references and repeated definitions by the first definition, and return `root` after that."""
+        for each in self._types:
+            each.parts = [self._linked(part) for part in each.parts]
+            for member in each.fields:
+                member.type = self._linked(member.type)
+        for each in self._types:
+            if each.kind == "union":
+                refuse_duplicates("a union has the type", (part.full_name or part.kind for part in each.parts))
+            elif each.kind in NAMED and each is not self._linked(each):
+                if self._signature(each) != self._signature(self._linked(each)):
+                    raise ValueError(f"{each.full_name} is defined twice, in different ways")
+        return self._linked(root)
+
+    def _linked(self, said: AvroType) -> AvroType:
+        if said.kind != "reference" and said.kind not in NAMED:
+            return said
+        found = self.named.get(said.full_name) or self.named.get(said.name)
+        if found is None:
+            raise ValueError(f"the type {said.name!r} is neither defined nor among its references")
+        return found
+
+    def _signature(self, named: AvroType) -> Any:
+        printer = AvroPrinter(self.named)
+        fields = [
+            (each.name, printer.type(each.type), each.default, each.order, each.properties) for each in named.fields
+        ]
+        return named.kind, named.properties, named.symbols, named.size, fields
+
+    def _type(self, said: Any, namespace: str) -> AvroType:
+        if isinstance(said, list):
+            found = AvroType("union", parts=[self._type(each, namespace) for each in said])
+            if any(each.kind == "union" for each in found.parts):
+                raise ValueError("a union contains a union")
+        elif isinstance(said, str):
+            found = AvroType(said) if said in PRIMITIVE else AvroType("reference", said, namespace)
+        elif not isinstance(said, dict) or not isinstance(kind := said.get("type"), str):
+            raise ValueError(f"{jackson_json(said)[:100]} is no type")
+        elif kind in (*PRIMITIVE, *ELEMENTS, *NAMED):
+            reserved = TYPE_ATTRIBUTES | ({"default"} if kind == "enum" else set())
+            found = AvroType(kind, properties={name: each for name, each in said.items() if name not in reserved})
+            if kind in NAMED:
+                self._define(found, said, namespace)
+            elif kind in ELEMENTS:
+                if ELEMENTS[kind] not in said:
+                    raise ValueError(f"a type {kind} has no `{ELEMENTS[kind]}`")
+                found.parts = [self._type(said[ELEMENTS[kind]], namespace)]
+        else:
+            found = AvroType("reference", kind, namespace)
+        self._types.append(found)
+        return found
+
+    def _define(self, named: AvroType, said: dict[str, Any], namespace: str) -> None:
+        if not _text(said, "name"):
+            raise ValueError(f"a type {named.kind} has no name")
+        own = _text(said, "namespace")
+        named.namespace, _, named.name = _full_name(said["name"], namespace if own is None else own).rpartition(".")
+        if named.full_name in PRIMITIVE:
+            raise ValueError(f"a type {named.kind} has the name of the primitive type {named.name}")
+        named.doc = _text(said, "doc")
+        named.aliases = list(dict.fromkeys(_full_name(each, named.namespace) for each in self._aliases(said)))
+        self.named.setdefault(named.full_name, named)
+        if named.is_record:
+            fields = said.get("fields")
+            if not isinstance(fields, list) or not all(
+                isinstance(each, dict) and _text(each, "name") for each in fields
+            ):
+                raise ValueError(f"the record {named.name} needs a list of fields, each with a name")
+            named.fields = [self._field(each, named.namespace) for each in fields]
+            refuse_duplicates(f"the record {named.name} has the field", (each.name for each in named.fields))
+        elif named.kind == "enum":
+            if not _is_texts(said.get("symbols")):
+                raise ValueError(f"the `symbols` of {named.name} must be a list of strings")
+            named.symbols = said["symbols"]
+            refuse_duplicates(f"the enum {named.name} has the symbol", named.symbols)
+            if _text(said, "default") is not None:
+                named.default = said["default"]
+                if named.default not in named.symbols:
+                    raise ValueError(f"the default {named.default!r} of the enum {named.name} is none of its symbols")
+        else:
+            named.size = said.get("size", -1)
+            if type(named.size) is not int or not 0 <= named.size < 1 << 31:
+                raise ValueError(f"the `size` of {named.name} must be a number of bytes")
+
+    def _field(self, said: dict[str, Any], namespace: str) -> AvroField:
+        if "type" not in said:
+            raise ValueError(f"the field {said['name']} has no type")
+        kind = self._type(said["type"], namespace)
+        default = said.get("default", ABSENT)
+        if kind.kind in ("float", "double") and isinstance(default, str):
+            if re.fullmatch(r"NaN|[+-]?(Infinity|(\d+\.?\d*|\.\d+)([eE][+-]?\d+)?)", default):
+                default = float(default)
+        order = str(said.get("order", "ascending")).lower()
+        if order not in ("ascending", "descending", "ignore"):
+            raise ValueError(f"the `order` of the field {said['name']} must be ascending, descending or ignore")
+        aliases = list(dict.fromkeys(self._aliases(said)))
+        properties = {name: each for name, each in said.items() if name not in FIELD_ATTRIBUTES}
+        return AvroField(said["name"], kind, _text(said, "doc"), default, order, aliases, properties)
+
+    def _aliases(self, said: dict[str, Any]) -> list[str]:
+        if _is_texts(said.get("aliases", [])):
+            return list(said.get("aliases", []))
+        self.flaws.append(f"the `aliases` of {said['name']} must be a list of strings")
+        return []
+
+
+def _text(said: dict[str, Any], name: str) -> str | None:
+    return said[name] if isinstance(said.get(name), str) else None
+
+
+def _is_texts(said: Any) -> bool:
+    return isinstance(said, list) and all(isinstance(each, str) for each in said)
+
+
+def _fits(value: Any, kind: AvroType, readable: bool = False) -> bool:
+    """Whether Java accepts a default for a type. :param readable: it must also be a value of the type, which Java does not check."""
+    if kind.kind == "union":
+        return any(_fits(value, each, readable) for each in kind.parts)
+    if kind.is_record:
+        return isinstance(value, dict) and all(
+            _fits(value.get(each.name, each.default), each.type, readable) for each in kind.fields
+        )
+    if kind.kind == "array":
+        return isinstance(value, list) and all(_fits(each, kind.parts[0], readable) for each in value)
+    if kind.kind == "map":
+        return isinstance(value, dict) and all(_fits(each, kind.parts[0], readable) for each in value.values())
+    if kind.kind in ("int", "long"):
+        limit = 1 << (31 if kind.kind == "int" else 63)
+        return type(value) is int and -limit <= value < limit
+    if kind.kind == "enum" and readable:
+        return value in kind.symbols
+    return type(value) in JSON_TYPES.get(kind.kind, (str,))
+
+
+# ── printing ────────────────────────────────────────────────────────────────────────────────────────────────────────
+
+
+class AvroPrinter:
+    """Makes JSON of one schema, with the attributes that Java prints, in Java's order. A named type is defined at its first use."""
+
+    def __init__(self, defined: Iterable[str], sort: bool = False, full_names: bool = False) -> None:
+        """:param defined: types that are only referred to. :param sort: sort aliases and custom properties."""
+        self._defined = set(defined)
+        self._sort = sort
+        self._full_names = full_names
+
+    def type(self, kind: AvroType, namespace: str = "") -> Any:
+        if kind.kind == "union":
+            return [self.type(each, namespace) for each in kind.parts]
+        if kind.kind in NAMED:
+            return self._named(kind, namespace)
+        found = {"type": kind.kind}
+        if kind.kind in ELEMENTS:
+            found[ELEMENTS[kind.kind]] = self.type(kind.parts[0], namespace)
+        return found | self._sorted(kind.properties) if kind.parts or kind.properties else kind.kind
+
+    def _named(self, named: AvroType, namespace: str) -> Any:
+        if named.full_name in self._defined:
+            return self._relative(named.full_name, namespace)
+        self._defined.add(named.full_name)
+        found: dict[str, Any] = {"type": named.kind, "name": named.name}
+        if named.namespace != namespace or (self._full_names and namespace):
+            found["namespace"] = named.namespace
+        if named.doc is not None:
+            found["doc"] = named.doc
+        if named.is_record:
+            found["fields"] = [self._field(each, named.namespace) for each in named.fields]
+        else:
+            found |= {"symbols": named.symbols} if named.kind == "enum" else {"size": named.size}
+        if named.default is not ABSENT:
+            found["default"] = named.default
+        aliases = [self._relative(each, named.namespace) for each in self._in_order(named.aliases)]
+        return found | self._sorted(named.properties) | ({"aliases": aliases} if aliases else {})
+
+    def _field(self, member: AvroField, namespace: str) -> dict[str, Any]:
+        found = {"name": member.name, "type": self.type(member.type, namespace)}
+        if member.doc is not None:
+            found["doc"] = member.doc
+        if member.default is not ABSENT:
+            found["default"] = self._sorted(member.default)
+        if member.order != "ascending":
+            found["order"] = member.order
+        if member.aliases:
+            found["aliases"] = self._in_order(member.aliases)
+        return found | dict(self._sorted(member.properties))
+
+    def _relative(self, full_name: str, namespace: str) -> str:
+        within, _, name = full_name.rpartition(".")
+        return name if within == namespace and name not in TYPE_WORDS and not self._full_names else full_name
+
+    def _in_order(self, names: list[str]) -> list[str]:
+        return sorted(names) if self._sort else names
+
+    def _sorted(self, value: Any) -> Any:
+        if self._sort and isinstance(value, dict):
+            return {name: self._sorted(value[name]) for name in sorted(value)}
+        return [self._sorted(each) for each in value] if self._sort and isinstance(value, list) else value
+
+
+def _java_double(number: float) -> str:
+    """A number as Java's `Double.toString` prints it. Jackson quotes those that JSON lacks."""
+    if not math.isfinite(number):
+        return '"NaN"' if math.isnan(number) else '"Infinity"' if number > 0 else '"-Infinity"'
+    if number == 0 or 1e-3 <= abs(number) < 1e7:
+        return repr(number)
+    digits, _, exponent = f"{Decimal(repr(number)).normalize():E}".partition("E")
+    return f"{digits}{'' if '.' in digits else '.0'}E{int(exponent)}"
+
+
+# ── compatibility ───────────────────────────────────────────────────────────────────────────────────────────────────
+
+
+class AvroComparison(SchemaComparison[AvroType]):
+    """Schema resolution as in Avro's specification. Logical types play no part in it."""
+
+    def differences(self, writer: AvroType, reader: AvroType) -> Iterator[Incompatibility]:
+        if writer.kind == "union":
+            for each in writer.parts:
+                yield from self.compare(each, reader)
+        elif reader.kind == "union":
+            if all(self.compare(writer, each) for each in reader.parts if _may_read(each, writer)):
+                yield "MISSING_UNION_BRANCH", f"/{writer.name or writer.kind}"
+        elif not _may_read(reader, writer):
+            yield "NAME_MISMATCH" if _same_kind(reader, writer) else "TYPE_MISMATCH", ""
+        elif reader.is_record:
+            yield from self._fields(writer, reader)
+        elif reader.kind in ELEMENTS:
+            yield from self.compare(writer.parts[0], reader.parts[0], f"/{ELEMENTS[reader.kind]}")
+        elif reader.size != writer.size:
+            yield "FIXED_SIZE_MISMATCH", ""
+        elif reader.default is ABSENT and (missing := {*writer.symbols} - {*reader.symbols}):
+            yield "MISSING_ENUM_SYMBOLS", f"/symbols/{min(missing)}"
+
+    def _fields(self, writer: AvroType, reader: AvroType) -> Iterator[Incompatibility]:
+        written = {each.name: each for each in writer.fields}
+        for read in reader.fields:
+            path = f"/fields/{read.name}"
+            matches = [written[name] for name in dict.fromkeys((read.name, *read.aliases)) if name in written]
+            if len(matches) > 1:
+                yield "AMBIGUOUS_FIELD_ALIAS", path
+            elif matches:
+                yield from self.compare(matches[0].type, read.type, path)
+            elif not _fits(read.default, read.type, readable=True):
+                yield "READER_FIELD_MISSING_DEFAULT_VALUE", path
+
+
+def _same_kind(one: AvroType, other: AvroType) -> bool:
+    return one.kind == other.kind or (one.is_record and other.is_record)
+
+
+def _may_read(reader: AvroType, writer: AvroType) -> bool:
+    """Whether the kinds and names of two types match. Namespaces are ignored, except in aliases."""
+    if not _same_kind(reader, writer):
+        return reader.kind in PROMOTIONS.get(writer.kind, ())
+    return reader.name == writer.name or writer.full_name in reader.aliases
+
+
+# ── decoding ────────────────────────────────────────────────────────────────────────────────────────────────────────
+
+
+def _decoding_schema(kind: AvroType, names: dict[tuple[AvroType, bool], str], is_branch: bool = False) -> Any:
+    """A schema with the same encoding that fastavro accepts whatever the names are, and whose logical types `_convert` reads.
+
+    :param names: the named types defined so far. :param is_branch: a record that shares a union with other records.
+    """
+    if kind.kind == "union":
+        several = sum(each.is_record for each in kind.parts) > 1
+        return [_decoding_schema(each, names, several and each.is_record) for each in kind.parts]
+    if (kind, is_branch) in names:
+        return names[kind, is_branch]
+    found: dict[str, Any] = {"type": "record" if kind.is_record else kind.kind}
+    if kind.kind in NAMED:
+        found["name"] = names[kind, is_branch] = f"T{len(names)}"
+    if kind.is_record:
+        found["fields"] = [{"name": each.name, "type": _decoding_schema(each.type, names)} for each in kind.fields]
+    elif kind.kind == "enum":
+        found["symbols"] = [f"S{at}" for at in range(len(kind.symbols))]
+    elif kind.kind == "fixed":
+        found["size"] = kind.size
+    elif kind.kind in ELEMENTS:
+        found[ELEMENTS[kind.kind]] = _decoding_schema(kind.parts[0], names)
+    convert = (lambda record: {BRANCH_KEY: kind.full_name} | record) if is_branch else _converter(kind)
+    if convert is not None:
+        return found | {"logicalType": "nebula", "convert": convert}
+    return kind.kind if kind.kind in PRIMITIVE else found
+
+
+def _converter(kind: AvroType) -> Callable[[Any], Any] | None:
+    """The function that makes a Python value of what fastavro has read; None if that is the value already."""
+    logical = f"{kind.kind} {kind.properties.get('logicalType')}"
+    if kind.kind == "enum":
+        return {f"S{at}": symbol for at, symbol in enumerate(kind.symbols)}.__getitem__
+    if logical in ("bytes decimal", "fixed decimal"):
+        precision = kind.properties.get("precision")
+        scale = kind.properties.get("scale", 0)
+        if type(precision) is type(scale) is int and 0 <= scale <= precision > 0:
+            return lambda data: Decimal(f"{int.from_bytes(data, signed=True)}E{-scale}")
+    return _duration if logical == "fixed duration" and kind.size == 12 else CONVERTERS.get(logical)
+
+
+def _convert(value: Any, schema: Any, _reader_schema: Any) -> Any:
+    """Convert to a logical type. A value that Python's type cannot hold, such as a time after the year 9999, stays as it was written."""
+    with suppress(ValueError, ArithmeticError):
+        return schema["convert"](value)
+    return value
+
+
+def _since(epoch: date, unit: str) -> Callable[[int], date]:
+    step = timedelta(**{unit: 1})
+    return lambda count: epoch + count * step
+
+
+def _time_of_day(unit: str) -> Callable[[int], Any]:
+    step = timedelta(**{unit: 1})
+    return lambda count: (datetime.min + count * step).time() if 0 <= count < timedelta(1) // step else count
+
+
+def _uuid(text: str) -> UUID | str:
+    return found if str(found := UUID(text)) == text else text
+
+
+def _duration(data: bytes) -> str:
+    """As in ISO 8601. A month has no fixed length, so no timedelta can hold it."""
+    months, days, milliseconds = unpack("<3I", data)
+    return f"P{months}M{days}DT{milliseconds // 1000}.{milliseconds % 1000:03}S"
+
+
+def _is_length_prefixed(payload: bytes) -> bool:
+    source = BytesIO(payload)
+    with suppress(EOFError, IndexError):
+        return bool(fastavro.schemaless_reader(source, "long", None) == len(payload) - source.tell())
+    return False
+
+
+CONVERTERS: dict[str, Callable[[Any], Any]] = {
+    "int date": _since(date(1970, 1, 1), "days"),
+    "int time-millis": _time_of_day("milliseconds"),
+    "long time-micros": _time_of_day("microseconds"),
+    "long timestamp-millis": _since(datetime(1970, 1, 1, tzinfo=UTC), "milliseconds"),
+    "long timestamp-micros": _since(datetime(1970, 1, 1, tzinfo=UTC), "microseconds"),
+    "long local-timestamp-millis": _since(datetime(1970, 1, 1), "milliseconds"),
+    "long local-timestamp-micros": _since(datetime(1970, 1, 1), "microseconds"),
+    "string uuid": _uuid,
+}
+"""By type and logical type."""
+LOGICAL_READERS.update({f"{kind}-nebula": _convert for kind in (*PRIMITIVE, *NAMED)})

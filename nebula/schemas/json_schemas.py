@@ -1,298 +1,601 @@
-"""JSON Schema: the library jsonschema says what is valid. The rules of compatibility give the verdicts and the names of Confluent's.
+"""JSON Schema: a model of a schema's structure, and the rules of compatibility on it.
 
-A reader can read what a writer has written if its schema allows all that the writer's allows. There is one exception: a property that
-is required and has a default may be missing. Nothing is fetched from anywhere: `$ref` finds only the schema's own parts and references.
+Confluent's registry compares structures, not sets of values. It sees `{"type": "string", "enum": [...]}` as an `allOf` of a string and
+an enum, and refuses to compare a `const` with an `enum`. `Subschema` has the same structure, so a change that Confluent refuses is refused
+here. Where Confluent overlooks a keyword (`required` for an undeclared property, `patternProperties`, `propertyNames`, `contains`, `if`),
+the change is refused as well if old values could fail.
+
+Three compatible changes can still refuse an old value, as in Confluent: a property becomes required and has a default, the branches of
+a `oneOf` come to overlap, and a definition changes that only `if`, `then` or `else` refer to.
+
+Nothing is fetched: `$ref` finds only the schema's own parts and its references.
 """
 
 from __future__ import annotations
 
-import json
 import re
 from collections.abc import Iterator, Sequence
+from decimal import Decimal
 from fractions import Fraction
-from functools import cached_property
-from typing import Any
-from urllib.parse import urljoin
+from functools import cached_property, lru_cache
+from typing import Any, NamedTuple
+from urllib.parse import unquote, urldefrag, urljoin
 
-from jsonschema import Draft7Validator, SchemaError
-from jsonschema.validators import validator_for
-from referencing import Registry, Resource
-from referencing.exceptions import Unresolvable
-from referencing.jsonschema import DRAFT7, specification_with
+import regex
 
-from nebula.schemas import compact_json, read_json
+from nebula.records import json_text
+from nebula.schemas import jackson_json, read_json
+from nebula.schemas.comparison import Incompatibility, SchemaComparison
 
-TYPES = {type(None): "null", bool: "boolean", int: "integer", float: "number", str: "string", list: "array", dict: "object"}  # fmt: skip
-BOUNDS = {
-    "string": ("maxLength", "minLength"), "array": ("maxItems", "minItems"), "object": ("maxProperties", "minProperties"),
-    **dict.fromkeys(("number", "integer"), ("maximum", "minimum", "exclusiveMaximum", "exclusiveMinimum")),
+DRAFTS = {"draft-04": 4, "draft-06": 6, "draft/2019-09": 2019, "draft/2020-12": 2020}
+"""By a part of `$schema`. Any other schema is of draft 7."""
+METASCHEMA = re.compile(r"https?://json-schema\.org/")
+KEYWORDS = {
+    "string": ("maxLength", "minLength", "pattern", "format"),
+    "number": ("maximum", "minimum", "exclusiveMaximum", "exclusiveMinimum", "multipleOf"),
+    "array": ("items", "prefixItems", "additionalItems", "unevaluatedItems", "maxItems", "minItems", "uniqueItems", "contains",
+              "maxContains", "minContains"),
+    "object": ("properties", "patternProperties", "additionalProperties", "unevaluatedProperties", "required", "maxProperties",
+               "minProperties", "propertyNames", "dependencies", "dependentRequired", "dependentSchemas"),
+    "boolean": (), "null": (),
 }  # fmt: skip
-FIXED = {
-    "string": ("pattern",), "array": ("uniqueItems", "contains", "minContains", "maxContains", "unevaluatedItems"),
-    "object": ("propertyNames", "unevaluatedProperties"),
-}  # fmt: skip
-"""Keywords that a reader may drop, and neither add nor change. So it is with CONDITIONS, for all types."""
+"""By the type of value that they constrain."""
+COMBINATORS = ("allOf", "anyOf", "oneOf")
 CONDITIONS = ("if", "then", "else")
+REFERENCES = ("$ref", "$dynamicRef", "$recursiveRef")
 DEPENDENCIES = ("dependencies", "dependentRequired", "dependentSchemas")
-DEMANDING = {
-    "type", "enum", "const", "not", "multipleOf", "properties", "patternProperties", "additionalProperties", "required", "items",
-    "prefixItems", "additionalItems", *CONDITIONS, *DEPENDENCIES,
-    *(word for words in (*BOUNDS.values(), *FIXED.values()) for word in words),
+FIRST_DRAFT = {
+    **dict.fromkeys(("const", "contains", "propertyNames"), 6), **dict.fromkeys((*CONDITIONS, "readOnly", "writeOnly"), 7),
+    **dict.fromkeys(("unevaluatedItems", "unevaluatedProperties", "maxContains", "minContains", "dependentRequired", "dependentSchemas",
+                     "prefixItems", "$dynamicRef", "$recursiveRef"), 2019),
 }  # fmt: skip
-MAX_REPORTED_DIFFERENCES = 20
-JsonIncompatibility = tuple[str, str]
-"""Its kind, and its path."""
-
-
-class Subschema:
-    """A schema or a part of one: a choice between `branches`, or all of `parts`, or else plain keywords."""
-
-    def __init__(
-        self, said: Any, resolver: Any, known: dict[int, Subschema], branches: Sequence[Subschema] = ()
-    ) -> None:
-        self.nothing = said is False
-        self.words: dict[str, Any] = said if isinstance(said, dict) else {}
-        self.branches = branches
-        self._resolver, self._known = resolver, known
-
-    def child(self, said: Any, resolver: Any = None) -> Subschema:
-        """A schema that stands in this one. It is the same object each time, so that circles are noticed."""
-        if id(said) not in self._known:
-            if resolver is None and isinstance(said, dict):
-                resolver = self._resolver.in_subresource(DRAFT7.create_resource(said))
-            self._known[id(said)] = Subschema(said, resolver, self._known)
-        return self._known[id(said)]
-
-    @cached_property
-    def parts(self) -> list[Subschema]:
-        """What a value must satisfy, each by itself; nothing if these are plain keywords."""
-        words = self.words
-        found = [self.child(each) for each in words.get("allOf", ())]
-        if "$ref" in words:
-            target = self._resolver.lookup(words["$ref"])
-            found.append(self.child(target.contents, target.resolver))
-        for choice in (words[word] for word in ("anyOf", "oneOf") if word in words):
-            found.append(Subschema(True, None, self._known, [self.child(each) for each in choice]))
-        plain = {word: said for word, said in words.items() if word in DEMANDING}
-        if isinstance(plain.get("type"), list):
-            each_type = [Subschema(plain | {"type": each}, self._resolver, self._known) for each in plain["type"]]
-            return [Subschema(True, None, self._known, each_type), *found]
-        return [Subschema(plain, self._resolver, self._known), *found] if plain and found else found
-
-    @property
-    def anything(self) -> bool:
-        return not (self.nothing or self.branches or self.parts or DEMANDING & self.words.keys())
-
-    @property
-    def values(self) -> list[Any] | None:
-        """The only ones that it allows, if it lists them."""
-        return [self.words["const"]] if "const" in self.words else self.words.get("enum")
-
-    @property
-    def types(self) -> set[str]:
-        if "type" in self.words:
-            return {self.words["type"]}
-        return set(TYPES.values()) if self.values is None else {TYPES[type(each)] for each in self.values}
-
-    def unnamed(self, name: str) -> Subschema:
-        """What a property must be that `properties` does not name."""
-        fitting = (
-            said for pattern, said in self.words.get("patternProperties", {}).items() if re.search(pattern, name)
-        )
-        return self.child(next(fitting, self.words.get("additionalProperties", True)))
-
-    @property
-    def items(self) -> tuple[list[Subschema], Subschema]:
-        """What the first items of an array must be, and what all others."""
-        first, rest = self.words.get("prefixItems", ()), self.words.get("items", True)
-        if isinstance(rest, list):
-            first, rest = rest, self.words.get("additionalItems", True)
-        return [self.child(each) for each in first], self.child(rest)
-
-
-class SchemaComparison:
-    """Finds what a writer's schema allows and a reader's does not."""
-
-    def __init__(self) -> None:
-        self._found: dict[tuple[Subschema, Subschema], list[JsonIncompatibility]] = {}
-
-    def troubles(self, writer: Subschema, reader: Subschema, path: str = "") -> list[JsonIncompatibility]:
-        pair = writer, reader
-        if pair not in self._found:
-            self._found[pair] = []  # a schema that contains itself is judged by its other parts
-            self._found[pair] = list(dict.fromkeys(self._combined(writer, reader)))[:MAX_REPORTED_DIFFERENCES]
-        return [(kind, path + below) for kind, below in self._found[pair]]
-
-    def _combined(self, writer: Subschema, reader: Subschema) -> Iterator[JsonIncompatibility]:
-        if writer.nothing or reader.anything:
-            return
-        if reader.parts:
-            for part in reader.parts:
-                yield from self.troubles(writer, part)
-        elif writer.parts:
-            yield from min((self.troubles(part, reader) for part in writer.parts), key=_weight)
-        elif writer.branches:
-            for branch in writer.branches:
-                for kind, path in self.troubles(branch, reader):
-                    yield "SUM_TYPE_NARROWED" if (kind, path) == ("TYPE_CHANGED", "") else kind, path
-        elif reader.branches:
-            yield from min((self.troubles(writer, branch) for branch in reader.branches), key=_weight)
-        else:
-            yield from self._plain(writer, reader)
-
-    def _plain(self, writer: Subschema, reader: Subschema) -> Iterator[JsonIncompatibility]:
-        old, new, types = writer.words, reader.words, writer.types
-        if reader.nothing or not types <= reader.types | ({"integer"} if "number" in reader.types else set()):
-            yield "TYPE_NARROWED" if (types, reader.types) == ({"number"}, {"integer"}) else "TYPE_CHANGED", ""
-            return
-        if reader.values is not None:
-            allowed = {compact_json(each, True) for each in reader.values}
-            if writer.values is None or not allowed >= {compact_json(each, True) for each in writer.values}:
-                yield "ENUM_ARRAY_NARROWED", "/enum"
-        if "not" in new and ("not" not in old or self.troubles(reader.child(new["not"]), writer.child(old["not"]))):
-            yield "NOT_TYPE_EXTENDED", "/not"
-        yield from _limits(old, new, types)
-        if "object" in types:
-            yield from self._properties(writer, reader)
-            yield from self._dependencies(writer, reader)
-        if "array" in types:
-            (old_first, old_rest), (new_first, new_rest) = writer.items, reader.items
-            for at in range(max(len(old_first), len(new_first))):
-                written, read = (old_first[at:] or [old_rest])[0], (new_first[at:] or [new_rest])[0]
-                yield from self._member("ITEM", written, read, at < len(old_first), at < len(new_first), f"/items/{at}")
-            yield from self._rest("ITEMS", old_rest, new_rest, "/items")
-
-    def _properties(self, writer: Subschema, reader: Subschema) -> Iterator[JsonIncompatibility]:
-        old, new = writer.words.get("properties", {}), reader.words.get("properties", {})
-        for name in old | new:
-            written = writer.child(old[name]) if name in old else writer.unnamed(name)
-            read = reader.child(new[name]) if name in new else reader.unnamed(name)
-            yield from self._member("PROPERTY", written, read, name in old, name in new, f"/properties/{name}")
-        for name in sorted({*reader.words.get("required", ())} - {*writer.words.get("required", ())}):
-            if "default" not in reader.child(new.get(name, True)).words:
-                added = name in new and name not in old and not writer.unnamed(name).anything
-                kind = "REQUIRED_PROPERTY_ADDED_TO_UNOPEN_CONTENT_MODEL" if added else "REQUIRED_ATTRIBUTE_ADDED"
-                yield kind, f"/required/{name}"
-        old_rest, new_rest = (each.child(each.words.get("additionalProperties", True)) for each in (writer, reader))
-        old, new = writer.words.get("patternProperties", {}), reader.words.get("patternProperties", {})
-        for pattern in old | new:
-            written = writer.child(old[pattern]) if pattern in old else old_rest
-            read = reader.child(new[pattern]) if pattern in new else new_rest
-            yield from self.troubles(written, read, f"/patternProperties/{pattern}")
-        yield from self._rest("PROPERTIES", old_rest, new_rest, "/additionalProperties")
-
-    def _member(
-        self, what: str, written: Subschema, read: Subschema, was: bool, stays: bool, path: str
-    ) -> list[JsonIncompatibility]:
-        """One property or item. `was`, `stays`: does the writer name it, and does the reader?"""
-        found = self.troubles(written, read, path)
-        if not found or (was and stays):
-            return found
-        if was:
-            how = "REMOVED_FROM_CLOSED" if read.nothing else "REMOVED_NOT_COVERED_BY_PARTIALLY_OPEN"
-        else:
-            how = "ADDED_TO_OPEN" if written.anything else "ADDED_NOT_COVERED_BY_PARTIALLY_OPEN"
-        return [(f"{what}_{how}_CONTENT_MODEL", path)]
-
-    def _rest(self, what: str, written: Subschema, read: Subschema, path: str) -> list[JsonIncompatibility]:
-        """The properties or items that neither names."""
-        found = self.troubles(written, read, path)
-        if found and (read.nothing or written.anything):
-            return [(f"ADDITIONAL_{what}_{'REMOVED' if read.nothing else 'NARROWED'}", path)]
-        return found
-
-    def _dependencies(self, writer: Subschema, reader: Subschema) -> Iterator[JsonIncompatibility]:
-        for word in DEPENDENCIES:
-            for name, needs in reader.words.get(word, {}).items():
-                before, path = writer.words.get(word, {}).get(name), f"/{word}/{name}"
-                if isinstance(needs, list):
-                    if not {*needs} <= {*(before if isinstance(before, list) else ())}:
-                        yield "DEPENDENCY_ARRAY_ADDED" if before is None else "DEPENDENCY_ARRAY_EXTENDED", path
-                elif isinstance(before, dict | bool):
-                    yield from self.troubles(writer.child(before), reader.child(needs), path)
-                else:
-                    yield "DEPENDENCY_SCHEMA_ADDED", path
-
-
-def _weight(troubles: list[JsonIncompatibility]) -> tuple[bool, int]:
-    """Of several ways that fail, people want to hear of the one that has the right type."""
-    return ("TYPE_CHANGED", "") in troubles, len(troubles)
-
-
-def _limits(old: dict[str, Any], new: dict[str, Any], types: set[str]) -> Iterator[JsonIncompatibility]:
-    """Keywords whose values are no schemas."""
-    words = [word for kind in sorted(types) for word in (*BOUNDS.get(kind, ()), *FIXED.get(kind, ()))]
-    for word in (*words, *CONDITIONS, *(["multipleOf"] if types & {"number", "integer"} else [])):
-        before, now, how = old.get(word), new.get(word), "CHANGED"
-        if now is None or now == before or (now is False and word.startswith(("unique", "exclusive"))):
-            continue
-        if before is None:
-            how = "ADDED"
-        elif word == "multipleOf":
-            how = "CHANGED" if Fraction(str(before)) % Fraction(str(now)) else ""
-        elif "max" in word.lower():
-            how = "DECREASED" if now < before or now is True else ""
-        elif "min" in word.lower():
-            how = "INCREASED" if now > before else ""
-        if how:
-            yield f"{re.sub('(?=[A-Z])', '_', word).upper()}_{how}", f"/{word}"
-
-
-class JsonSchema:
-    def __init__(self, text: str, imports: Sequence[tuple[str, str]]) -> None:
-        self.definition = read_json(text)
-        """The schema as JSON."""
-        root = _resource(self.definition)
-        base, registry = root.id() or "", Registry[Any]()
-        for name, each in imports:
-            resource = _resource(read_json(each))
-            registry = registry.with_resources([(name, resource), (urljoin(base, name), resource)])
-        resolver = registry.with_resource(base, root).crawl().resolver(base)
-        _follow_references(root, resolver)
-        self._root = Subschema(True, resolver, {}).child(self.definition, resolver)
-
-    def canonical(self, normalize: bool) -> str:
-        return compact_json(self.definition, normalize)
-
-    stored = canonical
-
-    def cannot_read(self, writer: JsonSchema) -> list[tuple[str, str]]:
-        found = SchemaComparison().troubles(writer._root, self._root, "#")
-        return [
-            (kind, f"The reader refuses at {path} what the writer allows{HINTS.get(kind, '')}") for kind, path in found
-        ]
-
-    def decode(self, payload: bytes) -> Any:
-        return json.loads(payload)
-
-
-parse = JsonSchema
+"""Earlier drafts ignore these keywords."""
+ONE_SCHEMA = ("items", "additionalItems", "unevaluatedItems", "contains", "additionalProperties", "unevaluatedProperties",
+              "propertyNames", "not", *CONDITIONS)  # fmt: skip
+SCHEMA_LISTS = ("items", "prefixItems", *COMBINATORS)
+SCHEMA_MAPS = ("properties", "patternProperties", "dependencies", "dependentSchemas")
+COUNTS = ("maxLength", "minLength", "maxItems", "minItems", "maxProperties", "minProperties", "maxContains", "minContains")  # fmt: skip
+BOUNDS = ("maximum", "minimum", "exclusiveMaximum", "exclusiveMinimum")
+VALUE_TYPES: dict[str, tuple[type, ...]] = {
+    **dict.fromkeys(ONE_SCHEMA, (dict, bool)), **dict.fromkeys((*SCHEMA_LISTS, "enum", "required"), (list,)),
+    **dict.fromkeys((*SCHEMA_MAPS, *DEPENDENCIES), (dict,)), **dict.fromkeys((*BOUNDS, "multipleOf"), (int, Decimal)),
+    **dict.fromkeys(("title", "description", "pattern", "format", *REFERENCES), (str,)), **dict.fromkeys(COUNTS, (int,)),
+    **dict.fromkeys(("uniqueItems", "readOnly", "writeOnly"), (bool,)), "items": (dict, bool, list), "type": (str, list),
+}  # fmt: skip
+TYPE_NAMES = {dict: "an object", list: "an array", str: "a string", bool: "a boolean", int: "an integer", Decimal: "a number"}  # fmt: skip
 HINTS = {
     "PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL": ': without "additionalProperties": false it may have written anything there',
 }  # fmt: skip
 
 
-def _resource(said: Any) -> Resource[Any]:
-    """:raises ValueError: it is no valid schema of its draft, which is the seventh unless it says so."""
-    if not isinstance(said, dict | bool):
-        raise ValueError("it is no JSON object")
-    draft = validator_for(said, Draft7Validator)
-    try:
-        # Patterns are of JavaScript, and Python does not know all of them.
-        draft.check_schema(said, format_checker=None)
-    except SchemaError as wrong:
-        raise ValueError(f"{wrong.message} at {wrong.json_path}") from None
-    return specification_with(draft.META_SCHEMA["$schema"], DRAFT7).create_resource(said)
+class JsonSchema:
+    kind = "JSON"
+
+    def __init__(self, text: str, imports: Sequence[tuple[str, str]]) -> None:
+        self.definition = read_json(text)
+        """The schema as JSON."""
+        if not isinstance(self.definition, dict | bool):
+            raise ValueError("it is no JSON object")
+        self._exact = read_json(text, Decimal)
+        self._imports = imports
+
+    @cached_property
+    def _root(self) -> Located:
+        index = SchemaIndex()
+        root = index.add("", self._exact, 7)
+        for name, text in self._imports:
+            index.add(name, read_json(text, Decimal), root.draft, urljoin(root.base, name))
+        return root
+
+    def stored(self, normalize: bool) -> str:
+        return jackson_json(self._exact, str, normalize)
+
+    def canonical(self, normalize: bool) -> str:
+        return jackson_json(self._exact, _shortest, normalize)
+
+    def validate(self) -> None:
+        """Check the subschemas that a validator would use. Unused definitions are exempt."""
+        pending = [(self._root, "#")]
+        seen: set[int] = set()
+        while pending:
+            schema, path = pending.pop()
+            if id(schema.json) not in seen:
+                seen.add(id(schema.json))
+                _check_keywords(schema, path)
+                pending += [(schema.child(each), f"{path}/{at}") for at, each in _subschemas(schema.keywords)]
+                for target in (schema.keywords[word] for word in REFERENCES if word in schema.keywords):
+                    if (found := schema.lookup(target)) is not None:
+                        pending.append((found, target))
+                    elif not METASCHEMA.match(target):
+                        raise ValueError(f"$ref {target!r} is neither a part of it nor among its references")
+
+    def field_names(self) -> set[str]:
+        return set(self._root.keywords.get("properties", ()))
+
+    def cannot_read(self, writer: JsonSchema, lenient: bool = False) -> list[tuple[str, str]]:
+        """:param lenient: an optional property may be added to an object that allows any others."""
+        found = JsonComparison(lenient).compare(writer._root.subschema(), self._root.subschema(), "#")
+        return [
+            (kind, f"The reader refuses at {path} what the writer allows{HINTS.get(kind, '')}") for kind, path in found
+        ]
+
+    def decode(self, payload: bytes) -> Any:
+        return json_text.loads(payload.decode("utf-8-sig"))
 
 
-def _follow_references(resource: Resource[Any], resolver: Any) -> None:
-    """:raises ValueError: a `$ref` leads to no schema."""
-    target = resource.contents.get("$ref") if isinstance(resource.contents, dict) else None
-    try:
-        if target is not None and not isinstance(resolver.lookup(target).contents, dict | bool):
-            raise Unresolvable(target)
-    except Unresolvable:
-        raise ValueError(f"$ref {target!r} is neither a part of it nor among its references") from None
-    for each in resource.subresources():
-        if isinstance(each.contents, dict):
-            _follow_references(each, resolver.in_subresource(each))
+parse = JsonSchema
+
+
+def _shortest(number: Decimal) -> str:
+    """One text for all spellings of a number with a fraction or an exponent."""
+    return repr(float(number)) if json_text.fits_double(str(number)) else str(number)
+
+
+# ── references ──────────────────────────────────────────────────────────────────────────────────────────────────────
+
+
+class SchemaIndex:
+    """The parts of one schema and of its references that have a URI.
+
+    The library `referencing` fails on schemas that Confluent accepts, such as `$id` with a fragment in draft 2020-12.
+    """
+
+    def __init__(self) -> None:
+        self.by_uri: dict[str, Located] = {}
+        self.subschemas: dict[int, Subschema] = {}
+        """By the identity of their JSON, so that a comparison notices cycles."""
+
+    def add(self, uri: str, document: Any, draft: int, *other_uris: str) -> Located:
+        """Index a document. :param draft: applies unless the document names one."""
+        if isinstance(document, dict) and isinstance(document.get("$schema"), str):
+            draft = next((number for name, number in DRAFTS.items() if name in document["$schema"]), 7)
+        root = Located(None, uri, draft, self).child(document)
+        for each in (uri, root.base, *other_uris):
+            self.by_uri.setdefault(each, root)
+        self._add_parts(root)
+        return root
+
+    def _add_parts(self, schema: Located) -> None:
+        if not isinstance(schema.json, dict):
+            return
+        self.by_uri.setdefault(schema.base, schema)
+        for anchor in (schema.json.get("$anchor"), schema.json.get("$dynamicAnchor"), urldefrag(schema.id)[1]):
+            if anchor and isinstance(anchor, str) and not anchor.startswith("/"):
+                self.by_uri.setdefault(f"{schema.base}#{anchor}", schema)
+        for _at, each in _subschemas(schema.json, ("definitions", "$defs")):
+            self._add_parts(schema.child(each))
+
+
+class Located(NamedTuple):
+    """The JSON of a subschema, with all that its references depend on."""
+
+    json: Any
+    base: str
+    draft: int
+    known: SchemaIndex
+
+    @property
+    def id(self) -> str:
+        found = self.json.get("id" if self.draft == 4 else "$id") if isinstance(self.json, dict) else None
+        return found if isinstance(found, str) else ""
+
+    @property
+    def keywords(self) -> dict[str, Any]:
+        """The keywords that its draft gives a meaning."""
+        if not isinstance(self.json, dict):
+            return {}
+        if "$ref" in self.json and self.draft < 2019:
+            return {"$ref": self.json["$ref"]}
+        return {word: each for word, each in self.json.items() if FIRST_DRAFT.get(word, 0) <= self.draft}
+
+    def child(self, part: Any) -> Located:
+        found = self._replace(json=part)
+        return found._replace(base=self._absolute(found.id)[0]) if found.id else found
+
+    def lookup(self, reference: str) -> Located | None:
+        """The subschema that a reference names; None if there is none."""
+        uri, fragment = self._absolute(reference)
+        if fragment and not fragment.startswith("/"):
+            return self.known.by_uri.get(f"{uri}#{fragment}")
+        found = self.known.by_uri.get(uri) or self.known.by_uri.get(urldefrag(reference)[0])
+        for step in unquote(fragment).split("/")[1:]:
+            name = step.replace("~1", "/").replace("~0", "~")
+            parts = found.json if found is not None else None
+            parts = {str(at): each for at, each in enumerate(parts)} if isinstance(parts, list) else parts
+            found = found.child(parts[name]) if found and isinstance(parts, dict) and name in parts else None
+        return found if found is not None and isinstance(found.json, dict | bool) else None
+
+    def _absolute(self, reference: str) -> tuple[str, str]:
+        uri, _, fragment = reference.partition("#")
+        return urljoin(self.base, uri) if uri else self.base, fragment
+
+    def subschema(self) -> Subschema:
+        if not isinstance(self.json, dict):
+            return NOTHING if self.json is False else ANYTHING
+        if id(self.json) not in self.known.subschemas:
+            parts = list(_constraints(self))
+            found = Subschema("allOf", self, {}, parts) if len(parts) > 1 else parts[0] if parts else ANYTHING
+            self.known.subschemas[id(self.json)] = found
+        return self.known.subschemas[id(self.json)]
+
+
+def _subschemas(keywords: dict[str, Any], more_maps: tuple[str, ...] = ()) -> Iterator[tuple[str, Any]]:
+    """The JSON of the direct subschemas, with their paths."""
+    for word, value in keywords.items():
+        if word in SCHEMA_LISTS and isinstance(value, list):
+            yield from ((f"{word}/{at}", each) for at, each in enumerate(value))
+        elif word in (*SCHEMA_MAPS, *more_maps) and isinstance(value, dict):
+            lists_names = word == "dependencies"
+            yield from (
+                (f"{word}/{name}", each) for name, each in value.items() if not (lists_names and isinstance(each, list))
+            )
+        elif word in ONE_SCHEMA:
+            yield word, value
+
+
+# ── validation ──────────────────────────────────────────────────────────────────────────────────────────────────────
+
+
+def _check_keywords(schema: Located, path: str) -> None:
+    """:raises ValueError: a keyword has a value that no validator can use."""
+    if not isinstance(schema.json, dict | bool):
+        raise ValueError(f"{path} must be a schema")
+    keywords = schema.keywords
+    for word, value in keywords.items():
+        wanted = (bool,) if schema.draft == 4 and word.startswith("exclusiveM") else VALUE_TYPES.get(word)
+        if word in COUNTS and schema.draft >= 2019 and isinstance(value, Decimal) and value == value.to_integral():
+            continue
+        if wanted is not None and type(value) not in wanted:
+            raise ValueError(f"{path}/{word} must be {' or '.join(TYPE_NAMES[each] for each in wanted)}")
+    types = keywords.get("type", [])
+    if not all(each in (*KEYWORDS, "integer") for each in (types if isinstance(types, list) else [types])):
+        raise ValueError(f"{path}/type must name some of {', '.join(KEYWORDS)} and integer")
+    lists = [each for word in DEPENDENCIES for each in keywords.get(word, {}).values() if isinstance(each, list)]
+    if not all(isinstance(name, str) for names in (keywords.get("required", ()), *lists) for name in names):
+        raise ValueError(f"{path} must list required properties by their names")
+    for pattern in (keywords.get("pattern", ""), *keywords.get("patternProperties", ())):
+        try:
+            # Dialects differ in their escapes, so only the structure is checked.
+            regex.compile(re.sub(r"\\Q.*?(?:\\E|$)|\\[pPxu]\{[^}]*\}|\\[ceghkEGHRVXZz]|(\\.)", _known_escape, pattern))
+        except regex.error as wrong:
+            raise ValueError(f"the pattern {pattern!r} at {path} is no regular expression: {wrong}") from None
+
+
+def _known_escape(found: re.Match[str]) -> str:
+    return found[1] or r"\w"
+
+
+@lru_cache(maxsize=256)
+def _compiled(pattern: str) -> Any:
+    return regex.compile(
+        re.sub(r"\\Q(.*?)(?:\\E|$)|\\.", lambda found: re.escape(found[1]) if found[1] else found[0], pattern)
+    )
+
+
+# ── structure ───────────────────────────────────────────────────────────────────────────────────────────────────────
+
+
+class Subschema:
+    """One constraint. `kind` is a key of KEYWORDS, a combinator, `enum`, `const`, `not`, `if`, `$ref`, `anything` or `nothing`."""
+
+    def __init__(
+        self, kind: str, place: Located, keywords: dict[str, Any], parts: Sequence[Subschema] = (), type: str = ""
+    ) -> None:
+        self.kind = kind
+        self.place = place
+        self.keywords = keywords
+        self.parts = parts
+        """Of a combinator."""
+        self.type = type
+        """The type that a value must have; empty if the keywords apply only to values that happen to have it."""
+
+    def child(self, part: Any) -> Subschema:
+        return self.place.child(part).subschema()
+
+    @cached_property
+    def resolved(self) -> Subschema:
+        """The subschema at the end of a chain of references. A reference to nothing or to itself stays one."""
+        found = self
+        seen: set[Subschema] = set()
+        while found.kind == "$ref" and found not in seen:
+            seen.add(found)
+            target = found.place.lookup(found.keywords["$ref"])
+            found = found if target is None else target.subschema()
+        return found
+
+    @cached_property
+    def properties(self) -> dict[str, Any]:
+        """The JSON of the declared properties. `unevaluatedProperties` also allows those of subschemas for the same object."""
+        declared = self._neighbours("properties") if "unevaluatedProperties" in self.keywords else []
+        return {name: True for each in declared for name in each} | self.keywords.get("properties", {})
+
+    @cached_property
+    def patterns(self) -> dict[str, Any]:
+        declared = self._neighbours("patternProperties") if "unevaluatedProperties" in self.keywords else []
+        return {name: True for each in declared for name in each} | self.keywords.get("patternProperties", {})
+
+    @cached_property
+    def other_properties(self) -> Any:
+        """The JSON of the subschema for properties that no name and no pattern declares."""
+        if "unevaluatedProperties" in self.keywords and not self._neighbours("additionalProperties"):
+            return self.keywords["unevaluatedProperties"]
+        return self.keywords.get("additionalProperties", True)
+
+    def matching(self, name: str) -> list[Subschema]:
+        """The subschemas of the patterns that match a property's name."""
+        return [self.child(each) for pattern, each in self.patterns.items() if _compiled(pattern).search(name)]
+
+    def _neighbours(self, word: str) -> list[Any]:
+        """The values of a keyword here and in all subschemas that apply to the same value."""
+        pending = [self.place]
+        found: dict[int, dict[str, Any]] = {}
+        while pending:
+            place = pending.pop()
+            if id(place.json) not in found:
+                keywords = found[id(place.json)] = place.keywords
+                in_place = {
+                    each: keywords[each] for each in (*COMBINATORS, *CONDITIONS, *DEPENDENCIES) if each in keywords
+                }
+                pending += [place.child(each) for _at, each in _subschemas(in_place)]
+                pending += filter(None, (place.lookup(keywords[each]) for each in REFERENCES if each in keywords))
+        return [keywords[word] for keywords in found.values() if word in keywords]
+
+    @cached_property
+    def items(self) -> tuple[Any, list[Any] | None, Any]:
+        """The JSON for all items or None, for the first items or None, and for the items behind those."""
+        first = self.keywords.get("prefixItems")
+        items = self.keywords.get("items")
+        unevaluated = self.keywords.get("unevaluatedItems", True)
+        if isinstance(items, list):
+            return None, items, self.keywords.get("additionalItems", unevaluated)
+        if first is not None or (self.place.draft >= 2019 and not isinstance(items, dict)):
+            return None, first or [], unevaluated if items is None else items
+        return items, None, self.keywords.get("additionalItems", True)
+
+
+ANYTHING = Subschema("anything", Located(True, "", 7, SchemaIndex()), {})
+NOTHING = Subschema("nothing", ANYTHING.place, {})
+
+
+def _constraints(place: Located) -> Iterator[Subschema]:
+    """The constraints that a value must all satisfy."""
+    keywords = place.keywords
+    for word in (word for word in REFERENCES if word in keywords):
+        yield Subschema("$ref", place, {"$ref": keywords[word]})
+    for word in (word for word in ("enum", "const", "not") if word in keywords):
+        yield Subschema(word, place, keywords)
+    if any(word in keywords for word in CONDITIONS):
+        yield Subschema("if", place, keywords)
+    for word in (word for word in COMBINATORS if word in keywords and (keywords[word] or word != "allOf")):
+        distinct = {jackson_json(each, str, True): each for each in keywords[word]}
+        yield Subschema(word, place, {}, [place.child(each).subschema() for each in distinct.values()])
+    yield from _type_constraints(place, keywords)
+
+
+def _type_constraints(place: Located, keywords: dict[str, Any]) -> Iterator[Subschema]:
+    """Confluent reads drafts from 2019-09 on with another library, which keeps a list of types apart from their keywords."""
+    listed = isinstance(keywords.get("type"), list)
+    types = dict.fromkeys(keywords["type"] if listed else [keywords["type"]] if "type" in keywords else [])
+    apart = listed and place.draft >= 2019
+    typed = [
+        Subschema("number" if each == "integer" else each, place, {} if apart else keywords, type=each)
+        for each in types
+    ]
+    yield from [Subschema("anyOf", place, {}, typed)] if listed else typed
+    covered = set() if apart else {each.kind for each in typed}
+    for kind, words in KEYWORDS.items():
+        if kind not in covered and any(word in keywords and (word != "format" or place.draft < 2019) for word in words):
+            yield Subschema(kind, place, keywords)
+
+
+# ── compatibility ───────────────────────────────────────────────────────────────────────────────────────────────────
+
+
+class JsonComparison(SchemaComparison[Subschema]):
+    def __init__(self, lenient: bool) -> None:
+        super().__init__()
+        self._lenient = lenient
+
+    def compare(self, writer: Subschema, reader: Subschema, path: str = "") -> list[Incompatibility]:
+        return super().compare(writer.resolved, reader.resolved, path)
+
+    def differences(self, writer: Subschema, reader: Subschema) -> Iterator[Incompatibility]:
+        if writer is NOTHING or reader is ANYTHING:
+            return
+        if writer.kind in COMBINATORS and reader.kind in COMBINATORS:
+            yield from self._combinators(writer, reader)
+        elif reader.kind in COMBINATORS and (reader.kind != "allOf" or len(reader.parts) == 1):
+            yield from _best([self.compare(writer, each) for each in reader.parts])
+        elif writer.kind in COMBINATORS and (writer.kind == "allOf" or len(writer.parts) == 1):
+            yield from _best([self.compare(each, reader) for each in writer.parts])
+        elif writer.kind != reader.kind or (reader.type and not writer.type):
+            yield "TYPE_CHANGED", ""
+        elif reader.kind in KEYWORDS:
+            yield from self._typed(writer, reader)
+        elif reader.kind == "not":
+            if self.compare(reader.child(reader.keywords["not"]), writer.child(writer.keywords["not"])):
+                yield "NOT_TYPE_EXTENDED", "/not"
+        elif reader.kind == "if":
+            yield from self._conditions(writer, reader)
+        elif not _values(writer) <= _values(reader):
+            yield (
+                "ENUM_ARRAY_NARROWED" if _values(reader) < _values(writer) else "ENUM_ARRAY_CHANGED",
+                f"/{reader.kind}",
+            )
+
+    def _combinators(self, writer: Subschema, reader: Subschema) -> Iterator[Incompatibility]:
+        """The parts must pair off one to one. A union may gain parts, and an `allOf` may lose some."""
+        old, new = len(writer.parts), len(reader.parts)
+        widens = reader.kind == "anyOf" or (old == 1 and (new == 1 or reader.kind == "oneOf"))
+        if writer.kind != reader.kind and not widens and not (writer.kind == "allOf" and new == 1):
+            yield "COMBINED_TYPE_CHANGED", ""
+        elif old < new and reader.kind == "allOf":
+            yield "PRODUCT_TYPE_EXTENDED", ""
+        elif (old > new and writer.kind != "allOf") or (old and not new):
+            yield "SUM_TYPE_NARROWED", ""
+        elif len(unpaired := self._unpaired(writer.parts, reader.parts)) > max(0, old - new):
+            yield "COMBINED_TYPE_SUBSCHEMAS_CHANGED", ""
+            alike = [each for each in reader.parts if each.resolved.kind == unpaired[0].resolved.kind]
+            yield from _best([self.compare(unpaired[0], each) for each in alike]) if alike else ()
+
+    def _unpaired(self, written: Sequence[Subschema], read: Sequence[Subschema]) -> list[Subschema]:
+        """The written parts that a maximum bipartite matching leaves without a part that reads them."""
+        partners: dict[int, int] = {}
+
+        def pair(at: int, tried: set[int]) -> bool:
+            for other in ((at + step) % len(read) for step in range(len(read))):  # most parts keep their position
+                if other not in tried and not self.compare(written[at], read[other]):
+                    tried.add(other)
+                    if other not in partners or pair(partners[other], tried):
+                        partners[other] = at
+                        return True
+            return False
+
+        return [each for at, each in enumerate(written) if not pair(at, set())]
+
+    def _conditions(self, writer: Subschema, reader: Subschema) -> Iterator[Incompatibility]:
+        for word in CONDITIONS:
+            old, new = writer.keywords.get(word, True), reader.keywords.get(word, True)
+            if jackson_json(old, str, True) != jackson_json(new, str, True):
+                written, read = writer.child(old), reader.child(new)
+                if self.compare(written, read) or (word == "if" and self.compare(read, written)):
+                    yield f"{word.upper()}_CHANGED", f"/{word}"
+
+    def _typed(self, writer: Subschema, reader: Subschema) -> Iterator[Incompatibility]:
+        if reader.type == "integer" and writer.type != "integer":
+            yield "TYPE_NARROWED", ""
+        for word in (word for word in KEYWORDS[reader.kind] if word in reader.keywords):
+            if how := _tightening(word, writer.keywords, reader.keywords):
+                yield f"{re.sub('(?=[A-Z])', '_', word).upper()}_{how}", f"/{word}"
+            elif word in ("propertyNames", "contains"):
+                written, read = writer.child(writer.keywords[word]), reader.child(reader.keywords[word])
+                yield from self.compare(written, read, f"/{word}")
+                if word == "contains" and "maxContains" in reader.keywords:
+                    yield from self.compare(read, written, f"/{word}")
+        if reader.kind == "object":
+            yield from self._properties(writer, reader)
+            yield from self._other_properties(writer, reader)
+            yield from _required(writer, reader)
+            yield from self._dependencies(writer, reader)
+        elif reader.kind == "array":
+            yield from self._items(writer, reader)
+
+    def _properties(self, writer: Subschema, reader: Subschema) -> Iterator[Incompatibility]:
+        for name in writer.properties | reader.properties:
+            path = f"/properties/{name}"
+            was, stays = name in writer.properties, name in reader.properties
+            written = [writer.child(writer.properties[name])] if was else writer.matching(name)[:1]
+            written = written or [writer.child(writer.other_properties)]
+            read = [reader.child(reader.properties[name])] if stays else []
+            if not stays or writer.patterns.keys() != reader.patterns.keys():
+                read += reader.matching(name)
+            # Confluent takes an object with patterns for closed when a property is removed.
+            closed = reader.patterns and reader.other_properties is True
+            for each in read or [NOTHING if closed else reader.child(reader.other_properties)]:
+                if not (self._lenient and not was and written[0] is ANYTHING):
+                    yield from self._member("PROPERTY", written[0], each, was, stays, path)
+
+    def _other_properties(self, writer: Subschema, reader: Subschema) -> Iterator[Incompatibility]:
+        for pattern in writer.patterns | reader.patterns:
+            written = writer.child(writer.patterns.get(pattern, writer.other_properties))
+            read = reader.child(reader.patterns.get(pattern, reader.other_properties))
+            yield from self.compare(written, read, f"/patternProperties/{pattern}")
+        yield from self._rest("PROPERTIES", writer, writer.other_properties, reader, reader.other_properties)
+
+    def _items(self, writer: Subschema, reader: Subschema) -> Iterator[Incompatibility]:
+        old_all, old_first, old_rest = writer.items
+        new_all, new_first, new_rest = reader.items
+        if new_all is not None and old_all is None:
+            yield "SCHEMA_ADDED", "/items"
+        elif new_all is not None:
+            yield from self.compare(writer.child(old_all), reader.child(new_all), "/items")
+        if old_first is None and new_first is not None:
+            old_rest = True  # without a list of items, `additionalItems` has no effect
+        old, new = old_first or [], new_first or []
+        for at in range(max(len(old), len(new))):
+            written = writer.child(old[at] if at < len(old) else old_rest)
+            read = reader.child(new[at] if at < len(new) else new_rest)
+            yield from self._member("ITEM", written, read, at < len(old), at < len(new), f"/items/{at}")
+        yield from self._rest("ITEMS", writer, old_rest, reader, new_rest)
+
+    def _member(
+        self, what: str, written: Subschema, read: Subschema, was: bool, stays: bool, path: str
+    ) -> list[Incompatibility]:
+        """Compare one property or item. :param was: the writer declares it. :param stays: the reader declares it."""
+        found = self.compare(written, read, path)
+        if not found or (was and stays):
+            return found
+        if was:
+            how = "REMOVED_FROM_CLOSED" if read is NOTHING else "REMOVED_NOT_COVERED_BY_PARTIALLY_OPEN"
+        else:
+            how = "ADDED_TO_OPEN" if written is ANYTHING else "ADDED_NOT_COVERED_BY_PARTIALLY_OPEN"
+        return [(f"{what}_{how}_CONTENT_MODEL", path)]
+
+    def _rest(self, what: str, writer: Subschema, old: Any, reader: Subschema, new: Any) -> list[Incompatibility]:
+        """Compare the JSON for the properties or items that neither declares."""
+        path = f"/additional{what.title()}"
+        if old is not False and new is False:
+            return [(f"ADDITIONAL_{what}_REMOVED", path)]
+        if old is True and new is not True:
+            return [(f"ADDITIONAL_{what}_NARROWED", path)]
+        return self.compare(writer.child(old), reader.child(new), path)
+
+    def _dependencies(self, writer: Subschema, reader: Subschema) -> Iterator[Incompatibility]:
+        old = _dependencies(writer)
+        for (name, lists_names), needs in _dependencies(reader).items():
+            path = f"/dependencies/{name}"
+            if (name, lists_names) not in old:
+                yield "DEPENDENCY_ARRAY_ADDED" if lists_names else "DEPENDENCY_SCHEMA_ADDED", path
+            elif not lists_names:
+                yield from self.compare(writer.child(old[name, False]), reader.child(needs), path)
+            elif not {*needs} <= {*old[name, True]}:
+                yield "DEPENDENCY_ARRAY_EXTENDED", path
+
+
+def _best(attempts: list[list[Incompatibility]]) -> list[Incompatibility]:
+    """The result of the alternative that succeeds, or else of one that has the right type."""
+    mismatch = ("TYPE_CHANGED", "")
+    return min(attempts, key=lambda found: (mismatch in found, len(found)), default=[mismatch])
+
+
+def _values(schema: Subschema) -> set[str]:
+    """The allowed values of an `enum` or a `const`, or the URI of a reference that leads nowhere."""
+    said = schema.keywords[schema.kind]
+    return {jackson_json(each, str, True) for each in (said if schema.kind == "enum" else [said])}
+
+
+def _dependencies(schema: Subschema) -> dict[tuple[str, bool], Any]:
+    """By the property's name, and by whether the dependency is a list of names."""
+    found = (pair for word in DEPENDENCIES for pair in schema.keywords.get(word, {}).items())
+    return {(name, isinstance(needs, list)): needs for name, needs in found if needs != []}
+
+
+def _required(writer: Subschema, reader: Subschema) -> Iterator[Incompatibility]:
+    for name in sorted({*reader.keywords.get("required", ())} - {*writer.keywords.get("required", ())}):
+        if "default" not in reader.place.child(reader.properties.get(name)).keywords:
+            added = name in reader.properties and name not in writer.properties and writer.other_properties is not True
+            kind = "REQUIRED_PROPERTY_ADDED_TO_UNOPEN_CONTENT_MODEL" if added else "REQUIRED_ATTRIBUTE_ADDED"
+            yield kind, f"/required/{name}"
+
+
+def _tightening(word: str, old: dict[str, Any], new: dict[str, Any]) -> str:
+    """How a keyword that limits a value has become stricter; empty if it has not, or is of another sort."""
+    before, now = old.get(word), new[word]
+    if word.startswith("exclusive") and isinstance(now, bool):  # draft 4: it changes the meaning of the bound
+        bound = word.removeprefix("exclusive").lower()
+        return "ADDED" if now and before is not True and bound in new and old.get(bound) == new[bound] else ""
+    if word == "uniqueItems":
+        return "ADDED" if now and not before else ""
+    if word not in (*COUNTS, *BOUNDS, "multipleOf", "pattern", "propertyNames", "contains"):
+        return ""
+    if before is None or (isinstance(before, bool) and word in BOUNDS):
+        return "ADDED"
+    if word == "multipleOf":
+        return "CHANGED" if now != before and (not now or Fraction(before) % Fraction(now)) else ""
+    if word == "pattern":
+        return "CHANGED" if now != before else ""
+    if word == "contains":
+        return "CHANGED" if "minContains" not in new and old.get("minContains") == 0 else ""
+    if "max" in word.lower():
+        return "DECREASED" if now < before else ""
+    return "INCREASED" if "min" in word.lower() and now > before else ""

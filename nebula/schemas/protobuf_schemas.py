@@ -1,37 +1,52 @@
-"""Protobuf: protoc parses, and Google's library decodes. The rules of compatibility give the verdicts and the names of Confluent's.
+"""Protobuf schemas: their imports, their checks, Confluent's rules of compatibility, and decoding with Google's library.
 
-A schema comes as the text of a `.proto` or, from clients that have only generated code, as its descriptor in base64. A registry keeps
-text, so descriptors are written out here. That text is also what tells whether two schemas are the same.
+A schema comes as the text of a `.proto` file or, from clients that have only generated code, as its descriptor in base64. The registry
+stores text in both cases.
 """
 
 from __future__ import annotations
 
 import base64
-import os
 import re
-import threading
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
-from functools import lru_cache
+from functools import cache, cached_property
 from importlib import import_module
-from pathlib import Path
-from tempfile import TemporaryDirectory
+from pkgutil import iter_modules
 from typing import Any
 
-from google.protobuf import descriptor_pool, message_factory, text_encoding, text_format
-from google.protobuf.descriptor_pb2 import Edition, FieldDescriptorProto, FileDescriptorProto, FileDescriptorSet
-from grpc_tools import protoc
+from google.protobuf import message_factory
+from google.protobuf.descriptor_pb2 import FileDescriptorProto
+from google.protobuf.message import DecodeError
 
 from nebula.records.record import read_varint
+from nebula.schemas import refuse_duplicates
+from nebula.schemas.comparison import Incompatibility
+from nebula.schemas.proto_descriptors import (
+    NOT_PACKABLE,
+    DescriptorBuilder,
+    DescriptorReader,
+    F,
+    ProtoNormalizer,
+    ProtoPool,
+    ProtoSymbol,
+    is_map_entry,
+    label_of,
+    oneof_index,
+    scope_of,
+    symbols_of,
+)
+from nebula.schemas.proto_text import MAX_FIELD_NUMBER, ProtoFile, ProtoParser, printed
+from nebula.schemas.values import exact_time, is_repeated
 
-F = FieldDescriptorProto
 NAME = "default"
-"""What Confluent's registry calls a schema's own file."""
+"""The name of a schema's own file in Confluent's registry."""
 DESCRIPTORS = "google/protobuf/descriptor.proto"
 WRAPPERS = "google/protobuf/wrappers.proto"
 """Its messages stand for one value that may be absent."""
-IMPORT = re.compile(r"""\bimport\s*(?:public\s*|weak\s*)?["']((?:google|confluent)/[\w/]+\.proto)["']""")
+GOOGLE_FOLDERS = ("google/protobuf", "google/type")
 CONFLUENT = {
     "confluent/type/decimal.proto": "package confluent.type; message Decimal { bytes value = 1; uint32 precision = 2; int32 scale = 3; }",
     "confluent/type/variant.proto": "package confluent.type; message Variant { bytes metadata = 1; bytes value = 2; }",
@@ -43,352 +58,409 @@ CONFLUENT = {
         for owner in ("file", "message", "field", "enum", "enum_value")
     ),
 }
-"""Files that Confluent's clients import without a reference, as they do those of Google."""
+"""Files that need no reference, like those in GOOGLE_FOLDERS. Their definitions can even be used without an import."""
 ALIKE = (
     {F.TYPE_INT32, F.TYPE_INT64, F.TYPE_UINT32, F.TYPE_UINT64, F.TYPE_BOOL, F.TYPE_ENUM}, {F.TYPE_SINT32, F.TYPE_SINT64},
     {F.TYPE_STRING, F.TYPE_BYTES}, {F.TYPE_FIXED32, F.TYPE_SFIXED32}, {F.TYPE_FIXED64, F.TYPE_SFIXED64},
 )  # fmt: skip
 """Types that read each other's bytes."""
-LAST_FIELD = (1 << 29) - 1
+MAP_KEYS = {F.TYPE_STRING}.union(*ALIKE) - {F.TYPE_BYTES, F.TYPE_ENUM}
+FIRST_TAG = 8
+"""The lowest byte with which a message can begin."""
 EPOCH = datetime.fromtimestamp(0, UTC)
-_COMPILING = threading.Lock()
 
 
 class ProtobufSchema:
+    kind = "PROTOBUF"
+
     def __init__(self, text: str, imports: Sequence[tuple[str, str]]) -> None:
-        files = dict(_known(DESCRIPTORS))
+        self._files = ProtoFiles()
         for name, each in imports:
-            if name not in files:
-                _add(files, name, each)
-        self._text = _add(files, NAME, text)
-        self._file, self._pool = FileDescriptorProto.FromString(files[NAME]), _pool(files)
-        self.descriptor = self._pool.FindFileByName(NAME)
-        """Of its file."""
+            if name not in self._files.by_name:
+                self._files.add(name, each)
+        self._source, self._builder = self._files.add(NAME, text)
+        self._file = self._builder.file
+
+    @cached_property
+    def _loaded(self) -> ProtoPool:
+        return self._files.load()
+
+    @cached_property
+    def descriptor(self) -> Any:
+        """Of its file, as Google's library has loaded it."""
+        return self._loaded.pool.FindFileByName(NAME)
 
     def canonical(self, normalize: bool) -> str:
-        return ProtoWriter(self._file, self._pool, normalize).text()
+        return printed(ProtoNormalizer(self._files.resolve, normalize).file(self._source))
 
     def stored(self, normalize: bool) -> str:
-        return self.canonical(True) if normalize else self._text
+        return self.canonical(True) if normalize else printed(self._source)
 
     def serialized(self) -> str:
         """Its descriptor in base64."""
+        if self._builder.custom_options:
+            self._builder.set_custom_options(self._files.resolve, self._loaded.pool)
         return base64.b64encode(self._file.SerializeToString()).decode()
+
+    def validate(self) -> None:
+        """Refuse what has no clear encoding. Whatever else protoc refuses is allowed, as in Confluent's registry."""
+        for name in self._builder.undefined:
+            raise ValueError(
+                f'"{name}" is not defined. If another file defines it, import that and add it as a reference'
+            )
+        symbols = list(symbols_of(self._file))
+        refuse_duplicates("the file defines", (each.name[1:] for each in symbols))
+        for each in symbols:
+            if each.kind == "message":
+                _check_fields(each.proto)
+        if not self.stored(False).strip():
+            raise ValueError("it is empty")
+        self.descriptor  # noqa: B018 (loading may fail)
+
+    def field_names(self) -> set[str]:
+        return {field.name for message in self._file.message_type for field in message.field}
 
     def cannot_read(self, writer: ProtobufSchema) -> list[tuple[str, str]]:
         found = [("PACKAGE_CHANGED", "#/")] if writer._file.package != self._file.package else []
-        found += _messages(writer.descriptor.message_types_by_name, self.descriptor.message_types_by_name, "#", set())
+        found += ProtoComparison(writer._files.symbols, self._files.symbols).files(writer._file, self._file)
         return [(kind, f"The reader and the writer differ at {path}") for kind, path in found]
 
     def message_type(self, payload: bytes) -> tuple[Any, int]:
-        """The descriptor of the message, and where it begins. The payload begins with its type's place: a count, and numbers."""
+        """The descriptor of the message, and the offset at which it begins.
+
+        The payload begins with the position of its type in the file: a count, and that many indexes. KafkaJS omits them, and always
+        writes the first type.
+        """
+        try:
+            return self._indexed_type(payload)
+        except ValueError:
+            if not self._file.message_type or payload[:1] < bytes([FIRST_TAG]):
+                raise
+        return self._nested_types(self.descriptor)[0], 0
+
+    def _indexed_type(self, payload: bytes) -> tuple[Any, int]:
         count, at = read_varint(payload, 0)
-        found, described = self.descriptor.message_types_by_name, self._file.message_type
+        if count < 0:
+            raise ValueError("the schema has no such message")
+        found = self.descriptor
         for _ in range(max(1, count)):
             index, at = read_varint(payload, at) if count else (0, at)
-            if not 0 <= index < len(described):
+            types = self._nested_types(found)
+            if 0 <= index < len(types) and types[index].GetOptions().map_entry:
+                types = [each for each in types if not each.GetOptions().map_entry]  # Java does not count a `map<>`
+            if not 0 <= index < len(types):
                 raise ValueError("the schema has no such message")
-            kind = found[described[index].name]
-            found, described = kind.nested_types_by_name, described[index].nested_type
-        return kind, at
+            found = types[index]
+        return found, at
+
+    def _nested_types(self, owner: Any) -> Sequence[Any]:
+        return self._top_level_types if owner is self.descriptor else owner.nested_types  # type: ignore[no-any-return]
+
+    @cached_property
+    def _top_level_types(self) -> list[Any]:
+        loaded = FileDescriptorProto.FromString(self.descriptor.serialized_pb)
+        return [self.descriptor.message_types_by_name[each.name] for each in loaded.message_type]
 
     def decode(self, payload: bytes) -> Any:
         kind, at = self.message_type(payload)
-        return _plain(message_factory.GetMessageClass(kind).FromString(payload[at:]))
+        return self._plain(_parsed_fully(kind, payload[at:]))
+
+    def _plain(self, message: Any) -> Any:
+        """A message as a dict with all its fields; None for those that can be absent, and are. A well-known type is its value."""
+        kind = message.DESCRIPTOR
+        if kind.full_name.startswith(("google.protobuf.", "confluent.type.")):
+            with suppress(KeyError, ValueError, OverflowError, DecodeError):  # then its fields are shown
+                return self._well_known(message)
+        found: dict[str, Any] = {}
+        for field in kind.fields:
+            absent = field.has_presence and not message.HasField(field.name)
+            name = self._loaded.original_names.get((kind.full_name, field.name), field.name)
+            found[field.name if name in found else name] = (
+                None if absent else self._field(field, getattr(message, field.name))
+            )
+        if kind.extension_ranges:
+            found |= {
+                f"[{each.full_name}]": self._field(each, value)
+                for each, value in message.ListFields()
+                if each.is_extension
+            }
+        return found
+
+    def _well_known(self, message: Any) -> Any:
+        """:raises KeyError: it is none that has a plainer form. :raises ValueError: this value has none."""
+        name = message.DESCRIPTOR.full_name
+        if message.DESCRIPTOR.file.name == WRAPPERS:
+            return message.value
+        if name == "google.protobuf.Timestamp":
+            return exact_time(EPOCH + timedelta(seconds=message.seconds), message.nanos)
+        if name == "confluent.type.Decimal":
+            return Decimal(f"{int.from_bytes(message.value, signed=True)}E{-message.scale}")
+        if name == "google.protobuf.Struct":
+            return {key: self._plain(message.fields[key]) for key in sorted(message.fields)}
+        if name == "google.protobuf.ListValue":
+            return [self._plain(each) for each in message.values]
+        if name == "google.protobuf.Value":
+            return next((self._field(*each) for each in message.ListFields() if each[0].name != "null_value"), None)
+        if name == "google.protobuf.Any":
+            kind = self._loaded.pool.FindMessageTypeByName(message.type_url.rpartition("/")[2])
+            value = self._plain(_parsed_fully(kind, message.value))
+            is_object = isinstance(value, dict) and not kind.full_name.startswith("google.protobuf.")
+            return {"@type": message.type_url} | (value if is_object else {"value": value})
+        raise KeyError(name)
+
+    def _field(self, field: Any, value: Any) -> Any:
+        if isinstance(value, Mapping) and is_repeated(field):
+            return {key: self._value(field.message_type.fields[1], value[key]) for key in sorted(value)}
+        return [self._value(field, each) for each in value] if is_repeated(field) else self._value(field, value)
+
+    def _value(self, field: Any, value: Any) -> Any:
+        if field.enum_type is None:
+            return value if field.message_type is None else self._plain(value)
+        known = field.enum_type.values_by_number.get(value)
+        if known is None:
+            return str(value)
+        return self._loaded.original_names.get((field.enum_type.full_name, known.name), known.name)
 
 
 parse = ProtobufSchema
 
 
-def _plain(message: Any) -> Any:
-    """A message as a dict with all its fields; None for those that can be absent, and are."""
-    if message.DESCRIPTOR.full_name == "google.protobuf.Timestamp":
-        return EPOCH + timedelta(seconds=message.seconds, microseconds=message.nanos // 1000)
-    if message.DESCRIPTOR.full_name == "confluent.type.Decimal":
-        return Decimal(f"{int.from_bytes(message.value, signed=True)}E{-message.scale}")
-    if message.DESCRIPTOR.file.name == WRAPPERS:
-        return message.value
-    found: dict[str, Any] = {}
-    for field in message.DESCRIPTOR.fields:
-        value = getattr(message, field.name)
-        if _is_map(field):
-            found[field.name] = {key: _value(field.message_type.fields[1], value[key]) for key in sorted(value)}
-        elif field.is_repeated:
-            found[field.name] = [_value(field, each) for each in value]
-        else:
-            found[field.name] = (
-                None if field.has_presence and not message.HasField(field.name) else _value(field, value)
-            )
-    return found
+def _parsed_fully(kind: Any, data: bytes) -> Any:
+    """:raises ValueError: the data has fields that the type lacks, and that would be dropped without notice."""
+    message = message_factory.GetMessageClass(kind).FromString(data)
+    size = len(message.SerializePartialToString())
+    message.DiscardUnknownFields()
+    if unknown := size - len(message.SerializePartialToString()):
+        raise ValueError(f"{unknown} bytes belong to no field of {kind.full_name}")
+    return message
 
 
-def _value(field: Any, value: Any) -> Any:
-    if field.enum_type is not None:
-        known = field.enum_type.values_by_number.get(value)
-        return str(value) if known is None else known.name
-    return value if field.message_type is None else _plain(value)
+def _check_fields(message: Any) -> None:
+    refuse_duplicates(f"{message.name} has the field", (each.name for each in message.field))
+    refuse_duplicates(f"{message.name} has the field number", (each.number for each in message.field))
+    for field in message.field:
+        if not 0 < field.number <= MAX_FIELD_NUMBER or 19000 <= field.number < 20000:
+            raise ValueError(f"the number of {field.name} must be from 1 to {MAX_FIELD_NUMBER}, except 19000 to 19999")
+        if field.name in message.reserved_name or any(
+            each.start <= field.number < each.end for each in message.reserved_range
+        ):
+            raise ValueError(f"the name or number of {field.name} is reserved in {message.name}")
+    if is_map_entry(message) and message.field[0].type not in MAP_KEYS:
+        raise ValueError(f"the keys of {message.name} must be integers, booleans or strings")
 
 
-def _is_map(field: Any) -> bool:
-    return field.message_type is not None and bool(field.message_type.GetOptions().map_entry)
+# ── imports ─────────────────────────────────────────────────────────────────────────────────────────────────────────
 
 
-# ── parsing ─────────────────────────────────────────────────────────────────────────────────────────────────────────
+class ProtoFiles:
+    """The descriptors of a schema's file and of all that it needs. An import that is neither a reference nor built in is ignored."""
+
+    def __init__(self) -> None:
+        self.by_name: dict[str, Any] = {}
+        """Each behind those that it imports."""
+        self.symbols: dict[str, ProtoSymbol] = {}
+        self._add_built_in(DESCRIPTORS)
+
+    def add(self, name: str, text: str) -> tuple[ProtoFile, DescriptorBuilder]:
+        """Add a file behind its references. :raises ValueError: it cannot be parsed."""
+        if re.fullmatch(r"[A-Za-z0-9+/]+=*", text):
+            text = self._text_of(name, FileDescriptorProto.FromString(base64.b64decode(text)))
+        source = ProtoParser(text).file()
+        builder = DescriptorBuilder(name, source)
+        file = builder.file
+        for each in file.dependency:
+            self._add_built_in(each)
+        self.symbols |= {each.name: each for each in reversed(list(symbols_of(file)))}
+
+        def resolve(name: str, scope: str, kinds: tuple[str, ...]) -> ProtoSymbol | None:
+            found = self.resolve(name, scope, kinds)
+            if found is None and re.match(r"\.?(google|confluent)\.", name):
+                self._add_built_in(_built_in_homes().get(f".{name.removeprefix('.')}", ""))
+                found = self.resolve(name, scope, kinds)
+            if found is not None and found.file.name != file.name and found.file.name not in self._visible(file):
+                file.dependency.append(found.file.name)
+            return found
+
+        builder.link(resolve)
+        for _owner, scope, option in builder.custom_options:
+            if option.path[0].startswith(("(confluent.", "(.confluent.")):
+                resolve(option.path[0][1:-1], scope, ("extension",))
+        self.by_name.pop(name, None)
+        self.by_name[name] = file
+        return source, builder
+
+    def resolve(self, name: str, scope: str, kinds: tuple[str, ...]) -> ProtoSymbol | None:
+        """The symbol that a name means. The innermost scope that has the whole name decides."""
+        while True:
+            found = self.symbols.get(name if name.startswith(".") else f"{scope}.{name}")
+            if found is not None and found.kind in kinds:
+                return found
+            if not scope:
+                return None
+            scope = scope.rpartition(".")[0]
+
+    def load(self, *more: Any) -> ProtoPool:
+        pool = ProtoPool()
+        for each in (*self.by_name.values(), *more):
+            pool.add(each)
+        return pool
+
+    def _visible(self, file: Any) -> set[str]:
+        """The files that a file imports, and those that these import publicly."""
+        found: set[str] = set()
+        pending = list(file.dependency)
+        while pending:
+            name = pending.pop()
+            if name not in found and (imported := self.by_name.get(name)) is not None:
+                pending += [imported.dependency[at] for at in imported.public_dependency]
+            found.add(name)
+        return found
+
+    def _text_of(self, name: str, file: Any) -> str:
+        file.name = name
+        for each in file.dependency:
+            self._add_built_in(each)
+        return printed(DescriptorReader(file, self.load(file).pool).source())
+
+    def _add_built_in(self, name: str) -> None:
+        if name not in self.by_name and (file := _built_in(name)) is not None:
+            for each in file.dependency:
+                self._add_built_in(each)
+            self.by_name[name] = file
+            self.symbols = {each.name: each for each in symbols_of(file)} | self.symbols
 
 
-def _add(files: dict[str, bytes], name: str, text: str) -> str:
-    """Add a schema's descriptor to those of `files`, behind the well-known ones that it imports. Returns its text."""
-    given = None
-    if re.fullmatch(r"[A-Za-z0-9+/]+=*", text):
-        given = FileDescriptorProto.FromString(base64.b64decode(text))
-        given.name = name
-    for each in IMPORT.findall(text) if given is None else given.dependency:
-        files |= {known: file for known, file in _known(each).items() if known not in files}
-    if given is not None:
-        text = ProtoWriter(given, _pool(files | {name: given.SerializeToString()}), False).text()
-    files[name] = _compiled(name, text, tuple(files.values()))
-    return text
+def _built_in(name: str) -> Any:
+    """The descriptor of a file that needs no reference; None for any other name."""
+    return _built_in_file(name) if name in _built_in_names() else None
 
 
-def _known(name: str) -> dict[str, bytes]:
-    """A file that needs no reference, behind those that it imports; nothing if it is none."""
+@cache
+def _built_in_names() -> set[str]:
+    packages = {folder: import_module(folder.replace("/", ".")) for folder in GOOGLE_FOLDERS}
+    return {*CONFLUENT} | {
+        f"{folder}/{each.name.removesuffix('_pb2')}.proto"
+        for folder, package in packages.items()
+        for each in iter_modules(package.__path__)
+        if each.name.endswith("_pb2")
+    }
+
+
+@cache
+def _built_in_file(name: str) -> Any:
     if name in CONFLUENT:
-        files = _known(DESCRIPTORS)
-        return files | {name: _compiled(name, f'syntax = "proto3"; {CONFLUENT[name]}', tuple(files.values()))}
-    if not re.fullmatch(r"google/(protobuf|type)/[a-z_]+\.proto", name):
-        return {}
-    try:
-        file = import_module(name.removesuffix(".proto").replace("/", ".") + "_pb2").DESCRIPTOR
-    except ImportError:
-        return {}
-    before = {key: each for needed in file.dependencies for key, each in _known(needed.name).items()}
-    return before | {name: file.serialized_pb}
+        return ProtoFiles().add(name, f'syntax = "proto3"; {CONFLUENT[name]}')[1].file
+    module = import_module(name.removesuffix(".proto").replace("/", ".") + "_pb2")
+    return FileDescriptorProto.FromString(module.DESCRIPTOR.serialized_pb)
 
 
-@lru_cache(maxsize=256)
-def _compiled(name: str, text: str, imports: tuple[bytes, ...]) -> bytes:
-    """The descriptor of a text. No name that a stranger chose becomes a path. :raises ValueError: protoc refuses it."""
-    with _COMPILING, TemporaryDirectory(prefix="nebula-protoc-") as made:
-        source, given, out, said = (Path(made, each) for each in ("source/<schema>", "given", "out", "said"))
-        source.parent.mkdir()
-        source.write_bytes(text.encode())
-        given.write_bytes(FileDescriptorSet(file=map(FileDescriptorProto.FromString, imports)).SerializeToString())
-        with said.open("wb") as errors:  # protoc tells its reasons only to the process's standard error
-            kept = os.dup(2)
-            os.dup2(errors.fileno(), 2)
-            try:
-                failed = protoc.main(["protoc", f"-I{source.parent}", f"--descriptor_set_in={given}", f"-o{out}", source.name])  # fmt: skip
-            finally:
-                os.dup2(kept, 2)
-                os.close(kept)
-        if failed:
-            lines = re.sub(r"\S*<schema>:", "line ", said.read_text(errors="replace")).splitlines()
-            raise ValueError(" ".join([line for line in lines if not re.match(r"W\d{4} |WARNING", line)][:5]))
-        file = FileDescriptorSet.FromString(out.read_bytes()).file[0]
-    file.name = name
-    return bytes(file.SerializeToString())
-
-
-def _pool(files: dict[str, bytes]) -> Any:
-    pool = descriptor_pool.DescriptorPool()
-    for each in files.values():
-        pool.AddSerializedFile(each)
-    return pool
-
-
-class ProtoWriter:
-    """Writes the descriptor of a file as text. `sort`: fields, values and imports stand in a fixed order."""
-
-    def __init__(self, file: Any, pool: Any, sort: bool) -> None:
-        self._file = file
-        self._pool = pool
-        self._sort = sort
-        self._syntax = file.syntax or "proto2"
-
-    def text(self) -> str:
-        file = self._file
-        edition = Edition.Name(file.edition).removeprefix("EDITION_")
-        lines = [f'edition = "{edition}";' if self._syntax == "editions" else f'syntax = "{self._syntax}";']
-        lines += [f"package {file.package};"] if file.package else []
-        imports = [
-            f"import {'public ' if at in file.public_dependency else ''}{_quoted(name)};"
-            for at, name in enumerate(file.dependency)
-        ]
-        parts = [lines, sorted(imports) if self._sort else imports, self._statements(file)]
-        parts += self._types(file.message_type, file.enum_type, file.extension, ())
-        for service in file.service:
-            calls = [line for each in service.method for line in self._call(each)]
-            parts.append(_block(f"service {service.name}", [*self._statements(service), *calls]))
-        return "\n\n".join("\n".join(part) for part in parts if part) + "\n"
-
-    def _types(self, messages: Any, enums: Any, extensions: Any, fields: Iterable[Any]) -> list[list[str]]:
-        """Those of a file or a message. The types of maps and groups are written with their fields."""
-        inline = {_last(each.type_name) for each in (*fields, *extensions) if self._is_group(each)}
-        blocks = [
-            _block(f"message {each.name}", self._message(each))
-            for each in messages
-            if not each.options.map_entry and each.name not in inline
-        ]
-        for enum in enums:
-            values = [f"{each.name} = {each.number}{_bracketed(self._options(each))};" for each in enum.value]
-            values = values[:1] + (sorted(values[1:]) if self._sort else values[1:])  # the first is the default
-            blocks.append(_block(f"enum {enum.name}", [*self._statements(enum), *self._reserved(enum, 0), *values]))
-        return blocks + [_block(f"extend {each.extendee}", self._field(each, messages)) for each in extensions]
-
-    def _message(self, message: Any) -> list[str]:
-        lines, written = [*self._statements(message), *self._reserved(message, 1)], set()
-        fields = sorted(message.field, key=lambda each: each.number) if self._sort else message.field
-        for field in fields:
-            if not _in_oneof(field):
-                lines += self._field(field, message.nested_type)
-            elif field.oneof_index not in written:
-                written.add(field.oneof_index)
-                oneof = message.oneof_decl[field.oneof_index]
-                members = (each for each in fields if _in_oneof(each) and each.oneof_index == field.oneof_index)
-                inner = [line for each in members for line in self._field(each, message.nested_type)]
-                lines += _block(f"oneof {oneof.name}", [*self._statements(oneof), *inner])
-        lines += [f"extensions {each.start} to {min(each.end - 1, LAST_FIELD)};" for each in message.extension_range]
-        nested = self._types(message.nested_type, message.enum_type, message.extension, message.field)
-        return lines + [line for block in nested for line in block]
-
-    def _field(self, field: Any, siblings: Any) -> list[str]:
-        own = next((each for each in siblings if each.name == _last(field.type_name)), None)
-        label = F.Label.Name(field.label).removeprefix("LABEL_").lower() + " "
-        if _in_oneof(field) or (label == "optional " and self._syntax != "proto2" and not field.proto3_optional):
-            label = ""
-        options = self._options(field)
-        if field.HasField("default_value"):
-            said = field.default_value  # bytes are escaped already
-            spelt = {F.TYPE_STRING: _quoted(said), F.TYPE_BYTES: f'"{said}"'}.get(field.type, said)
-            options.insert(0, f"default = {spelt}")
-        if field.json_name and field.json_name != re.sub("_+(.?)", lambda found: found[1].upper(), field.name):
-            options.insert(0, f"json_name = {_quoted(field.json_name)}")
-        end = f" = {field.number}{_bracketed(options)}"
-        if own is not None and self._is_group(field):
-            return _block(f"{label}group {own.name}{end}", self._message(own))
-        if own is not None and own.options.map_entry:
-            return [f"map<{_type(own.field[0])}, {_type(own.field[1])}> {field.name}{end};"]
-        return [f"{label}{_type(field)} {field.name}{end};"]
-
-    def _is_group(self, field: Any) -> bool:
-        return bool(field.type == F.TYPE_GROUP and self._syntax == "proto2")
-
-    def _call(self, method: Any) -> list[str]:
-        takes, gives = ("stream " * each for each in (method.client_streaming, method.server_streaming))
-        head = f"rpc {method.name} ({takes}{method.input_type}) returns ({gives}{method.output_type})"
-        return _block(head, self._statements(method)) if self._options(method) else [f"{head};"]
-
-    def _reserved(self, owner: Any, beyond: int) -> list[str]:
-        """`beyond`: how far the end of a range lies behind its last number."""
-        spans = sorted((each.start, each.end - beyond) for each in owner.reserved_range)
-        names = [each if self._syntax == "editions" else _quoted(each) for each in sorted(owner.reserved_name)]
-        return [f"reserved {each};" for each in (*(a if a == b else f"{a} to {b}" for a, b in spans), *names)]
-
-    def _statements(self, owner: Any) -> list[str]:
-        return [f"option {each};" for each in self._options(owner)]
-
-    def _options(self, owner: Any) -> list[str]:
-        """They are read once more, by a class that knows the options which the schema and its imports define."""
-        if not owner.HasField("options"):
-            return []
-        kind = message_factory.GetMessageClass(self._pool.FindMessageTypeByName(owner.options.DESCRIPTOR.full_name))
-        return [
-            f"{f'({field.full_name})' if field.is_extension else field.name} = {_constant(field, each)}"
-            for field, value in kind.FromString(owner.options.SerializeToString()).ListFields()
-            for each in (value if field.is_repeated else [value])
-        ]
-
-
-def _constant(field: Any, value: Any) -> str:
-    if field.message_type is not None:
-        return f"{{ {text_format.MessageToString(value, as_one_line=True)} }}"
-    if isinstance(value, bool):
-        return str(value).lower()
-    return _quoted(value) if isinstance(value, str | bytes) else str(_value(field, value))
-
-
-def _quoted(text: str | bytes) -> str:
-    return f'"{text_encoding.CEscape(text, as_utf8=isinstance(text, str))}"'
-
-
-def _bracketed(options: list[str]) -> str:
-    return f" [{', '.join(options)}]" if options else ""
-
-
-def _block(head: str, lines: list[str]) -> list[str]:
-    return [f"{head} {{", *(f"  {line}" for line in lines), "}"]
-
-
-def _type(field: Any) -> str:
-    return str(field.type_name or F.Type.Name(field.type).removeprefix("TYPE_").lower())
-
-
-def _last(name: str) -> str:
-    return name.rpartition(".")[2]
-
-
-def _in_oneof(field: Any) -> bool:
-    return bool(field.HasField("oneof_index") and not field.proto3_optional)
+@cache
+def _built_in_homes() -> dict[str, str]:
+    """The built-in file that defines each full name."""
+    return {each.name: name for name in _built_in_names() for each in symbols_of(_built_in_file(name))}
 
 
 # ── compatibility ───────────────────────────────────────────────────────────────────────────────────────────────────
 
 
-def _messages(written: Any, read: Any, path: str, seen: set[str]) -> Iterator[tuple[str, str]]:
-    """Troubles of the messages of a file or a message, and their paths. `seen`: messages that were compared."""
-    for name, message in written.items():
-        if message.GetOptions().map_entry:
-            continue
-        if name in read:
-            yield from _fields(message, read[name], f"{path}/{name}", seen)
-        else:
-            yield "MESSAGE_REMOVED", f"{path}/{name}"
+class ProtoComparison:
+    """Compares the descriptors of a writer's and a reader's file. Fields are paired by their numbers, and messages by their names."""
 
+    def __init__(self, written: dict[str, ProtoSymbol], read: dict[str, ProtoSymbol]) -> None:
+        self._written = written
+        self._read = read
+        self._seen: set[tuple[str, str]] = set()
 
-def _fields(writer: Any, reader: Any, path: str, seen: set[str]) -> Iterator[tuple[str, str]]:
-    if writer.full_name in seen:
-        return
-    seen.add(writer.full_name)
-    old, new = writer.fields_by_number, reader.fields_by_number
-    for number in sorted({*old, *new}):
-        if number in old and number in new:
-            yield from _field(old[number], new[number], f"{path}/{number}", seen)
-        elif (old if number in old else new)[number].is_required:
-            yield f"REQUIRED_FIELD_{'REMOVED' if number in old else 'ADDED'}", f"{path}/{number}"
-    before, now = _oneofs(writer), _oneofs(reader)
-    chosen = {number for numbers in before.values() for number in numbers}
-    for name, numbers in now.items():
-        moved = (numbers & {*old}) - chosen
-        if len(moved) > 1:
-            yield "MULTIPLE_FIELDS_MOVED_TO_ONEOF", f"{path}/{name}"
-        elif moved and numbers & chosen:
-            yield "FIELD_MOVED_TO_EXISTING_ONEOF", f"{path}/{name}"
-        for number in sorted(before.get(name, numbers) - numbers):
-            yield "ONEOF_FIELD_REMOVED", f"{path}/{name}/{number}"
-    yield from _messages(writer.nested_types_by_name, reader.nested_types_by_name, path, seen)
+    def files(self, writer: Any, reader: Any) -> Iterator[Incompatibility]:
+        return self._nested(writer.message_type, scope_of(writer.package), scope_of(reader.package), "#")
 
+    def _nested(self, messages: Any, old_scope: str, new_scope: str, path: str) -> Iterator[Incompatibility]:
+        for name in (each.name for each in messages if not each.options.map_entry):
+            reader = self._read.get(f"{new_scope}.{name}")
+            writer = self._written[f"{old_scope}.{name}"]
+            if reader is None or reader.kind != "message" or (writer.file.name == NAME != reader.file.name):
+                yield "MESSAGE_REMOVED", f"{path}/{name}"
+            else:
+                yield from self._messages(writer, reader, f"{path}/{name}")
 
-def _oneofs(message: Any) -> dict[str, set[int]]:
-    """The numbers in each, without those that protoc makes for an `optional` field."""
-    real = (each for each in message.oneofs if len(each.fields) > 1 or each.name != f"_{each.fields[0].name}")
-    return {each.name: {field.number for field in each.fields} for each in real}
+    def _messages(self, writer: ProtoSymbol, reader: ProtoSymbol, path: str) -> Iterator[Incompatibility]:
+        if (writer.name, reader.name) in self._seen:
+            return
+        self._seen.add((writer.name, reader.name))
+        old = {each.number: each for each in writer.proto.field}
+        new = {each.number: each for each in reader.proto.field}
+        for number in sorted({*old, *new}):
+            if number in old and number in new:
+                yield from self._fields(old[number], new[number], writer.file, reader.file, f"{path}/{number}")
+            elif (old if number in old else new)[number].label == F.LABEL_REQUIRED:
+                yield f"REQUIRED_FIELD_{'REMOVED' if number in old else 'ADDED'}", f"{path}/{number}"
+        yield from _oneofs(writer.proto, reader.proto, path)
+        yield from self._nested(writer.proto.nested_type, writer.name, reader.name, path)
 
-
-def _field(writer: Any, reader: Any, path: str, seen: set[str]) -> Iterator[tuple[str, str]]:
-    old, new = writer.message_type, reader.message_type
-    if (old is None, _is_map(writer)) != (new is None, _is_map(reader)):
-        yield "FIELD_KIND_CHANGED", path
-    elif _is_map(writer):
-        for written, read in zip(old.fields, new.fields, strict=True):
-            yield from _field(written, read, path, seen)
-    elif old is not None:
-        if old.full_name.removeprefix(old.file.package).strip(".") != new.full_name.removeprefix(
-            new.file.package
-        ).strip("."):
+    def _fields(self, writer: Any, reader: Any, old_file: Any, new_file: Any, path: str) -> Iterator[Incompatibility]:
+        old, new = self._written.get(writer.type_name), self._read.get(reader.type_name)
+        kind = _field_kind(writer, old)
+        if kind != _field_kind(reader, new):
+            yield "FIELD_KIND_CHANGED", path
+        elif kind == "scalar":
+            if writer.type != reader.type and not any({writer.type, reader.type} <= each for each in ALIKE):
+                yield "FIELD_SCALAR_KIND_CHANGED", path
+            elif writer.type not in NOT_PACKABLE and _label_matters(writer, old_file, label_of(reader, new_file)):
+                yield "FIELD_NUMERIC_LABEL_CHANGED", path
+        elif old is None or new is None:
+            if writer.type_name != reader.type_name:
+                yield "FIELD_NAMED_TYPE_CHANGED", path
+        elif kind == "map":
+            for written, read in zip(old.proto.field, new.proto.field, strict=True):
+                yield from self._fields(written, read, old_file, old_file, path)
+        elif old.name.removeprefix(scope_of(old.file.package)) != new.name.removeprefix(scope_of(new.file.package)):
             yield "FIELD_NAMED_TYPE_CHANGED", path
-        elif NAME not in (old.file.name, new.file.name) or old.file.name != new.file.name:
-            yield from _fields(old, new, path, seen)
-    elif writer.type != reader.type and not any({writer.type, reader.type} <= each for each in ALIKE):
-        yield "FIELD_SCALAR_KIND_CHANGED", path
-    elif writer.is_repeated != reader.is_repeated and writer.type not in (F.TYPE_STRING, F.TYPE_BYTES):
-        yield "FIELD_NUMERIC_LABEL_CHANGED", path
+        elif not old.file.name == new.file.name == NAME:
+            yield from self._messages(old, new, path)
+        if reader.label == F.LABEL_REQUIRED != writer.label and (kind != "scalar" or writer.type in NOT_PACKABLE):
+            yield "REQUIRED_FIELD_ADDED", path
+
+
+def _field_kind(field: Any, symbol: ProtoSymbol | None) -> str:
+    if field.type == F.TYPE_GROUP:
+        return "group"
+    if not field.type_name or field.type == F.TYPE_ENUM:
+        return "scalar"
+    return "map" if symbol is not None and is_map_entry(symbol.proto) else "message"
+
+
+def _label_matters(writer: Any, file: Any, new: str) -> bool:
+    """Whether a number's new label is incompatible.
+
+    Confluent compares labels only if both fields have one. But a single field also cannot read a packed list, and a required one
+    cannot read a value that was left out.
+    """
+    old = label_of(writer, file)
+    is_packed = writer.options.packed if writer.options.HasField("packed") else file.syntax not in ("", "proto2")
+    return old != new and bool((old and new) or (old == "repeated" and is_packed) or new == "required")
+
+
+def _oneofs(writer: Any, reader: Any, path: str) -> Iterator[Incompatibility]:
+    """No reader may lose a value of a oneof, or keep only one of two fields that could be set together."""
+    before = {each.number: oneof_index(each) for each in writer.field}
+    for index, numbers in _oneof_members(reader).items():
+        oneof = reader.oneof_decl[index]
+        origins = [before[number] for number in numbers if number in before]
+        if origins.count(None) > 1:
+            yield "MULTIPLE_FIELDS_MOVED_TO_ONEOF", f"{path}/{oneof.name}"
+        elif len(set(origins)) > 1:
+            yield "FIELD_MOVED_TO_EXISTING_ONEOF", f"{path}/{oneof.name}"
+    kept = {each.number for each in reader.field}
+    for index, members in _oneof_members(writer).items():
+        oneof = writer.oneof_decl[index]
+        if members & kept or any(each.name == oneof.name for each in reader.oneof_decl):
+            yield from (("ONEOF_FIELD_REMOVED", f"{path}/{oneof.name}/{number}") for number in sorted(members - kept))
+
+
+def _oneof_members(message: Any) -> dict[int, set[int]]:
+    """The numbers of the fields in each oneof, by its index."""
+    found: dict[int, set[int]] = {}
+    for field in message.field:
+        if (index := oneof_index(field)) is not None:
+            found.setdefault(index, set()).add(field.number)
+    return found

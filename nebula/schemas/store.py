@@ -11,10 +11,13 @@ from typing import Any, NamedTuple
 from uuid import UUID
 
 from nebula.schemas import KINDS, RegistryRefusal, SchemaText, compact_json, read_json
+from nebula.schemas.contracts import NORMAL_FORMS, hashed_texts
 
 SCHEMAS_TOPIC = "_schemas"
 DEFAULT = "."
 """The context of subjects that name none."""
+GLOBAL = ":.__GLOBAL:"
+"""The scope of the config and the mode that apply to all contexts."""
 LAST_ID = "__last_id"
 """The subject of a record that other registries pass over. It keeps the highest id when its schema is deleted for good."""
 MAX_IMPORTS, MAX_IMPORTED_LENGTH = 200, 8 << 20
@@ -48,6 +51,8 @@ class SchemaVersion(NamedTuple):
     """Softly: its id still finds it."""
     content: dict[str, Any]
     """What makes the schema: its `schema`, and `schemaType`, `references`, `metadata` and `ruleSet` where it has them."""
+    timestamp: int = 0
+    """Of its record, in milliseconds; 0 if that is not known."""
 
     @property
     def kind(self) -> str:
@@ -88,13 +93,23 @@ def content_of(said: dict[str, Any]) -> dict[str, Any]:
 
 
 def guid_of(content: dict[str, Any]) -> str:
-    """The digest that Confluent's registry computes too, unless there are metadata or rules."""
+    """The digest that Confluent's registry computes for a schema."""
     digest = md5(content["schema"].encode(), usedforsecurity=False)
     for each in content.get("references", ()):
         digest.update(f"{each['name']}{each['subject']}".encode() + (each["version"] & 0xFFFFFFFF).to_bytes(4))
-    for name in ("metadata", "ruleSet"):
-        digest.update(compact_json(content[name], True).encode() if name in content else b"")
+    for part in (part for part in NORMAL_FORMS if part in content):
+        digest.update("".join(hashed_texts(part, content[part])).encode())
     return str(UUID(bytes=digest.digest()))
+
+
+def _lookup_keys(version: SchemaVersion) -> set[tuple[str, int | str]]:
+    """Its context with its id and with its GUID. Release 0.2.0 stored other GUIDs for schemas with metadata or rules: both find it."""
+    names: set[int | str] = {
+        version.id,
+        version.guid,
+        *([guid_of(version.content)] if version.content.keys() & NORMAL_FORMS else []),
+    }
+    return {(context_of(version.subject)[0], name) for name in names}
 
 
 class SchemaStore:
@@ -113,7 +128,7 @@ class SchemaStore:
         self._keys: dict[tuple[str, str, int], bytes] = {}
         """How other registries have spelt keys. Compaction compares bytes, so a tombstone must spell its key alike."""
 
-    def apply(self, key: bytes | None, value: bytes | None) -> bool:
+    def apply(self, key: bytes | None, value: bytes | None, timestamp: int = 0) -> bool:
         """Take the next record. False: it is not of this form, and was passed over."""
         try:
             named, said = read_json(key or b""), None if value is None else dict(read_json(value))
@@ -122,7 +137,7 @@ class SchemaStore:
             if not isinstance(subject, str) or type(version) is not int:
                 return False
             compact_json([named, said]).encode()
-            self._apply(kind, subject, version, said)
+            self._apply(kind, subject, version, said, timestamp)
         except (ValueError, TypeError, KeyError, AttributeError):
             return False
         if said is None:
@@ -131,12 +146,12 @@ class SchemaStore:
             self._keys[kind, subject, version] = key or b""
         return True
 
-    def _apply(self, kind: str, subject: str, version: int, said: dict[str, Any] | None) -> None:
+    def _apply(self, kind: str, subject: str, version: int, said: dict[str, Any] | None, timestamp: int) -> None:
         context = context_of(subject)[0]
         if kind == "SCHEMA" and said is not None:
             content, number = content_of(said), int(said["id"])
             guid = str(UUID(said["guid"])) if said.get("guid") else guid_of(content)
-            self._put(SchemaVersion(subject, version, number, guid, said.get("deleted") is True, content))
+            self._put(SchemaVersion(subject, version, number, guid, said.get("deleted") is True, content, timestamp))
         elif kind == "SCHEMA":
             self._remove(subject, version)
         elif kind in ("CONFIG", "MODE", "CONTEXT"):
@@ -160,8 +175,8 @@ class SchemaStore:
         self.subjects.setdefault(new.subject, {})[new.version] = new
         self.last_ids[context] = max(self.last_ids.get(context, 0), new.id)
         self.size += new.size
-        for name in (new.id, new.guid):
-            self._places.setdefault((context, name), {})[new.subject, new.version] = None
+        for key in _lookup_keys(new):
+            self._places.setdefault(key, {})[new.subject, new.version] = None
 
     def _remove(self, subject: str, version: int) -> None:
         old = self.subjects.get(subject, {}).pop(version, None)
@@ -170,7 +185,7 @@ class SchemaStore:
         self.size -= old.size
         if not self.subjects[subject]:
             del self.subjects[subject]
-        for key in ((context_of(subject)[0], name) for name in (old.id, old.guid)):
+        for key in _lookup_keys(old):
             del self._places[key][subject, version]
             if not self._places[key]:
                 del self._places[key]
@@ -211,6 +226,11 @@ class SchemaStore:
                 if any(isinstance(name, str) or each.subject == qualified(other, bare) for each in there):
                     return here + there if isinstance(name, str) else there
         return here
+
+    def namesakes(self, subject: str) -> list[str]:
+        """The subject, and if it names no context also the existing subjects of its name in other contexts."""
+        others = [qualified(each, subject) for each in sorted(self.last_ids.keys() - {DEFAULT})]
+        return [subject, *(each for each in others if each in self.subjects and not subject.startswith(":."))]
 
     def referred(self, subject: str, content: dict[str, Any]) -> Iterator[tuple[str, str, int]]:
         """Name, subject and version of a schema's references. They stand in its own context unless they name one."""

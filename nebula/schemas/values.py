@@ -2,24 +2,67 @@
 
 Confluent's serializers name a schema in one of two ways. The bytes begin with a 0 and the id in four bytes; or the record has a header
 `__value_schema_id` or `__key_schema_id`, with a 1 and the guid in sixteen. A message of Protobuf has its place in the file behind that.
+
+Other data can look like an id: a long of Java's LongSerializer does from 2**24 on. So an id is believed only if one of its subjects can
+belong to the topic (`may_describe`), and the schema consumes all bytes.
 """
 
 from __future__ import annotations
 
 import base64
+import json
 import math
+import re
 from collections.abc import Callable, Iterable, Sequence
-from datetime import date, time
-from typing import Any
+from datetime import date, datetime, time
+from decimal import Decimal
+from typing import Any, SupportsIndex
 from uuid import UUID
 
+from nebula.records import json_text
 from nebula.schemas import ParsedSchema, UndecodableValue, parsed
-from nebula.schemas.store import SCHEMAS_TOPIC, SchemaStore
+from nebula.schemas.store import SCHEMAS_TOPIC, SchemaStore, context_of
 
 UNSEEN = f"no topic {SCHEMAS_TOPIC} is to be seen. If there is one, ask for: nebula acl add {{user}} read topic {SCHEMAS_TOPIC}"
 """Why a user's value that seems to name a schema is not decoded. A cluster does not say whether it has a topic that it hides."""
 MAX_REQUESTED_IDS = 1000
 """Ids for which the topic is read. Values of other kinds may begin with a 0 too, and each seems to name another."""
+BRANCH_KEY = "-type"
+"""In an Avro union of several records, the key under which a record has its full name. fastavro's writer selects the branch by it."""
+MAX_PLAIN_EXPONENT = 1000
+"""A decimal with a larger exponent is shown with it, and not with that many zeros."""
+
+
+class NanosecondTime(datetime):
+    """A time that is no whole number of microseconds. Only `nanosecond` and `isoformat` know the rest."""
+
+    nanosecond = 0
+    """Beyond its microseconds: up to 999."""
+
+    def isoformat(self, sep: str = "T", timespec: str = "auto") -> str:
+        if timespec != "auto":
+            return super().isoformat(sep, timespec)
+        text = super().isoformat(sep, "microseconds")
+        return f"{text[:26]}{self.nanosecond:03}{text[26:]}"
+
+    def __reduce_ex__(self, _protocol: SupportsIndex) -> tuple[Any, ...]:
+        """Keep the nanoseconds in a copy."""
+        return exact_time, (datetime.combine(self.date(), self.timetz()), self.microsecond * 1000 + self.nanosecond)
+
+
+def exact_time(second: datetime, nanoseconds: int) -> datetime:
+    """A plain datetime if that is exact, and otherwise a NanosecondTime. :raises ValueError: the nanoseconds are not within a second."""
+    rounded = second.replace(microsecond=nanoseconds // 1000)
+    if not nanoseconds % 1000:
+        return rounded
+    exact = NanosecondTime.combine(rounded.date(), rounded.timetz())
+    exact.nanosecond = nanoseconds % 1000
+    return exact
+
+
+def is_repeated(field: Any) -> bool:
+    """Whether a field of Google's library is a list or a map. Protobuf 5 has only `label`, and Protobuf 7 only `is_repeated`."""
+    return bool(field.is_repeated if hasattr(field, "is_repeated") else field.label == field.LABEL_REPEATED)
 
 
 def framing(
@@ -37,6 +80,20 @@ def framing(
     return (int.from_bytes(data[1:5]), data[5:]) if len(data) >= 5 and data[0] == 0 else None
 
 
+def may_describe(subject: str, topic: str, part: str) -> bool:
+    """Whether a subject can be that of a topic's keys or values, under one of Confluent's three naming strategies.
+
+    A topic whose name extends another's, such as `orders.dlq` or `dc1.orders`, may hold that topic's records.
+    """
+    name = context_of(subject)[1]
+    owner, dash, last = name.rpartition("-")
+    if not dash:
+        return True  # a record's name
+    if last in ("key", "value") and last != part:
+        return False
+    return owner == topic or topic.endswith(f".{owner}") or bool(re.match(rf"{re.escape(owner)}[._-]", topic))
+
+
 class SchemaDecoder:
     """Decodes in a client, which reads the topic `_schemas` for that."""
 
@@ -51,14 +108,21 @@ class SchemaDecoder:
         self._known: dict[tuple[int | str, str], ParsedSchema | None] = {}
 
     def schema(self, name: int | str, subject: str = "") -> ParsedSchema | None:
-        """The schema of an id or guid; None if there is none. :raises RegistryRefusal: it cannot be parsed, or the extra is missing."""
+        """The schema of an id or GUID; None if there is none, or if it cannot belong to the topic.
+
+        :param subject: TOPIC-key or TOPIC-value. With any other, only its context matters.
+        :raises RegistryRefusal: it cannot be parsed, or the extra is missing.
+        """
         key = name, subject
         if key in self._known:
             return self._known[key]
         curious = len(self._known) < MAX_REQUESTED_IDS
         if curious and not self._store.named(name, subject):
             self._read_on()
+        topic, _, part = context_of(subject)[1].rpartition("-")
         found = self._store.named(name, subject)
+        if topic and part in ("key", "value") and isinstance(name, int):
+            found = [each for each in found if may_describe(each.subject, topic, part)]
         schema = parsed(self._store.text(found[0].subject, found[0].content)) if found else None
         if curious or schema is not None:
             self._known[key] = schema
@@ -84,11 +148,17 @@ class SchemaDecoder:
         """
         framed = framing(data, headers, part)
         schema = self.schema(framed[0], f"{topic}-{part}") if framed is not None else None
-        if framed is None or schema is None:
-            raise UndecodableValue(
-                f"the {part} names no schema" if framed is None else f"schema {framed[0]} is unknown"
-            )
+        if framed is None:
+            raise UndecodableValue(f"the {part} names no schema")
+        if schema is None:
+            raise UndecodableValue(self.why_foreign(framed[0], f"{topic}-{part}") or f"schema {framed[0]} is unknown")
         return decoded(schema, framed[1])
+
+    def why_foreign(self, name: int | str, subject: str) -> str:
+        """After `schema` has found none: the explanation if only other topics have the id, and otherwise nothing."""
+        if not self._store.named(name, subject):
+            return ""
+        return f"schema {name} belongs to other topics. If it describes this one too, register it under the subject {subject}"
 
 
 def decoded(schema: ParsedSchema, payload: bytes) -> Any:
@@ -100,7 +170,7 @@ def decoded(schema: ParsedSchema, payload: bytes) -> Any:
 
 
 def jsonable(value: Any) -> Any:
-    """A decoded value as JSON can hold it: bytes in base64, times as in ISO 8601, decimals and endless numbers as strings."""
+    """A decoded value as JSON can hold it: bytes in base64, times as in ISO 8601, decimals and infinite numbers as strings."""
     if isinstance(value, dict):
         return {str(name): jsonable(each) for name, each in value.items()}
     if isinstance(value, list | tuple):
@@ -111,4 +181,14 @@ def jsonable(value: Any) -> Any:
         return value.isoformat()
     if value is None or isinstance(value, str | int) or (isinstance(value, float) and math.isfinite(value)):
         return value
+    if isinstance(value, Decimal) and value.is_finite() and abs(int(value.as_tuple().exponent)) <= MAX_PLAIN_EXPONENT:
+        return f"{value:f}"
     return str(value)
+
+
+def decoded_json(schema: ParsedSchema, payload: bytes) -> str:
+    """The decoded value as one line of JSON. :raises UndecodableValue: the bytes do not fit the schema."""
+    value = decoded(schema, payload)
+    if schema.kind == "JSON":
+        return json_text.dumps(value, (", ", ": "), jsonable)
+    return json.dumps(jsonable(value), ensure_ascii=False)

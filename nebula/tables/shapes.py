@@ -21,8 +21,8 @@ import pyarrow.compute as pc
 
 from nebula.errors.client import InvalidArgument, OddRecord
 from nebula.records.json_text import JsonNumber, fits_double
-from nebula.schemas import KINDS, ParsedSchema, UndecodableValue
-from nebula.schemas.values import decoded, framing
+from nebula.schemas import ParsedSchema, UndecodableValue
+from nebula.schemas.values import BRANCH_KEY, NanosecondTime, decoded, framing, is_repeated
 from nebula.tables.conversion import MAX_COLUMNS, MAX_EXACT_INT, as_cell_text, nanoseconds, row_converter
 from nebula.tables.json_reading import leaves, read_batch, read_object, read_value
 from nebula.tables.writing import NANOSECONDS
@@ -40,7 +40,7 @@ TEXT, BYTES, WHOLE, REAL, TRUTH, TIME = (
 )
 FOUND = {
     str: TEXT, bytes: BYTES, int: WHOLE, float: REAL, bool: TRUTH, datetime: pa.timestamp("us", "UTC"), date: pa.date32(),
-    time: pa.time64("us"), timedelta: pa.duration("us"),
+    time: pa.time64("us"), timedelta: pa.duration("us"), NanosecondTime: pa.timestamp("ns", "UTC"),
 }  # fmt: skip
 """The type of a column that has such values. That of all others is text."""
 NAMED = {"text": TEXT, "bytes": BYTES, "int": WHOLE, "float": REAL, "timestamp": TIME, "date": pa.date32()}
@@ -52,7 +52,7 @@ MAX_DECLARED_TYPES = 20_000
 """Types that are taken from one schema; the rest is text. A short schema that uses each of its types twice spells out millions."""
 AVRO = {
     "boolean": TRUTH, "int": pa.int32(), "long": WHOLE, "float": pa.float32(), "double": REAL, "bytes": BYTES, "fixed": BYTES,
-    "int date": pa.date32(), "int time-millis": pa.time32("ms"), "long time-micros": pa.time64("us"),
+    "fixed duration": TEXT, "int date": pa.date32(), "int time-millis": pa.time32("ms"), "long time-micros": pa.time64("us"),
 } | {
     f"long {local}timestamp-{name}": pa.timestamp(unit, None if local else "UTC")
     for local in ("", "local-") for name, unit in (("millis", "ms"), ("micros", "us"), ("nanos", "ns"))
@@ -63,6 +63,10 @@ PROTOBUF = {
     13: pa.uint32(), 15: pa.int32(), 16: WHOLE, 17: pa.int32(), 18: WHOLE,
 }  # fmt: skip
 """By the numbers of `FieldDescriptorProto.Type`. Others are text."""
+FREE_FORM = {f"google.protobuf.{name}" for name in ("Any", "Struct", "Value", "ListValue")}
+"""Messages that hold values of any type. Their columns are text, with JSON."""
+NANOSECOND_YEARS = range(1678, 2262)
+"""The years that a timestamp in nanoseconds can hold."""
 FEW, PARTS = 128, 16
 """Rows that Python reads, and into how many parts more of them are cut."""
 UNREADABLE = (ValueError, TypeError, ArithmeticError, RecursionError, pa.ArrowException)
@@ -114,6 +118,10 @@ class Shape:
         """Of each schema or type of message that was seen, the fields whose types it states."""
         self._plain = {"key": TEXT, "header": TEXT, "value": BYTES if values == "bytes" else TEXT}
         self._keys_have_schemas = False
+        self._protobuf_times: set[str] = set()
+        """The fields that have a Timestamp of Protobuf somewhere. Only their values tell whether they need nanoseconds."""
+        self._far_times: set[str] = set()
+        """The paths of those that had a time outside NANOSECOND_YEARS."""
         self.skipped = 0
         """Odd records that were left out."""
         self._settle()
@@ -173,7 +181,7 @@ class Shape:
         schema = self.registered(framed[0], f"{self._topic}-{part}")
         if schema is None:
             raise ValueError(f"schema {framed[0]} is unknown")
-        if _is_kind(schema, "JSON"):
+        if getattr(schema, "kind", "") == "JSON":
             return read_value(framed[1]), ()
         try:
             return decoded(schema, framed[1]), self._declare(schema, framed[1]) if widen else ()
@@ -184,8 +192,10 @@ class Shape:
         """Note the types that a schema states, once, and return their fields. JSON Schema leaves too much open to state any."""
         message = schema.message_type(payload)[0] if hasattr(schema, "message_type") else None
         if (message or schema) not in self._declared:
-            kinds = DeclaredKinds().fields(schema.definition if _is_kind(schema, "AVRO") else None, message)
+            kinds = DeclaredKinds().fields(schema.definition if schema.kind == "AVRO" else None, message)
             self._make_room(kinds)
+            if message is not None:
+                self._protobuf_times |= {name for name, kind in kinds.items() if _has_times(kind)}
             for name, kind in kinds.items():
                 self._found[name] = None if name in self._stated else _wider(self._found.get(name), kind)
             # A union of long and double is float64 only as long as that rounds no value.
@@ -332,8 +342,27 @@ class Shape:
             found = read_object(value)
         fields = found if isinstance(found, dict) else {"value": found}
         if widen:
+            for name in self._protobuf_times & fields.keys():
+                self._found[name] = self._with_times(self._found.get(name), fields[name], name)
             self._learn({name: each for name, each in fields.items() if name not in declared} if declared else fields)
         return fields
+
+    def _with_times(self, kind: Any, value: Any, path: str) -> Any:
+        """A Protobuf field's kind, with a unit for its times that holds this value too. No unit holds nanoseconds in the year 1."""
+        if isinstance(kind, dict) and isinstance(value, dict):
+            return {name: self._with_times(each, value.get(name), f"{path}.{name}") for name, each in kind.items()}
+        if isinstance(kind, list | tuple) and isinstance(value, list | dict):
+            item = kind[-1]
+            for each in value.values() if isinstance(value, dict) else value:
+                item = self._with_times(item, each, path)
+            return type(kind)([*kind[:-1], item])
+        if not isinstance(value, datetime) or kind is None:
+            return kind
+        if value.year not in NANOSECOND_YEARS:
+            self._far_times.add(path)
+        if hasattr(value, "nanosecond") or kind == FOUND[NanosecondTime]:
+            return TEXT if path in self._far_times else _wider(kind, FOUND[NanosecondTime])
+        return kind
 
     def _make_room(self, found: dict[str, Any]) -> None:
         if len(self._found) + len(found) > MAX_COLUMNS and len(self._found.keys() | found.keys()) > MAX_COLUMNS:
@@ -430,11 +459,6 @@ def _array(objects: list[Any], kind: pa.DataType, at: int, odd: dict[int, str], 
     return pa.concat_arrays(
         [_array(objects[:half], kind, at, odd, why), _array(objects[half:], kind, at + half, odd, why)]
     )
-
-
-def _is_kind(schema: object, kind: str) -> bool:
-    """Whether a schema is of one of the registry's `KINDS`. Importing its class would need the extra `schemas`."""
-    return type(schema).__module__.endswith(KINDS[kind])
 
 
 def _why(wrong: Exception) -> str:
@@ -553,6 +577,11 @@ def _with_large_ints(kind: Any, columns: Iterator[pa.ChunkedArray]) -> Any:
     return kind
 
 
+def _has_times(kind: Any) -> bool:
+    inner = kind.values() if isinstance(kind, dict) else kind if isinstance(kind, list | tuple) else ()
+    return kind is FOUND[datetime] or any(map(_has_times, inner))
+
+
 def _has_long_numbers(kind: Any) -> bool:
     inner = kind.values() if isinstance(kind, dict) else kind if isinstance(kind, list) else ()
     return kind is NumberKind.LONG or any(map(_has_long_numbers, inner))
@@ -584,7 +613,9 @@ class DeclaredKinds:
 
     def _avro(self, said: Any, within: tuple[str, ...]) -> Any:
         if isinstance(said, list):
-            return reduce(_wider, [self._avro(each, within) for each in said], None)
+            kinds = [self._avro(each, within) for each in said]
+            names_branch = sum(isinstance(each, dict) for each in kinds) > 1
+            return reduce(_wider, kinds, {BRANCH_KEY: TEXT} if names_branch else None)
         if said is None or said == "null":
             return None
         said = self._named.get(said, {"type": said}) if isinstance(said, str) else said
@@ -613,21 +644,23 @@ class DeclaredKinds:
             return None
         if message.file.name == "google/protobuf/wrappers.proto":
             return PROTOBUF.get(message.fields[0].type, TEXT)
-        if self._beyond(message.full_name, within):
+        if self._beyond(message.full_name, within) or message.full_name in FREE_FORM:
             return TEXT
         found: dict[str, Any] = {}
-        for field in message.fields:
+        extensions = message.file.pool.FindAllExtensions(message) if message.extension_ranges else ()
+        for field in (*message.fields, *sorted(extensions, key=lambda each: each.number)):
+            name = f"[{field.full_name}]" if field.is_extension else field.name
             inner, before = field.message_type, self._decimals
             self._left -= 1
             kind = (
                 PROTOBUF.get(field.type, TEXT) if inner is None else self._message(inner, (*within, message.full_name))
             )
             if self._decimals > before:
-                found[field.name] = None
+                found[name] = None
             elif inner is not None and inner.GetOptions().map_entry:
-                found[field.name] = tuple(kind.values()) if isinstance(kind, dict) else TEXT
+                found[name] = tuple(kind.values()) if isinstance(kind, dict) else TEXT
             else:
-                found[field.name] = [kind] if field.is_repeated else kind
+                found[name] = [kind] if is_repeated(field) else kind
         return found
 
 

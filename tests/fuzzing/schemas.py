@@ -7,7 +7,7 @@ from contextlib import suppress
 
 from nebula.broker.http.rest.posted import posted_records
 from nebula.broker.http.source import HttpCall
-from nebula.schemas import SchemaText, parsed
+from nebula.schemas import RegistryRefusal, SchemaText, parsed
 from nebula.schemas.__main__ import do
 from nebula.schemas.store import SchemaStore
 from nebula.schemas.values import decoded, framing, jsonable
@@ -46,6 +46,8 @@ def schemas(kind: str, texts: list[str]) -> Parser:
     def parse(data: bytes) -> None:
         new, old = SchemaText(kind, data.decode("utf-8", "replace")), SchemaText(kind, texts[0])
         do("spell", new, True)
+        with suppress(RegistryRefusal):
+            do("validate", new)
         for pair in ((new, old), (old, new)):
             do("compare", *pair)
 
@@ -75,4 +77,4 @@ SCHEMAS = {
 PROTOBUF = schemas(
     "PROTOBUF", [*EVERY_PROTO[1:], *(parsed(SchemaText("PROTOBUF", each)).serialized() for each in EVERY_PROTO[:1])]
 )
-"""Apart from the others, because protoc takes some milliseconds for each input."""
+"""Apart from the others, because each input takes some milliseconds."""

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import json
+from hashlib import md5
 from typing import Any
 from urllib.parse import parse_qs
+from uuid import UUID
 
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
@@ -12,7 +14,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.schemas import RegistryRefusal
 from nebula.schemas.__main__ import do
 from nebula.schemas.api import RegistryCall, RegistryRequest
-from nebula.schemas.store import SchemaRecord, SchemaStore
+from nebula.schemas.store import SchemaRecord, SchemaStore, guid_of
 from tests.schemas.test_kinds import ID, proto, record, schema
 
 NOTE = {"name": "note", "type": "string"}
@@ -161,12 +163,142 @@ class ApiTests(SynchronousTestCase):
         ask("PUT config/a", {"compatibility": "NONE"})
         whole = "DELETE subjects/a"
         self.assertEqual(
-            [ask(each) for each in (whole + hard, whole, whole, "GET config/a")], [40405, [1, 3], 40404, 40408]
+            [ask(each) for each in (whole + hard, whole, whole, "GET config/a")],
+            [40405, [1, 3], 40404, {"compatibilityLevel": "NONE"}],
         )
         self.assertEqual(
             [ask("GET subjects"), ask("GET subjects?deleted=true"), ask(whole + hard)], [[], ["a"], [1, 3]]
         )
         self.assertEqual([ask("GET schemas/ids/2"), ask.compacted().register("a", REQUIRED)], [40403, (3, 1)])
+        self.assertEqual(ask("GET config/a"), 40408)
+
+    def test_latest_is_not_deleted(self) -> None:
+        """If this failed, `latest` would show a deleted version, or a permanent delete would erase one that was not meant."""
+        ask = self.ask
+        self.assertEqual([ask.register("a", FIRST), ask.register("a", OPTIONAL)], [(1, 1), (2, 2)])
+        ask("DELETE subjects/a/versions/2")
+        self.assertEqual(ask("GET subjects/a/versions/latest?deleted=true")["version"], 1)
+        self.assertEqual(ask("DELETE subjects/a/versions/latest?permanent=true"), 40407)
+
+    def test_avro_references_written_out(self) -> None:
+        """If this failed, a producer for Java would not find a schema that has references, or would register a second version."""
+        ask, refers = self.ask, [{"name": "Order", "subject": "a", "version": 1}]
+        outer, resolved = (record({"name": "order", "type": each}, name="Sale") for each in ("Order", FIRST))
+        self.assertEqual([ask.register("a", FIRST), ask.register("b", outer, references=refers)], [(1, 1), (2, 1)])
+        self.assertEqual(ask("POST subjects/b", {"schema": json.dumps(resolved)})["id"], 2)
+        self.assertEqual([ask.register("b", resolved), ask.register("c", resolved, references=refers)], [(2, 1)] * 2)
+        self.assertEqual(json.loads(ask("GET schemas/ids/2?format=resolved")["schema"]), resolved)
+
+    def test_only_new_schemas_are_validated(self) -> None:
+        """If this failed, an invalid default would be registered, or a producer whose schema has one already would be locked out."""
+        ask, wrong = self.ask, record(ID, NOTE | {"default": None})
+        ask("PUT mode/old", {"mode": "IMPORT"})
+        self.assertEqual([ask.register("new", wrong), ask.register("old", wrong, id=5)], [42201, (5, 1)])
+        ask("DELETE mode/old")
+        self.assertEqual([ask.register("old", wrong), ask.register("old", OPTIONAL)], [(5, 1), (6, 2)])
+        found = ask("POST compatibility/subjects/new/versions?verbose=true", {"schema": json.dumps(wrong)})
+        self.assertEqual((found["is_compatible"], "does not fit its type" in found["messages"][0]), (False, True))
+        ask("PUT config/new", {"validateNewSchemas": False})
+        self.assertEqual(ask.register("new", wrong), (5, 1))
+
+    def test_one_id_for_all_spellings(self) -> None:
+        """If this failed, spaces, comments or an import would give one schema several ids."""
+        ask, text = self.ask, proto("message A {}")
+        sent = [{"schemaType": "PROTOBUF", "schema": each} for each in (text, f"// An order.\n{text}")]
+        self.assertEqual([ask(f"POST subjects/p{at}/versions", each)["id"] for at, each in enumerate(sent)], [1, 1])
+        ask("PUT mode/a", {"mode": "IMPORT"})
+        self.assertEqual([ask.register("a", FIRST, id=9), ask.register("b", FIRST)], [(9, 1)] * 2)
+        guid = guid_of({"schema": json.dumps(OPTIONAL)})
+        ask.register("a", OPTIONAL, id=10, guid=guid)
+        self.assertEqual(ask(f"GET schemas/guids/{guid}")["version"], 2)
+
+    def test_records_of_release_0_2_0(self) -> None:
+        """If this failed, an upgrade would change the id or GUID of a stored schema, or make it unusable."""
+        guid, text = "3f1d7c52-0000-4000-8000-000000000001", f"// An order.\n{proto('message A {}')}"
+        ordered = json.dumps(record(ID | {"order": "ascending"}, aliases="Sale"))
+        stored = {
+            "p": {"id": 1, "schemaType": "PROTOBUF", "schema": text}, "a": {"id": 2, "schema": ordered},
+            "m": {"id": 3, "guid": guid, "schema": '"int"', "metadata": {"properties": {"n": 1}}},
+            "r": {"id": 4, "schema": '"long"', "ruleSet": {"any": 1}},
+        }  # fmt: skip
+        ask = self.ask = RegistryInHand([SchemaStore().record("SCHEMA", *each, 1) for each in stored.items()])
+        self.assertEqual(ask("POST subjects/other/versions", {"schemaType": "PROTOBUF", "schema": text})["id"], 1)
+        self.assertEqual([ask.register("a", FIRST), ask.register("r", "long")], [(2, 1), (4, 1)])
+        found = ask("POST subjects/n/versions", {"schema": '"int"', "metadata": {"properties": {"n": 1}}})
+        self.assertEqual((found["id"], found["guid"], ask(f"GET schemas/guids/{guid}")["schema"]), (3, guid, '"int"'))
+
+    def test_guid_with_metadata(self) -> None:
+        """If this failed, records that name their schema by its GUID could not be read after a move. The GUID is Confluent's."""
+        said = {
+            "schema": json.dumps(record({"name": "x", "type": "int"}, name="A")),
+            "metadata": {"properties": {"owner": "x"}},
+        }
+        self.assertEqual(self.ask("POST subjects/a/versions", said)["guid"], "c4d40220-740b-1420-1d3e-2c7aea4a6a91")
+        rule = {"name": "r", "type": "CEL", "params": {"b": "2", "a": "1"}, "tags": ["y", "x"]}
+        found = self.ask("POST subjects/b/versions", {"schema": '"int"', "ruleSet": {"domainRules": [rule]}})
+        self.assertEqual(found["guid"], str(UUID(md5(b'"int"\1rTRANSFORMWRITEREADCELxya1b2').hexdigest())))
+
+    def test_new_versions_by_metadata(self) -> None:
+        """If this failed, metadata could not be added to a schema, or an unchanged schema could not be made the latest."""
+        ask = self.ask
+        ask.register("a", FIRST)
+        found = ask("POST subjects/a/versions", {"metadata": {"properties": {"owner": "crm"}}})
+        self.assertEqual((found["id"], found["version"], json.loads(found["schema"])), (2, 2, FIRST))
+        self.assertEqual([ask.register("a", FIRST, version=n) for n in (3, 3, 5)], [(3, 3), (3, 3), 42201])
+        self.assertEqual([ask.register("a", FIRST), ask.register("a", OPTIONAL)], [(3, 3), (4, 4)])
+        self.assertEqual(
+            ask("GET schemas/ids/4")["metadata"], {"properties": {"confluent:version": "4", "owner": "crm"}}
+        )
+        self.assertEqual(ask("POST subjects/b/versions", {"metadata": {"properties": {"owner": "crm"}}}), 42201)
+
+    def test_configs(self) -> None:
+        """If this failed, a config of Confluent's would be refused, have no effect, or never be cleared."""
+        ask = self.ask
+        defaults = {"properties": {"owner": "crm", "confluent:reserved": "note"}}
+        ask(
+            "PUT config/a",
+            {"defaultMetadata": defaults, "overrideMetadata": {"properties": {"tier": 1}}, "validateFields": True},
+        )
+        own = {"properties": {"owner": "me", "tier": "2"}}
+        self.assertEqual(
+            [ask.register("a", each, metadata=own) for each in (FIRST, FIRST, OPTIONAL)], [(1, 1), (1, 1), 42201]
+        )
+        self.assertEqual(
+            ask("GET schemas/ids/1")["metadata"]["properties"], defaults["properties"] | {"owner": "me", "tier": "1"}
+        )
+        ask("PUT config/a", dict.fromkeys(("defaultMetadata", "overrideMetadata", "validateFields")))
+        self.assertEqual(ask("GET config/a"), {"compatibilityLevel": "BACKWARD"})
+        ask.register("j", {"properties": {}}, schemaType="JSON")
+        for policy, outcome in (("STRICT", 409), ("lenient", (3, 2))):
+            ask("PUT config/j", {"compatibilityPolicy": policy})
+            self.assertEqual(ask.register("j", {"properties": {"a": {"type": "string"}}}, schemaType="JSON"), outcome)
+
+    def test_scopes_of_contexts(self) -> None:
+        """If this failed, a mode would apply to the wrong contexts, or a producer would not find its subject in another context."""
+        ask = self.ask
+        ask.register(":.dc1:a", FIRST)
+        self.assertEqual(ask("GET subjects/a/versions/latest")["subject"], ":.dc1:a")
+        self.assertEqual(ask("POST subjects/a", {"schema": json.dumps(FIRST)})["subject"], ":.dc1:a")
+        self.assertEqual([ask("GET contexts/./subjects"), ask("GET contexts?contextPrefix=dc")], [[], [".dc1"]])
+        ask("PUT mode", {"mode": "READONLY"})
+        self.assertEqual([ask.register("b", "int"), ask.register(":.dc1:b", "int")], [42205, (2, 1)])
+        ask("PUT mode/:.__GLOBAL:", {"mode": "READONLY"})
+        ask("PUT mode/:.dc1:c", {"mode": "READWRITE"})
+        self.assertEqual([ask.register(":.dc2:b", "int"), ask.register(":.dc1:c", "int")], [42205, (2, 1)])
+        ask("PUT mode/:.dc1:", {"mode": "READWRITE"})
+        ask("DELETE mode/:.dc1:?recursive=true")
+        self.assertEqual([ask("GET mode/:.dc1:c"), ask.register(":.__GLOBAL:a", "int")], [40409, 42208])
+
+    def test_details_of_responses(self) -> None:
+        """If this failed, a tool would miss an attribute that Confluent's registry sends."""
+        ask = self.ask
+        self.assertEqual([ask.register("a", FIRST), ask.register("b", FIRST)], [(1, 1)] * 2)
+        found = ask("GET schemas/ids/1?subject=b")
+        self.assertEqual([found[name] for name in ("schemaType", "subject", "version")], ["AVRO", "b", 1])
+        ask("PUT config/other", {"alias": "a"})
+        self.assertEqual([each.get("aliases") for each in ask("GET schemas?aliases=true")], [["other"], None])
+        self.assertEqual(ask("POST compatibility/subjects/c/versions/1", {"schema": '"int"'}), 40402)
+        self.assertEqual((ask.register("c", {"type": "array"}), ask.said[:14]), (42201, "Invalid schema"))
 
     def test_references(self) -> None:
         """If this failed, a schema could lose one that it needs."""
@@ -247,6 +379,7 @@ class ApiTests(SynchronousTestCase):
         self.assertEqual(
             [ask("GET subjects/shared/versions/1")["id"], ask("GET schemas/ids/2/subjects")], [1, ["a-key"]]
         )
+        self.assertEqual([ask(f"GET schemas/ids/{n}").get("subject") for n in (1, 2)], [None, "a-key"])
         ask("PUT config/a-key", {"alias": "secret-value"})
         for line in (
             "GET subjects/secret-value/versions/1", "GET subjects/missing/versions", "POST subjects/b-value/versions", "PUT config",

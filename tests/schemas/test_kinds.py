@@ -5,20 +5,13 @@ from __future__ import annotations
 import json
 import sys
 import time
-from datetime import UTC, datetime
-from types import SimpleNamespace
 from typing import Any
 from unittest import mock
-from uuid import UUID
 
-from hypothesis import given, settings
-from hypothesis import strategies as st
-from jsonschema import Draft7Validator
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.schemas import RegistryRefusal, SchemaText, UndecodableValue, parsed
-from nebula.schemas.store import SchemaStore, guid_of
-from nebula.schemas.values import SchemaDecoder, jsonable
+from nebula.schemas import RegistryRefusal, SchemaText, parsed
+from nebula.schemas.__main__ import do
 
 
 def schema(kind: str, said: Any, **imports: Any) -> Any:
@@ -42,6 +35,30 @@ def closed(**properties: Any) -> dict[str, Any]:
 
 ID, TEXT, WHOLE = {"name": "id", "type": "int"}, {"type": "string"}, {"type": "integer"}
 TREE = closed(size=WHOLE, below={"type": "array", "items": {"$ref": "#"}})
+LATEST = {"$schema": "https://json-schema.org/draft/2020-12/schema"}
+NULL, NUMBER, ENUM = {"type": "null"}, {"type": "number"}, {"type": "enum", "name": "E", "symbols": ["A"]}
+CARD, IBAN = "string card = 1;", "string iban = 2;"
+
+
+def sealed(*bases: Any, **properties: Any) -> dict[str, Any]:
+    return LATEST | {"allOf": list(bases), "type": "object", "properties": properties, "unevaluatedProperties": False}
+
+
+def company(badge: Any) -> dict[str, Any]:
+    """Team and Person contain each other. A visitor may also be a Guest, which hides a change of Person from the first comparison."""
+    person, team, guest = ({"$ref": f"#/definitions/{name}"} for name in ("Person", "Team", "Guest"))
+    parts = {"Person": closed(team=team, badge=badge), "Team": closed(lead=person), "Guest": closed(team={}, badge={})}
+    return closed(visitor={"anyOf": [person, guest]}, team=team) | {"definitions": parts}
+
+
+def limited_reference(draft: dict[str, str], **limits: int) -> dict[str, Any]:
+    return draft | closed(a={"$ref": "#/$defs/A", **limits}) | {"$defs": {"A": TEXT}}
+
+
+def message(body: str, syntax: str = "proto3") -> str:
+    return proto(f"message A {{ {body} }}", syntax)
+
+
 CHANGES: dict[str, list[tuple[Any, Any, str]]] = {
     "AVRO": [
         (record(ID), record(ID, {"name": "note", "type": "string", "default": ""}), ""),
@@ -53,6 +70,10 @@ CHANGES: dict[str, list[tuple[Any, Any, str]]] = {
         (record(ID, namespace="shop"), record(ID, name="Sale", namespace="shop", aliases=["Order"]), ""),
         (["null", "int", "string"], ["null", "int"], "MISSING_UNION_BRANCH"),
         ({"type": "enum", "name": "E", "symbols": ["A", "B"]}, {"type": "enum", "name": "E", "symbols": ["A"]}, "MISSING_ENUM_SYMBOLS"),
+        (record(type="error"), record(ID | {"default": 0}), ""),
+        (record(), record(ID | {"default": None}), "READER_FIELD_MISSING_DEFAULT_VALUE"),
+        (record(), record({"name": "e", "type": ENUM, "default": "B"}), "READER_FIELD_MISSING_DEFAULT_VALUE"),
+        ({"type": "fixed", "name": "F", "size": 1}, {"type": "fixed", "name": "F", "size": 2}, "FIXED_SIZE_MISMATCH"),
     ],
     "JSON": [
         (closed(a=TEXT), closed(a=TEXT, b=WHOLE), ""),
@@ -74,12 +95,41 @@ CHANGES: dict[str, list[tuple[Any, Any, str]]] = {
         ({"items": [TEXT]}, {"items": [TEXT, TEXT]}, "ITEM_ADDED_TO_OPEN_CONTENT_MODEL"),
         (TREE, closed(name=TEXT, **TREE["properties"]), ""),
         (TREE, closed(**TREE["properties"] | {"size": TEXT}), "TYPE_CHANGED"),
+        (sealed(a=TEXT), sealed(a=TEXT, b=TEXT), ""),
+        (sealed(a=TEXT, b=TEXT), sealed(a=TEXT), "PROPERTY_REMOVED_FROM_CLOSED_CONTENT_MODEL"),
+        (sealed({"properties": {"a": TEXT}}), sealed({"properties": {}}),
+         "COMBINED_TYPE_SUBSCHEMAS_CHANGED PROPERTY_REMOVED_FROM_CLOSED_CONTENT_MODEL"),
+        (LATEST | {"prefixItems": [TEXT, TEXT], "unevaluatedItems": False}, LATEST | {"prefixItems": [TEXT], "unevaluatedItems": False},
+         "ITEM_REMOVED_FROM_CLOSED_CONTENT_MODEL"),
+        ({"prefixItems": [TEXT]}, {"prefixItems": [WHOLE]}, ""),
+        (company(TEXT), company(WHOLE), "COMBINED_TYPE_SUBSCHEMAS_CHANGED TYPE_CHANGED"),
+        ({"anyOf": [WHOLE, NUMBER]}, {"oneOf": [WHOLE, NUMBER]}, "COMBINED_TYPE_CHANGED"),
+        ({"oneOf": [TEXT, NULL]}, {"type": ["null", "integer", "string"]}, ""),
+        ({"const": "a"}, {"enum": ["a", "b"]}, "TYPE_CHANGED"),
+        (TEXT | {"enum": ["a"]}, TEXT, ""),
+        ({"type": "object"}, {"allOf": [{"type": "object"}, {"minProperties": 0}]}, "TYPE_CHANGED"),
+        (limited_reference({}), limited_reference({}, maxLength=3), ""),
+        (limited_reference(LATEST), limited_reference(LATEST, maxLength=3), "TYPE_CHANGED"),
+        (*(LATEST | {"items": {"$dynamicRef": "#x"}, "$defs": {"a": each | {"$dynamicAnchor": "x"}}} for each in (TEXT, WHOLE)),
+         "TYPE_CHANGED"),
+        (*(closed(**each) | {"patternProperties": {r"^(?<n>\p{L})_": TEXT}} for each in ({}, {"a": WHOLE, "é_": TEXT})), ""),
+        ({"type": "object"}, {"type": "object", "propertyNames": {"maxLength": 1}}, "PROPERTY_NAMES_ADDED"),
     ],
     "PROTOBUF": [
         (proto("message A { int32 a = 1; }"), proto("message B {} message A { int64 b = 1; optional string c = 2; }"), ""),
         (proto("message A { int32 a = 1; }"), proto("message A { string a = 1; }"), "FIELD_SCALAR_KIND_CHANGED"),
         (proto("message A { int32 a = 1; }"), proto("message A { A a = 1; }"), "FIELD_KIND_CHANGED"),
-        (proto("message A { int32 a = 1; }"), proto("message A { repeated int32 a = 1; }"), "FIELD_NUMERIC_LABEL_CHANGED"),
+        (message("int32 a = 1;"), message("repeated int32 a = 1;"), ""),
+        (message("repeated int32 a = 1;"), message("int32 a = 1;"), "FIELD_NUMERIC_LABEL_CHANGED"),
+        (message("required int32 a = 1;", "proto2"), message("optional int32 a = 1;", "proto2"), "FIELD_NUMERIC_LABEL_CHANGED"),
+        (message("optional bytes a = 1;", "proto2"), message("required bytes a = 1;", "proto2"), "REQUIRED_FIELD_ADDED"),
+        (message(f"oneof how {{ {CARD} {IBAN} }}"), message(f"oneof other {{ {CARD} }}"), "ONEOF_FIELD_REMOVED"),
+        (message(f"oneof how {{ {CARD} {IBAN} }}"), message(CARD), "ONEOF_FIELD_REMOVED"),
+        (message(f"oneof how {{ {CARD} {IBAN} }}"), message(f"oneof how {{ {CARD} }} {IBAN}"), ""),
+        (message(f"oneof how {{ {CARD} {IBAN} }}"), message(""), ""),
+        (message(f"oneof a {{ {CARD} }} oneof b {{ {IBAN} }}"), message(f"oneof a {{ {CARD} {IBAN} }}"), "FIELD_MOVED_TO_EXISTING_ONEOF"),
+        (message("repeated .shop.A.AEntry a = 1; message AEntry { option map_entry = true; string key = 1; int32 value = 2; }"),
+         message("map<string, int64> a = 1;"), ""),
         (proto("message A { optional int32 a = 1; }"), proto("message A { int32 a = 1; }"), ""),
         (proto("message A {} message B {}"), proto("message A {}"), "MESSAGE_REMOVED"),
         (proto("message A { A a = 1; } message B {}"), proto("message A { B a = 1; } message B {}"), "FIELD_NAMED_TYPE_CHANGED"),
@@ -107,39 +157,6 @@ EVERY_PROTO = (
     proto('import "google/type/money.proto"; message A { optional int32 a = 2; google.type.Money m = 1; }'),
     'edition = "2023"; message A { reserved old; int32 a = 1 [features.field_presence = IMPLICIT]; repeated A b = 2; }',
 )
-SMALL = st.one_of(st.none(), st.booleans(), st.integers(0, 3), st.just(1.5), st.sampled_from(["", "a", "ab"]))
-VALUES = st.recursive(
-    SMALL, lambda each: st.lists(each, max_size=2) | st.dictionaries(st.sampled_from("ab"), each), max_leaves=3
-)
-NAMES = st.sampled_from(["null", "integer", "number", "string", "array", "object"])
-WORDS = {
-    "type": NAMES | st.lists(NAMES, min_size=1, max_size=2, unique=True), "enum": st.lists(SMALL, min_size=1, max_size=2),
-    "required": st.just(["a"]), **dict.fromkeys(("maximum", "minLength", "maxItems"), st.integers(0, 2)),
-}  # fmt: skip
-
-
-def _some(words: dict[str, Any]) -> Any:
-    one = st.one_of([st.tuples(st.just(name), each) for name, each in words.items()])
-    return st.lists(one, max_size=2).map(dict)
-
-
-def _around(inner: Any) -> Any:
-    several = st.lists(inner, min_size=1, max_size=2)
-    named = st.dictionaries(st.sampled_from("ab"), inner)
-    return _some(
-        WORDS
-        | {
-            "properties": named,
-            "additionalProperties": inner,
-            "items": inner | several,
-            "anyOf": several,
-            "allOf": several,
-            "not": inner,
-        }
-    )
-
-
-JSON_SCHEMAS = st.recursive(st.booleans() | _some(WORDS), _around, max_leaves=4)
 
 
 class KindTests(SynchronousTestCase):
@@ -159,28 +176,51 @@ class KindTests(SynchronousTestCase):
         self.assertEqual(new.cannot_read(old), [])
         self.assertLess(time.process_time() - began, 5 * parsing)
 
-    @settings(max_examples=100, deadline=None, derandomize=True, database=None)
-    @given(JSON_SCHEMAS, JSON_SCHEMAS, st.lists(VALUES, min_size=5, max_size=8))
-    def test_json_verdicts_hold(self, written: Any, read: Any, values: list[Any]) -> None:
-        """If this failed, a reader that is called compatible would refuse a value that the writer's schema allows."""
-        if not schema("JSON", read).cannot_read(schema("JSON", written)):
-            for value in filter(Draft7Validator(written).is_valid, values):
-                self.assertTrue(Draft7Validator(read).is_valid(value), value)
-
     def test_invalid(self) -> None:
         """If this failed, a schema would be taken that no client can use, or people would not hear what is wrong with it."""
         for kind, text, said in [
             ("AVRO", '{"type": "record", "name": "A"}', "needs a list of fields"), ("AVRO", '"Missing"', "Missing"),
             ("AVRO", "[" * 5000, "nested too deeply"), ("JSON", '{"not":' * 300 + "{}" + "}" * 300, "nested too deeply"),
-            ("JSON", '{"type": "text"}', "$.type"), ("JSON", '{"maximum": NaN}', "NaN"), ("JSON", '{"title": "\\ud800"}', "surrogates"),
-            ("JSON", '{"$ref": "http://127.0.0.1:9/a.json"}', "nor among its references"),
-            ("PROTOBUF", proto("message A { text a = 1; }"), 'line 1:46: "text" is not defined'),
-            ("PROTOBUF", proto('import "../given";'), "not found"), ("PROTOBUF", proto("message A { " * 500), "recursion limit"),
-            ("PROTOBUF", "AAAA", "Error parsing"),
+            ("JSON", '{"type": "text"}', "#/type"), ("JSON", '{"maximum": NaN}', "NaN"), ("JSON", '{"title": "\\ud800"}', "surrogates"),
+            ("JSON", '{"$ref": "http://127.0.0.1:9/a.json"}', "nor among its references"), ("JSON", '{"pattern": "("}', "no regular"),
+            ("JSON", '{"$defs": {"a": {"$ref": "#/b"}}, "items": {"$ref": "#/$defs/a"}}', "'#/b' is neither"),
+            ("JSON", '{"properties": {"a": {"maxLength": 1.0}}}', "#/properties/a/maxLength must be an integer"),
+            ("PROTOBUF", message("text a = 1;"), '"text" is not defined'),
+            ("PROTOBUF", message("\n int32 a 1;"), 'line 2:10: expected "="'),
+            ("PROTOBUF", proto("message A { " * 500), "nested too deeply"), ("PROTOBUF", "AAAA", "Error parsing"),
+            ("PROTOBUF", message("bool a = 1; bool b = 1;"), "number 1 twice"), ("PROTOBUF", message("bool a = 0;"), "must be from 1"),
+            ("PROTOBUF", message("reserved 1; bool a = 1;"), "reserved"), ("PROTOBUF", message("required bool a = 1;"), "only proto2"),
+            ("PROTOBUF", "message A { bool a = 1; }", "must be optional"), ("PROTOBUF", "// nothing", "empty"),
+            *(("AVRO", json.dumps(each), said) for each, said in [
+                (record(ID | {"default": None}), "default null of the field id"), (record(ID | {"default": 1 << 31}), "does not fit"),
+                (record(ID | {"type": ["null", "int"], "default": "null"}), "does not fit"), (record(ID | {"name": "a-b"}), "'a-b'"),
+                (record({"name": "r", "type": record(ID, name="R"), "default": {}}), "does not fit"), (record(aliases="a"), "`aliases`"),
+                (record(ID | {"type": ENUM}, {"name": "b", "type": ENUM | {"symbols": ["B"]}}), "E is defined twice"),
+            ]),
         ]:  # fmt: skip
-            refused = self.assertRaises(RegistryRefusal, parsed, SchemaText(kind, text))
+            refused = self.assertRaises(RegistryRefusal, do, "validate", SchemaText(kind, text))
             self.assertEqual((refused.number, refused.status), (42201, 422))
             self.assertIn(said, str(refused))
+
+    def test_valid_for_confluent(self) -> None:
+        """If this failed, a schema that Confluent's registry accepts would be refused, or could not get a second version."""
+        old = {"$schema": "http://json-schema.org/draft-04/schema#"}
+        rows = [
+            *(("JSON", json.dumps(each)) for each in (
+                {"dependencies": {"a": {"required": ["c"]}, "b": ["c"]}}, LATEST | closed(a=TEXT | {"$id": "#/properties/a"}),
+                old | {"required": [], "enum": [1, 1]}, {"examples": "x", "oneOf": [], "type": ["null", "null"]},
+                {"$ref": "http://json-schema.org/draft-07/schema#"}, {"definitions": {"unused": {"$ref": "#/missing"}}},
+                {"pattern": r"^\p{Alpha}\Q(\E\z"}, {"$id": "urn:a", "items": {"$ref": "#b"}, "definitions": {"b": {"$id": "#b"}}},
+            )),
+            *(("AVRO", json.dumps(each)) for each in (
+                record(ID | {"order": "ASCENDING"}), record(ID | {"type": "E"}, {"name": "b", "type": ENUM}, {"name": "c", "type": ENUM}),
+                record(ID | {"type": ["null", "int"], "default": 1}), record(ID | {"type": "double", "default": "NaN"}, name="é"),
+            )),
+            ("AVRO", '// licence\n{"type": "string", /* old */ "doc": "http://a"}'),
+        ]  # fmt: skip
+        for kind, text in rows:
+            do("validate", SchemaText(kind, text))
+            self.assertEqual(do("compare", SchemaText(kind, text), SchemaText(kind, f"{text} ")), [], text)
 
     def test_without_the_extra(self) -> None:
         """If this failed, a plain installation would not say what it lacks."""
@@ -206,13 +246,25 @@ class KindTests(SynchronousTestCase):
             '{"name":"c","type":"string"}],"z":1}',
         )
 
-    def test_descriptors_lose_nothing(self) -> None:
-        """If this failed, a schema that came as a descriptor would be kept as a text that means something else."""
-        for text in EVERY_PROTO:
-            first = schema("PROTOBUF", text)
-            written = schema("PROTOBUF", first.serialized()).stored(False)
-            self.assertEqual(schema("PROTOBUF", written).serialized(), first.serialized())
-            self.assertEqual(schema("PROTOBUF", first.stored(True)).canonical(True), first.canonical(True))
+    def test_avro_attributes(self) -> None:
+        """If this failed, a schema registered from its file would not be found by the text that a serializer for Java sends."""
+        field = {
+            "z": {"b": 1e10, "a": 1e-5},
+            "aliases": ["y", "x"],
+            "order": "ascending",
+            "doc": None,
+            "default": "1",
+            **ID,
+        }
+        found = schema("AVRO", record(field | {"type": "double"}, size=1))
+        head = '{"type":"record","name":"Order","fields":[{"name":"id","type":"double","default":1.0,'
+        self.assertEqual(found.stored(False), head + '"aliases":["y","x"],"z":{"b":1.0E10,"a":1.0E-5}}]}')
+        self.assertEqual(found.stored(True), head + '"aliases":["x","y"],"z":{"a":1.0E-5,"b":1.0E10}}]}')
+
+    def test_numbers_in_json_schemas(self) -> None:
+        """If this failed, a bound would be rounded when its schema is stored."""
+        text = '{"maximum":12345678901234567.89,"minimum":1.50,"title":"\\u001F"}'
+        self.assertEqual(parsed(SchemaText("JSON", text)).stored(False), text)
 
     def test_references(self) -> None:
         """If this failed, a change in a schema that is referred to would not be seen."""
@@ -223,45 +275,3 @@ class KindTests(SynchronousTestCase):
              *(proto(f"message P {{ {each} a = 1; }}") for each in ("int32", "string"))),
         ]:  # fmt: skip
             self.assertEqual(len(schema(kind, outer, part=new).cannot_read(schema(kind, outer, part=old))), 1, kind)
-
-
-class DecodingTests(SynchronousTestCase):
-    def setUp(self) -> None:
-        timed = record(ID, {"name": "at", "type": {"type": "long", "logicalType": "timestamp-millis"}, "default": "?"})
-        nested = proto(
-            "message A {} message B { message C { int64 n = 1; optional bytes b = 2; map<string, E> m = 3; } } enum E { X = 0; }"
-        )
-        self.contents = [
-            {"schema": json.dumps(timed)},
-            {"schemaType": "JSON", "schema": "{}"},
-            {"schemaType": "PROTOBUF", "schema": nested},
-        ]
-        rows = [
-            SchemaStore().record("SCHEMA", "a-value", each | {"id": at}, at) for at, each in enumerate(self.contents, 1)
-        ]
-        self.asked: list[int] = []
-
-        def read(offset: int) -> list[Any]:
-            self.asked.append(offset)
-            return [SimpleNamespace(offset=at, key=key, value=value) for at, (key, value) in enumerate(rows)][offset:]
-
-        self.decode = SchemaDecoder(read).decode
-
-    def test_all_kinds(self) -> None:
-        """If this failed, a value would be shown as another one than its serializer was given."""
-        avro = self.decode(b"\0\0\0\0\1\x0e\xd0\x0f")
-        self.assertEqual(avro, {"id": 7, "at": datetime(1970, 1, 1, 0, 0, 1, tzinfo=UTC)})
-        self.assertEqual(jsonable([avro["at"], b"\xff", float("inf")]), ["1970-01-01T00:00:01+00:00", "/w==", "inf"])
-        self.assertEqual(self.decode(b"\0\0\0\0\2[1]"), [1])
-        self.assertEqual(self.decode(b"\0\0\0\0\3\0"), {})
-        header = [("__value_schema_id", b"\1" + UUID(guid_of(self.contents[2])).bytes + b"\4\2\0")]
-        self.assertEqual(
-            self.decode(b"\x08\x05\x1a\x03\x0a\x01k", headers=header), {"n": 5, "b": None, "m": {"k": "X"}}
-        )
-        self.assertEqual(self.asked, [0])
-
-    def test_what_cannot_be_decoded(self) -> None:
-        """If this failed, odd bytes would raise a library's error, or have the topic read again and again."""
-        for data in (None, b"text", b"\0\0\0\0\1", b"\0\0\0\0\2{", b"\0\0\0\0\3\2\x08", b"\0\0\0\0\7a", b"\0\0\0\0\7b"):
-            self.assertRaises(UndecodableValue, self.decode, data)
-        self.assertEqual(self.asked, [0, 3])

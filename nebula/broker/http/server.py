@@ -122,6 +122,8 @@ class SmallRequest(Request):
         if absolute := ABSOLUTE_FORM.fullmatch(path):
             self.requestHeaders.setRawHeaders(b"host", [absolute[1]])
             path = b"/" + absolute[2]
+        if path.startswith(b"//"):  # from a base URL that ends with a slash
+            path = b"/" + path.lstrip(b"/")
         super().requestReceived(command, path, version)
 
     def process(self) -> None:
@@ -377,7 +379,7 @@ def sent_on(request: Request) -> tuple[int, str]:
 
 # The schema registry and records by HTTP: requests go to whoever answers them, and answers back no quicker than the client reads.
 
-PATHS = (b"topics", b"subjects", b"schemas", b"config", b"mode", b"compatibility", b"contexts", b"associations")
+PATHS = (b"topics", b"subjects", b"schemas", b"config", b"mode", b"compatibility", b"contexts", b"associations", b"v1")
 STALLED_S = 60.0
 """Seconds for which a client may read nothing of an answer before it loses its connection."""
 AT_ONCE = 256 << 10

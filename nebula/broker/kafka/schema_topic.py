@@ -154,7 +154,9 @@ class SchemaTopic:
             try:
                 records = () if header.is_control else read_records(data, at)
                 odd += [
-                    each.offset for each in records if each.offset >= first and not store.apply(each.key, each.value)
+                    each.offset
+                    for each in records
+                    if each.offset >= first and not store.apply(each.key, each.value, each.timestamp)
                 ]
             except InvalidBatch:
                 odd.append(header.base_offset)

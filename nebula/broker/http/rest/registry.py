@@ -39,7 +39,7 @@ from nebula.records.record import HeaderPair, build_batch
 from nebula.schemas import RegistryRefusal, SchemaText
 from nebula.schemas.api import RegistryCall, RegistryRequest
 from nebula.schemas.store import SCHEMAS_TOPIC, context_of
-from nebula.schemas.values import framing
+from nebula.schemas.values import framing, may_describe
 
 CHANGE_S, LOOK_S = 8.0, 0.2
 """Seconds for which a change looks for a leader, and between two looks at whether the one that was asked still leads."""
@@ -62,7 +62,7 @@ class TaskProcess:
         self._module, self._remembers = module, remembers
         self._process: subprocess.Popen[bytes] | None = None
         self._folder: TemporaryDirectory[str] | None = None
-        """For protoc's files. A process that is killed cannot remove them itself."""
+        """For its temporary files. A process that is killed cannot remove them itself."""
         self._lock = threading.Lock()
         self._stopped = False
         self._answers: dict[bytes, bytes] = {}
@@ -336,14 +336,18 @@ class SchemaRegistry:
         return any(f"{topic}-{part}" in self._schemas.store.subjects for part in ("key", "value"))
 
     def texts(self, topic: str) -> dict[str, SchemaText]:
-        """The schemas that `decoded` would use for a topic, by id, by guid and as "latest": its own first. Not for the reactor's thread."""
+        """The schemas that `decoded` would use for a topic, its own first. Not for the reactor's thread.
+
+        The keys are GUIDs, "key ID", "value ID" and "latest".
+        """
         store, found, size = self._schemas.store, dict[str, SchemaText](), 0
         for subject in sorted(store.subjects.copy(), key=lambda each: (not _belongs(each, topic), context_of(each)[0])):
             for each in store.versions(subject, deleted=True):
                 if size < MAX_CACHE_BYTES and (not self._authorizer.enabled or _belongs(subject, topic)):
                     with suppress(RegistryRefusal):
                         text = found[each.guid] = store.text(subject, each.content)
-                        found.setdefault(str(each.id), text)
+                        for part in (part for part in ("key", "value") if may_describe(subject, topic, part)):
+                            found.setdefault(f"{part} {each.id}", text)
                         if subject == f"{topic}-value" and not each.deleted:
                             found["latest"] = text
                         size += 2 * (len(text.text) + sum(len(said) for _name, said in text.imports))
@@ -361,6 +365,7 @@ class SchemaRegistry:
             return None
         found = store.named(framed[0], f"{topic}-{part}")
         found = [each for each in found if not self._authorizer.enabled or _belongs(each.subject, topic)]
+        found = [each for each in found if isinstance(framed[0], str) or may_describe(each.subject, topic, part)]
         if not found:
             return None
         try:

@@ -10,6 +10,7 @@ from typing import Any
 
 from twisted.internet.defer import Deferred
 
+from nebula import __version__
 from nebula.broker.control.creation import TopicCreation
 from nebula.broker.control.links import Links
 from nebula.broker.control.view import ClusterView
@@ -47,9 +48,11 @@ class RestService:
         jobs: Callable[[], JobRunner],
         reader: Callable[[str, str], Caller],
         caller: Callable[[str, str], Caller],
+        cluster_id: Callable[[], str | None],
     ) -> None:
         """:param reader: who sends a header `Authorization` from an address. :param caller: makes one of a principal and an address."""
         self._cluster, self._authorizer, self._settings, self._reader = cluster, authorizer, settings, reader
+        self._cluster_id = cluster_id
         self.registry = SchemaRegistry(
             schemas, cluster, topics, authorizer, peers, clock, serve, caller, partial(_aside, jobs(), False)
         )  # fmt: skip
@@ -60,24 +63,34 @@ class RestService:
 
     async def answer(self, call: HttpCall) -> HttpReply:
         records = call.path[0] == "topics"
+        kind = _registry_media_type(call.headers.get("accept", ""))
         try:
             caller = self._admitted(call)
             if records:
                 return await self._records.answer(call, caller, lambda: self._reader(*call.who))
             request = _registry_request(call)
-            found = await self.registry.answer(request, caller)
+            found = self._about(request) or await self.registry.answer(request, caller)
         except NebulaError as error:
             status = getattr(error, "status", 503)
             if records:
                 return RecordRequestRefused.reply(error)
             said = {"error_code": getattr(error, "number", status * 100 + 1), "message": str(error)}
             headers = {"allow": _allowed_methods(call)} if status == 405 else {}
-            return HttpReply(status, REGISTRY_JSON, json.dumps(said).encode(), headers)
+            return HttpReply(status, kind, json.dumps(said).encode(), headers)
         if found is None:
-            return HttpReply(204, REGISTRY_JSON, b"")
+            return HttpReply(204, kind, b"")
         return HttpReply(
-            200, REGISTRY_JSON, (found if isinstance(found, str) else json.dumps(found, separators=(",", ":"))).encode()
+            200, kind, (found if isinstance(found, str) else json.dumps(found, separators=(",", ":"))).encode()
         )
+
+    def _about(self, request: RegistryRequest) -> Any:
+        """The cluster's id or the server's version, with which tools for Confluent's registry test their connection; or None."""
+        clusters = {"kafka-cluster": self._cluster_id(), "schema-registry-cluster": "schema-registry"}
+        responses: dict[tuple[str, ...], Any] = {
+            ("GET", "v1", "metadata", "id"): {"scope": {"path": [], "clusters": clusters}, "id": ""},
+            ("GET", "v1", "metadata", "version"): {"version": __version__, "commitId": "nebula"},
+        }
+        return responses.get((request.method, *request.path))
 
     def _admitted(self, call: HttpCall) -> Caller:
         """:raises NebulaError: with a `status`."""
@@ -114,6 +127,11 @@ class RestService:
         """End the processes that the node's threads may wait for."""
         for worker in (*self.registry.workers, *self._records.tables):
             worker.stop()
+
+
+def _registry_media_type(accepted: str) -> str:
+    """The registry's own type, unless the client accepts only plain JSON."""
+    return "application/json" if "application/json" in accepted and "schemaregistry" not in accepted else REGISTRY_JSON
 
 
 def _registry_request(call: HttpCall) -> RegistryRequest:

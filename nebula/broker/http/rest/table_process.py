@@ -32,7 +32,7 @@ class TableResponse:
         self._samples: list[Any] = []
         """Records outside an empty range."""
         self._writer: Any = None
-        self._parsed: dict[int | str | None, ParsedSchema] = {}
+        self._parsed: dict[str, ParsedSchema] = {}
 
     def do(self, task: str, *arguments: Any) -> Any:
         try:
@@ -43,7 +43,7 @@ class TableResponse:
             raise RegistryRefusal(STATUS.get(type(refused), 500), str(refused)) from None
 
     def begin(self, topic: str, form: str, limit: float, shape: dict[str, Any], schemas: dict[str, Any]) -> None:
-        """:param schemas: by their ids and guids, and that of the topic's values as "latest"."""
+        """:param schemas: as `SchemaRegistry.texts` returns them."""
         need()
         from nebula.tables.shapes import Shape
 
@@ -52,10 +52,11 @@ class TableResponse:
         self._escape_formulas = shape.pop("escape_formulas")
         self._shape = Shape(topic, **shape, registered=self._schema if schemas else None, threads=False)
 
-    def _schema(self, name: int | str | None, _subject: str) -> ParsedSchema | None:
-        if name not in self._parsed and (said := self._schemas.get("latest" if name is None else str(name))):
-            self._parsed[name] = parsed(SchemaText(said[0], said[1], tuple(map(tuple, said[2]))))
-        return self._parsed.get(name)
+    def _schema(self, name: int | str | None, subject: str) -> ParsedSchema | None:
+        key = f"{subject.rpartition('-')[2]} {name}" if isinstance(name, int) else name or "latest"
+        if key not in self._parsed and (said := self._schemas.get(key)):
+            self._parsed[key] = parsed(SchemaText(said[0], said[1], tuple(map(tuple, said[2]))))
+        return self._parsed.get(key)
 
     def _raws(self, index: int, first: int, end: int, aborted: list[dict[str, int]], data: str) -> Iterator[Any]:
         from nebula.tables.batches import raw_rows

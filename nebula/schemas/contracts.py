@@ -1,0 +1,149 @@
+"""Metadata and rules, which Confluent calls a data contract. The registry stores them for clients, and does not execute rules.
+
+Confluent reads them into sorted, typed objects. `normal_metadata` and `normal_rules` give the JSON that it writes back.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from typing import Any
+
+VERSION = "confluent:version"
+"""The property that repeats a schema's version, so that an unchanged schema can be a new version with a new id."""
+RESERVED = "confluent:reserved"
+"""The property that lists names which no field may have, separated by commas."""
+RULE_LISTS = ("migrationRules", "domainRules", "encodingRules")
+RULE_ATTRIBUTES = ("name", "doc", "kind", "mode", "type", "tags", "params", "expr", "onSuccess", "onFailure")
+"""In the order in which they enter a GUID."""
+RULE_DEFAULTS = {"kind": "TRANSFORM", "mode": "WRITEREAD", "disabled": False}
+
+
+def normal_metadata(said: Any) -> dict[str, Any]:
+    """:raises ValueError: it is not of the right form."""
+    said = _object(said, "metadata")
+    found = {
+        "tags": {path: _names(each, "tags") for path, each in sorted(_object(said.get("tags"), "tags").items())},
+        "properties": _strings(said.get("properties"), "properties"),
+        "sensitive": _names(said.get("sensitive"), "sensitive"),
+    }
+    return {name: each for name, each in found.items() if each}
+
+
+def normal_rules(said: Any) -> dict[str, Any]:
+    """:raises ValueError: it is not of the right form."""
+    found = {name: each for name, each in _object(said, "ruleSet").items() if each}
+    if not found.keys() <= {*RULE_LISTS, "enableAt"}:
+        raise ValueError(f"`ruleSet` may have {', '.join(RULE_LISTS)} and enableAt")
+    for name in found.keys() & RULE_LISTS:
+        if not isinstance(found[name], list):
+            raise ValueError(f"`{name}` must be a list of rules")
+        found[name] = [_normal_rule(_object(each, "a rule")) for each in found[name]]
+    return found
+
+
+NORMAL_FORMS = {"metadata": normal_metadata, "ruleSet": normal_rules}
+
+
+def _normal_rule(said: dict[str, Any]) -> dict[str, Any]:
+    rule = said | {"tags": _names(said.get("tags"), "tags"), "params": _strings(said.get("params"), "params")}
+    rule = {name: each for name, each in rule.items() if each}
+    if not all(isinstance(rule.get(name, ""), str) for name in RULE_ATTRIBUTES if name not in ("tags", "params")):
+        raise ValueError("the attributes of a rule must be strings")
+    return rule | {name: each for name, each in RULE_DEFAULTS.items() if name not in rule}
+
+
+def _object(said: Any, name: str) -> dict[str, Any]:
+    if said is not None and not isinstance(said, dict):
+        raise ValueError(f"`{name}` must be an object")
+    return said or {}
+
+
+def _strings(said: Any, name: str) -> dict[str, str]:
+    pairs = sorted(_object(said, name).items())
+    return {key: each if isinstance(each, str) else json.dumps(each) for key, each in pairs if each is not None}
+
+
+def _names(said: Any, name: str) -> list[str]:
+    if said is not None and not (isinstance(said, list) and all(isinstance(each, str) for each in said)):
+        raise ValueError(f"`{name}` must be a list of strings")
+    return sorted(set(said or ()))
+
+
+def hashed_texts(part: str, said: Any) -> Iterator[str]:
+    """The texts of `metadata` or `ruleSet` that enter a schema's GUID, in Confluent's order."""
+    yield "\1"
+    normal = _normal(part, said)
+    if isinstance(normal, str):
+        yield normal
+        return
+    if part == "metadata":
+        yield from _flattened(list(normal.values()))
+    for rule in (rule for name in RULE_LISTS for rule in normal.get(name, ())):
+        yield from _flattened([rule.get(name, "") for name in RULE_ATTRIBUTES])
+        yield "\1" if rule["disabled"] else ""
+
+
+def _flattened(value: Any) -> Iterator[str]:
+    if isinstance(value, str):
+        yield value
+    else:
+        for each in value.items() if isinstance(value, dict) else value:
+            yield from _flattened(each)
+
+
+def property_of(content: dict[str, Any], name: object) -> Any:
+    """A property in a schema's metadata; None if it has none."""
+    return (content.get("metadata", {}).get("properties") or {}).get(str(name))
+
+
+def reserved_names(content: dict[str, Any]) -> set[str]:
+    return {each.strip() for each in str(property_of(content, RESERVED) or "").split(",")} - {""}
+
+
+def with_version(content: dict[str, Any], version: int | None) -> dict[str, Any]:
+    """A schema whose metadata names this version, or names none."""
+    metadata = content.get("metadata", {})
+    properties = (metadata.get("properties") or {}) | {VERSION: None if version is None else str(version)}
+    metadata = metadata | {"properties": {name: each for name, each in sorted(properties.items()) if each is not None}}
+    found = content | {"metadata": {name: each for name, each in metadata.items() if each}}
+    return {name: each for name, each in found.items() if each}
+
+
+def has_contract_of(stored: dict[str, Any], wanted: dict[str, Any]) -> bool:
+    """Whether a stored schema has the metadata and rules that a request names. A request need not know the stored version."""
+    if property_of(wanted, VERSION) is None:
+        stored = with_version(stored, None)
+    return all(
+        _normal(part, stored.get(part)) == _normal(part, wanted[part]) for part in NORMAL_FORMS if part in wanted
+    )
+
+
+def _normal(part: str, said: Any) -> Any:
+    try:
+        return NORMAL_FORMS[part](said)
+    except ValueError:  # release 0.2.0 stored any object
+        return json.dumps(said, sort_keys=True)
+
+
+def configured(content: dict[str, Any], config: dict[str, Any]) -> dict[str, Any]:
+    """A schema with a subject's default metadata and rules below its own, and the overriding ones above them."""
+    found = dict(content)
+    for part, normal in NORMAL_FORMS.items():
+        name = part[0].upper() + part[1:]
+        if config.get(f"default{name}") or config.get(f"override{name}"):
+            merged: dict[str, Any] = {}
+            for layer in map(normal, (config.get(f"default{name}"), content.get(part), config.get(f"override{name}"))):
+                merged |= {key: _merged(merged[key], each) if key in merged else each for key, each in layer.items()}
+            found[part] = normal(merged)
+    return found
+
+
+def _merged(lower: Any, upper: Any) -> Any:
+    """Two maps, two lists of names, or two lists of rules. A rule replaces one of the same name."""
+    if isinstance(lower, dict) and isinstance(upper, dict):
+        return lower | upper
+    if not isinstance(lower, list) or not isinstance(upper, list):
+        return upper
+    replaced = [each.get("name") for each in upper if isinstance(each, dict)]
+    return [each for each in lower if not isinstance(each, dict) or each.get("name") not in replaced] + upper
