@@ -239,6 +239,66 @@ class ReadingTests(SynchronousTestCase):
             ["uint64", "int32", "decimal128(38, 2)", "timestamp[us, tz=UTC]", "map<int32, bool>", "list<item: string>"],
         )
 
+    def test_unusual_avro_values(self) -> None:
+        """If this failed, a far time, a duration or a union of records would make a valid record invalid, or lose its branch."""
+        events = [
+            {"type": "record", "name": name, "fields": [{"name": "id", "type": "int"}]} for name in ("Made", "Gone")
+        ]
+        types = {
+            "until": {"type": "long", "logicalType": "timestamp-millis"},
+            "span": {"type": "fixed", "name": "Span", "size": 12, "logicalType": "duration"},
+            "event": events,
+        }
+        fields = [{"name": name, "type": each} for name, each in types.items()]
+        named = self.register("paid-value", "AVRO", json.dumps({"type": "record", "name": "Paid", "fields": fields}))
+        self.client.publish("paid", None, named + b"\xfe" + b"\xff" * 8 + b"\1" + b"\1\0\0\0" * 3 + b"\2\2")
+        table = self.both_ways("paid")
+        self.assertEqual(table["until"].cast("int64").to_pylist(), [(1 << 63) - 1])
+        self.assertEqual(
+            table.drop_columns("until").to_pylist(), [{"span": "P1M1DT0.001S", "event": {"-type": "Gone", "id": 1}}]
+        )
+
+    def test_defaults_and_aliases(self) -> None:
+        """If this failed, a renamed field would be two columns, and old rows would lack the default that any Avro consumer sees."""
+        day = {"name": "day", "type": [{"type": "int", "logicalType": "date"}, "null"], "default": 1}
+        for fields, data in (
+            ([{"name": "sum", "type": "int"}], b"\2"),
+            ([{"name": "cents", "type": "int", "aliases": ["sum"]}, day], b"\4\2"),
+        ):
+            named = self.register(
+                "paid-value", "AVRO", json.dumps({"type": "record", "name": "Paid", "fields": fields})
+            )
+            self.client.publish("paid", b"k", named + data)
+        self.assertEqual(
+            self.both_ways("paid").to_pydict(), {"cents": [1, 2], "day": [datetime(1970, 1, 2).date(), None]}
+        )
+
+    def test_unusual_protobuf_values(self) -> None:
+        """If this failed, nanoseconds or an extension would be dropped, or a Struct would make a record invalid."""
+        text = (
+            "message Seen { repeated google.protobuf.Timestamp at = 1; optional google.protobuf.Struct more = 2; extensions 3; } "
+            "extend Seen { optional int32 n = 3; }"
+        )
+        self.client.create_topic("seen", 1)
+        named = self.register("seen-value", "PROTOBUF", text)
+        self.client.publish("seen", None, named + bytes.fromhex("00 0a021001 12090a070a016b12022001 1807"))
+        table = self.both_ways("seen")
+        self.assertEqual(table["at"].cast(pyarrow.list_(pyarrow.int64())).to_pylist(), [[1]])
+        self.assertEqual(table.drop_columns("at").to_pylist(), [{"more": '{"k":true}', "[n]": 7}])
+        self.client.publish("seen", None, named + bytes.fromhex("00 0a0708808080808001"))
+        self.assertEqual(
+            self.both_ways("seen")["at"].to_pylist(),
+            [["1970-01-01T00:00:00.000000001+00:00"], ["3058-10-26T03:46:08+00:00"]],
+        )
+
+    def test_keys_that_look_like_schema_ids(self) -> None:
+        """If this failed, keys of Java's LongSerializer would be decoded by the schema of the values, or of another topic."""
+        named = self.register("paid-value", "AVRO", '{"type": "fixed", "name": "F", "size": 3}')
+        for topic in ("paid", "other"):
+            self.client.publish(topic, named + b"\xff\xff\xff", b"{}")
+            self.both_ways(topic)
+            self.assertEqual(self.client.table(topic)["_key"].to_pylist(), [named + b"\xff\xff\xff"])
+
     def test_schema_that_spells_out_millions(self) -> None:
         """If this failed, a short schema would keep a reader busy for hours."""
         kind: Any = "int"

@@ -137,6 +137,17 @@ class AvroSchema:
         found = AvroComparison().compare(writer._root, self._root)
         return [(kind, f"{SENTENCES[kind]} (at {path or '/'})") for kind, path in found]
 
+    def evolution(self, writer: AvroSchema) -> tuple[dict[str, str], dict[str, Any]]:
+        """The new names of the writer's top-level fields, and the defaults of the fields that it lacks. Nothing if it is unreadable."""
+        if not writer._root.is_record or self.cannot_read(writer):
+            return {}, {}
+        written = writer.field_names()
+        added = [each for each in self._root.fields if each.name not in written]
+        gone = written - self.field_names()
+        renamed = {alias: each.name for each in added for alias in each.aliases if alias in gone}
+        defaulted = (each for each in added if written.isdisjoint(each.aliases))
+        return renamed, {each.name: _default_value(each.default, each.type) for each in defaulted}
+
     @cached_property
     def definition(self) -> Any:
         """The schema as JSON, with the types that it refers to in their places, and full names in references."""
@@ -502,6 +513,24 @@ def _convert(value: Any, schema: Any, _reader_schema: Any) -> Any:
     with suppress(ValueError, ArithmeticError):
         return schema["convert"](value)
     return value
+
+
+def _default_value(default: Any, kind: AvroType) -> Any:
+    """A valid default as `decode` would return it."""
+    if kind.kind == "union":
+        branch = next(each for each in kind.parts if _fits(default, each, readable=True))
+        names_branch = branch.is_record and sum(each.is_record for each in kind.parts) > 1
+        value = _default_value(default, branch)
+        return {BRANCH_KEY: branch.full_name} | value if names_branch else value
+    if kind.is_record:
+        return {each.name: _default_value(default.get(each.name, each.default), each.type) for each in kind.fields}
+    if kind.kind == "array":
+        return [_default_value(each, kind.parts[0]) for each in default]
+    if kind.kind == "map":
+        return {name: _default_value(each, kind.parts[0]) for name, each in default.items()}
+    value = default.encode("latin-1", "replace") if kind.kind in ("bytes", "fixed") else default
+    convert = None if kind.kind == "enum" else _converter(kind)
+    return value if convert is None else _convert(value, {"convert": convert}, None)
 
 
 def _since(epoch: date, unit: str) -> Callable[[int], date]:

@@ -13,7 +13,7 @@ from contextlib import suppress
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum
-from functools import reduce
+from functools import cached_property, reduce
 from typing import Any
 
 import pyarrow as pa
@@ -21,7 +21,7 @@ import pyarrow.compute as pc
 
 from nebula.errors.client import InvalidArgument, OddRecord
 from nebula.records.json_text import JsonNumber, fits_double
-from nebula.schemas import ParsedSchema, UndecodableValue
+from nebula.schemas import ParsedSchema, RegistryRefusal, UndecodableValue
 from nebula.schemas.values import BRANCH_KEY, NanosecondTime, decoded, framing, is_repeated
 from nebula.tables.conversion import MAX_COLUMNS, MAX_EXACT_INT, as_cell_text, nanoseconds, row_converter
 from nebula.tables.json_reading import leaves, read_batch, read_object, read_value
@@ -118,6 +118,7 @@ class Shape:
         """Of each schema or type of message that was seen, the fields whose types it states."""
         self._plain = {"key": TEXT, "header": TEXT, "value": BYTES if values == "bytes" else TEXT}
         self._keys_have_schemas = False
+        self._evolutions: dict[object, tuple[dict[str, str], dict[str, Any]]] = {}
         self._protobuf_times: set[str] = set()
         """The fields that have a Timestamp of Protobuf somewhere. Only their values tell whether they need nanoseconds."""
         self._far_times: set[str] = set()
@@ -181,18 +182,41 @@ class Shape:
         schema = self.registered(framed[0], f"{self._topic}-{part}")
         if schema is None:
             raise ValueError(f"schema {framed[0]} is unknown")
-        if getattr(schema, "kind", "") == "JSON":
+        if schema.kind == "JSON":
             return read_value(framed[1]), ()
         try:
-            return decoded(schema, framed[1]), self._declare(schema, framed[1]) if widen else ()
+            found = decoded(schema, framed[1])
         except UndecodableValue as wrong:
             raise ValueError(str(wrong)) from None
+        renamed, defaults = self._evolution(schema) if part == "value" else ({}, {})
+        if renamed or defaults:
+            found = {renamed.get(name, name): each for name, each in found.items()} | defaults
+        return found, self._declare(schema, framed[1]) if widen else ()
+
+    @cached_property
+    def _newest(self) -> Any:
+        """The newest schema of the topic's values, if it has one that can be parsed."""
+        with suppress(RegistryRefusal):
+            return self.registered and self.registered(None, f"{self._topic}-value")
+        return None
+
+    def _evolution(self, schema: Any) -> tuple[dict[str, str], dict[str, Any]]:
+        """The new names of an old Avro schema's fields, and the defaults of the fields that it lacks."""
+        if schema not in self._evolutions:
+            evolves = schema.kind == "AVRO" and self._newest not in (None, schema) and self._newest.kind == "AVRO"
+            self._evolutions[schema] = self._newest.evolution(schema) if evolves else ({}, {})
+        return self._evolutions[schema]
 
     def _declare(self, schema: Any, payload: bytes) -> set[str]:
         """Note the types that a schema states, once, and return their fields. JSON Schema leaves too much open to state any."""
         message = schema.message_type(payload)[0] if hasattr(schema, "message_type") else None
         if (message or schema) not in self._declared:
             kinds = DeclaredKinds().fields(schema.definition if schema.kind == "AVRO" else None, message)
+            renamed, defaults = self._evolution(schema)
+            if renamed or defaults:
+                newest = DeclaredKinds().fields(self._newest.definition, None)
+                kinds = {renamed.get(name, name): each for name, each in kinds.items()}
+                kinds |= {name: newest[name] for name in defaults}
             self._make_room(kinds)
             if message is not None:
                 self._protobuf_times |= {name for name, kind in kinds.items() if _has_times(kind)}

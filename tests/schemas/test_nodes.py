@@ -7,6 +7,7 @@ import contextlib
 import json
 import os
 import ssl
+import time
 from concurrent.futures import ThreadPoolExecutor
 from http.client import IncompleteRead
 from itertools import islice
@@ -18,7 +19,7 @@ from urllib.request import urlopen
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula import NebulaClient
+from nebula import NebulaClient, __version__
 from nebula.client.core.acls import Acl
 from nebula.errors import ClientError
 from nebula.model import StartRefused
@@ -57,6 +58,16 @@ class RegistryTests(ThreeNodes):
         self.assertEqual((refused.status, refused.json["error_code"]), (404, 40401))
         self.assertEqual(refused.headers["content-type"], "application/vnd.schemaregistry.v1+json")
         self.assertEqual(self.client.topic_configs("_schemas")["cleanup.policy"].value, "compact")
+
+    def test_what_tools_ask(self) -> None:
+        """If this failed, a tool for Confluent's registry would fail its connection test, or could not read a response."""
+        clusters = self.n1("GET", "/v1/metadata/id").json["scope"]["clusters"]
+        self.assertEqual(clusters["kafka-cluster"], self.client.cluster_id())
+        self.assertEqual(self.n1("GET", "/v1/metadata/version").json["version"], __version__)
+        self.n1.register(self.topic, "int")
+        found = self.n2("GET", f"//subjects/{self.topic}/versions/1", headers={"accept": "application/json"})
+        self.assertEqual(found.headers["content-type"], "application/json")
+        self.assertAlmostEqual(found.json["ts"] / 1000, time.time(), delta=600)
 
     def test_topic_takes_only_its_schemas(self) -> None:
         """If this failed, a record that no consumer can decode would get into a topic that was to refuse it."""
