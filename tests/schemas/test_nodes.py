@@ -67,7 +67,7 @@ class RegistryTests(ThreeNodes):
         self.n1.register(self.topic, "int")
         found = self.n2("GET", f"//subjects/{self.topic}/versions/1", headers={"accept": "application/json"})
         self.assertEqual(found.headers["content-type"], "application/json")
-        self.assertAlmostEqual(found.json["ts"] / 1000, time.time(), delta=600)
+        self.assertLess(abs(found.json["ts"] / 1000 - time.time()), 600)
 
     def test_topic_takes_only_its_schemas(self) -> None:
         """If this failed, a record that no consumer can decode would get into a topic that was to refuse it."""
@@ -322,6 +322,10 @@ class LoginTests(SynchronousTestCase):
                 ):
                     told = nebula("topic", "consume", "mine", "-e", "-b", cluster.bootstrap).err
                 self.assertIn("nebula acl add bob read topic _schemas", told)
+                with mock.patch.dict(os.environ, XDG_CONFIG_HOME=os.path.abspath(self.mktemp())):
+                    credentials = ("--user", "bob", "--password-file", password, "--ca", str(cluster.trusted))
+                    self.assertEqual(nebula("context", "add", "bob", cluster.bootstrap, *credentials).code, 0)
+                    self.assertIn("mine-value", nebula("schema", "list", "-b", cluster.bootstrap).out)
                 client.alter_quota({"user": "bob"}, {"producer_byte_rate": 1000})
                 eventually(
                     "bob's quota is used up", lambda: bob("POST", "/topics/mine/records", bytes(20_000)).status == 429
