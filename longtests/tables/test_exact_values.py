@@ -114,7 +114,8 @@ class ReaderTests(SynchronousTestCase):
         ):
             found = column(kind, source)
             self.assertEqual((found.type.unit, found[0].value), (unit, count))
-        self.assertRaises(OddRecord, column, "timestamp[ms]", '"2023-11-14T22:13:20.1234Z"')
+        for source in ('"2023-11-14T22:13:20.1234Z"', '"2026"', '"46351.5"', '"25.11.2026"'):
+            self.assertRaises(OddRecord, column, "timestamp[ms]", source)
 
     def test_too_many_fields(self) -> None:
         """If this failed, the error for a record of 1,001 fields would blame the sample."""

@@ -123,6 +123,7 @@ class SqlTests(SynchronousTestCase):
         for kind in ("int", "float", "decimal(9,0)"):
             found = self.rows("select sum(value) s, max(value) m, max(unit) u from t", "--type", f"value={kind}")
             self.assertEqual(found, [{"s": 109, "m": 100, "u": "°C"}])
+        self.assertIn("Did you mean value?", self.sql("select max(value) from t", "--type", "valeu=int").err)
 
     def test_values_beyond_duckdb(self) -> None:
         """If this failed, one wide decimal or far time would make a whole topic unreadable."""

@@ -154,6 +154,7 @@ class SqlQuery:
                     raise click.UsageError('the query is empty; try "select * from TOPIC limit 10"')
                 for statement in statements:
                     result = catalog.run(statement)
+                catalog.report_unused_types()
                 if result is not None:
                     self._write(exportable(result, self._form).to_arrow_reader(ROWS))
             except (duckdb.Error, pyarrow.ArrowException, OSError, RuntimeError) as error:

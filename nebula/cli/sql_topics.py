@@ -111,6 +111,16 @@ class TopicCatalog:
                     raise
             self._open(name)
 
+    def report_unused_types(self) -> None:
+        """Warn about a stated field that no topic has. If its name is mistyped, the real field would be compared as text."""
+        seen = {name.lower() for batches in self.opened.values() for name in batches._shape._found}
+        for name in self._options["types"] or ():
+            if seen and name.lower() not in seen:
+                near = get_close_matches(name.lower(), seen, 1)
+                self._notify(
+                    f"--type {name}: no sampled record has this field." + (f" Did you mean {near[0]}?" if near else "")
+                )
+
     def quoting_hint(self, text: str) -> str:
         """Advice for a query that did not parse, if it has a topic's name that needs quotes."""
         bare = BARE_NAME.findall(re.sub(r"\"[^\"]*\"|'[^']*'", " ", text))

@@ -128,9 +128,12 @@ def _decoded(line: bytes) -> str:
 
 def _fields(text: str) -> dict[str, str]:
     """The source text of each field."""
-    if not text.lstrip(WHITESPACE).startswith("{"):
-        hint = "; `jq -c '.[]'` turns an array into lines" if text.lstrip().startswith("[") else ""
-        raise ValueError(f"it is not a JSON object{hint}")
+    start = text.lstrip(WHITESPACE)[:1]
+    if start == "[":
+        raise ValueError("it has no value, because it is an array; `jq -c '.[]'` turns an array into lines")
+    if start != "{":
+        json.loads(text)  # a syntax error is the better explanation
+        raise ValueError("it has no value, because it is not a JSON object")
     row: dict[str, str] = {}
     for name, source in members(text):
         if name in row and name in FIELDS:

@@ -26,7 +26,10 @@ MAX_EXACT_INT = 1 << 53
 """A double holds every integer up to this one."""
 NUMBER = re.compile(r"[+-]?(?:[0-9]+\.?[0-9]*|\.[0-9]+)(?:[eE][+-]?[0-9]+)?")
 NOT_FINITE = re.compile(r"[+-]?(?:nan|inf|infinity)", re.IGNORECASE)
-FRACTION = re.compile(r"(?<=[0-9])[.,]([0-9]+)")
+MILLISECONDS = re.compile(r"-?[0-9]{9,}(?:\.[0-9]+)?")
+"""A time as text. Shorter numbers are more likely a year, 20261125, or the day number of a spreadsheet."""
+FRACTION = re.compile(r"(?:(?<=:[0-9]{2}:[0-9]{2})|(?<=[T ][0-9]{6}))[.,]([0-9]+)")
+"""The fraction of the seconds, of which Python would keep only six digits."""
 EPOCH = datetime.fromtimestamp(0, UTC)
 EXACTLY = Context(prec=100, traps=[Inexact, InvalidOperation])
 
@@ -196,7 +199,7 @@ def nanoseconds(value: Any) -> int:
     :raises ValueError, TypeError, ArithmeticError: the value is not a time.
     """
     fraction = 0
-    if isinstance(value, str) and (not NUMBER.fullmatch(value) or re.fullmatch("[0-9]{8}", value)):
+    if isinstance(value, str) and not MILLISECONDS.fullmatch(value):
         if digits := FRACTION.search(value):
             fraction = int(_decimal(9, 9, f"0.{digits[1]}").scaleb(9))
             value = value[: digits.start()] + value[digits.end() :]

@@ -140,8 +140,8 @@ class RecordTable:
 
 
 def _moment(seconds: float) -> str | None:
-    """A record's time in UTC; None if it has none, or one that is in no calendar."""
+    """A record's time in UTC, or in milliseconds if it is beyond the year 9999; None if it has none."""
     try:
         return datetime.fromtimestamp(seconds, UTC).isoformat(timespec="milliseconds") if seconds >= 0 else None
     except (ValueError, OverflowError, OSError):
-        return None
+        return str(round(seconds * 1000))

@@ -14,13 +14,13 @@ from nebula.broker.http.downloads import SAMPLE, IncompleteDownload, form_of
 from nebula.cli.record_lines import parsed
 
 
-def saved(form: str, *values: bytes | None, why: str = "end") -> bytes:
+def saved(form: str, *values: bytes | None, why: str = "end", ts: float = 1766223594.5) -> bytes:
     """The file with records of these values."""
     written = form_of(form)[2]
     head = {
         "topic": "t",
         "partition": 0,
-        "ts": 1766223594.5,
+        "ts": ts,
         "key": shown(b"k"),
         "headers": [{"name": "h", "value": shown(b"\xff")}],
     }
@@ -61,6 +61,11 @@ class DownloadTests(SynchronousTestCase):
         self.assertEqual(
             (third["value"], third["offset"], third["time"]), ("plain", "2", "2025-12-20T09:39:54.500+00:00")
         )
+
+    def test_exact_cells(self) -> None:
+        """If this failed, a CSV file would round the numbers in a list, or lose a time beyond the year 9999."""
+        text = saved("csv", b'{"l": [12345678901234567.89, 1E2]}', ts=253402300800.001).decode()
+        self.assertIn(',253402300800001,k,"[12345678901234567.89, 1E2]",', text)
 
     def test_a_field_that_comes_late(self) -> None:
         """If this failed, a field that the first records do not have would be lost."""
