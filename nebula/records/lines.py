@@ -183,7 +183,7 @@ def _header_pair(source: str) -> tuple[str, str]:
         case [("", name), ("", value)] | [("name", name), ("value", value)] | [("value", value), ("name", name)]:
             if name != "null" and not name.startswith(("{", "[")):
                 return _unquoted(name), value
-    raise ValueError(f"its header {source[:40]!r} is not a [name, value] pair")
+    raise ValueError(f"its headers contain {source[:40]!r}, which is not a [name, value] pair")
 
 
 def _number(source: str) -> Decimal | None:
