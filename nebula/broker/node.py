@@ -183,9 +183,11 @@ class NebulaNode(MultiService):
         self.host = ReplicaHost(self.identity.me, environment, times, self._dead, self._gave_up, self.repairs)
         self.drain, self.replicas = self.host.drain, self.host.replicas
         if s.fast_path and getattr(self.reactor, "supports_fast_path", False):
-            lanes = FastPath(self.replicas, self.drain, self.peers, data.log_syncs, self.wall_ms)
-            self.peers.attach_to(lanes)
-            self.reactor.wait_in(lanes)
+            fast_path = FastPath(
+                self.replicas, self.drain, self.peers, data.log_syncs, self.clock.seconds, self.wall_ms
+            )
+            self.peers.attach_to(fast_path)
+            self.reactor.wait_in(fast_path)
 
     def _join(self) -> None:
         """The cluster, and what this node does as its member."""
@@ -203,7 +205,7 @@ class NebulaNode(MultiService):
             self.identity, self.view, self.replicas, self.peers, self.listeners, self.settings,
             clock=self.clock, reactor=self.reactor, rng=self.rng, serve=self.calls.serve, jobs=self._thread, trust=self.trust,
             rebalanced=self.observer.rebalanced, report=self._report, order=self._order, awaited=self._awaited, wall_ms=self.wall_ms,
-            lanes=self.peers.lanes,
+            fast_path=self.peers.fast_path,
         )  # fmt: skip
         self.coordinators, self.server, self.publisher = broker.groups, broker.server, broker.publisher
 

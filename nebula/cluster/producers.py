@@ -397,6 +397,11 @@ class AbortedTransactions:
         for column, value in zip(self._columns(), (producer_id, first, end, unstable), strict=True):
             column.append(value)
 
+    @property
+    def end(self) -> Offset:
+        """The offset after the last abort marker; 0 if there is none."""
+        return self._ends[-1] + 1 if self._ends else 0
+
     def between(self, low: Offset, high: Offset) -> list[AbortedTransaction]:
         """Those that overlap the offsets from `low` to before `high`, by their first offsets."""
         found = []
@@ -462,8 +467,12 @@ class PartitionTransactions:
     def first_unstable(self, high: Offset) -> Offset:
         """The first offset that belongs to a transaction without a committed end; `high`, up to which all is committed, if none does."""
         self.commit(high)
-        first = next(iter(self.open.values()), high)
-        return min(high, first, *[began for _, began in self._ended])
+        return self.first_undecided(high)
+
+    def first_undecided(self, limit: Offset) -> Offset:
+        """Return the first offset of a transaction whose end is not known to be committed, or `limit` if that is lower."""
+        first = next(iter(self.open.values()), limit)
+        return min(limit, first, *[began for _, began in self._ended])
 
     def commit(self, high: Offset) -> None:
         """The log is committed up to `high`: ends before it are certain."""

@@ -1,10 +1,10 @@
-"""How Nebula is built: setuptools makes a wheel, and the kernel in C is compiled and added to it.
+"""The build backend: setuptools makes a wheel, and the C extension is compiled and added to it.
 
-pip imports this file as the project's build backend (PEP 517), without the rest of the package. `python nebula/native/builder.py` compiles
-the kernel in place, as an editable installation does.
+pip imports this file (PEP 517) without the rest of the package. `python nebula/native/builder.py` compiles the extension in place, as an
+editable installation does. Python's headers are used where they are installed; elsewhere `src/stable_abi.h` replaces them.
 
-Where no C compiler works, pip is asked for `ziglang`, a C compiler in a package. If pip cannot get it either, Nebula is installed without
-the kernel in C and runs in Python. NEBULA_KERNEL=py installs it so at once, and with NEBULA_KERNEL=c an installation without it fails.
+Where no C compiler works, pip is asked for `ziglang`, a C compiler with libc's headers in a package. If pip cannot get that either, Nebula
+is installed without the extension. NEBULA_NATIVE=py skips the extension, and with NEBULA_NATIVE=c an installation without it fails.
 
 `ziglang` also compiles for other machines: `pip wheel --config-settings target=linux-aarch64 .` makes a wheel for one of `TARGETS`.
 """
@@ -26,26 +26,37 @@ from pathlib import Path
 from typing import Any
 
 HERE = Path(__file__).resolve().parent
-COMPILED, MISSING = "_native.abi3.so", "missing.txt"
-"""One of these two files is added: the kernel, or a line that says why it is not there."""
+SOURCES = HERE / "src"
+COMPILED = "_native.abi3.so"
+MISSING = "missing.txt"
+"""One of these two files is added: the extension, or a line that says why it is not there."""
 ZIG = "ziglang>=0.13"
+VARIABLES = "NEBULA_NATIVE", "NEBULA_KERNEL"
+"""The environment variable that chooses between C and Python, and its deprecated name."""
 
 TARGETS = {
-    "linux-x86_64": ("x86_64-linux-gnu", "manylinux_2_17_x86_64.musllinux_1_1_x86_64"),
-    "linux-aarch64": ("aarch64-linux-gnu", "manylinux_2_17_aarch64.musllinux_1_1_aarch64"),
+    "linux-x86_64": ("x86_64-linux-gnu.2.17", "manylinux_2_17_x86_64"),
+    "linux-aarch64": ("aarch64-linux-gnu.2.17", "manylinux_2_17_aarch64"),
+    "linux-x86_64-musl": ("x86_64-linux-musl", "musllinux_1_2_x86_64"),
+    "linux-aarch64-musl": ("aarch64-linux-musl", "musllinux_1_2_aarch64"),
     "macos-x86_64": ("x86_64-macos.11.0", "macosx_11_0_x86_64"),
     "macos-arm64": ("aarch64-macos.11.0", "macosx_11_0_arm64"),
 }
-"""What zig calls a machine, and how the names of wheels do."""
+"""Each machine's name for zig, and its tag in the names of wheels."""
+
+
+def choice() -> tuple[str, str]:
+    """Return the name and the value of the variable that chooses between C and Python. The value is empty if none is set."""
+    return next(((name, os.environ[name]) for name in VARIABLES if os.environ.get(name)), (VARIABLES[0], ""))
 
 
 def source() -> int:
-    """A number that changes with the kernel's source, so that nobody runs what was compiled from another one."""
-    return zlib.crc32(b"".join(path.read_bytes() for path in sorted(HERE.glob("*.[ch]")))) >> 1
+    """Return a checksum of the C source, so that nobody runs an extension that was compiled from another version."""
+    return zlib.crc32(b"".join(path.read_bytes() for path in sorted(SOURCES.glob("*.[ch]")))) >> 1
 
 
 def why_missing() -> str:
-    """Why there is no kernel in C, as far as its builder knew."""
+    """Return the builder's reason why there is no extension, if it has left one."""
     note = HERE / MISSING
     return note.read_text().strip() if note.exists() else ""
 
@@ -73,59 +84,78 @@ def native_target() -> str:
     return str(sysconfig.get_config_var("MULTIARCH") or f"{platform.machine()}-linux-gnu").replace("i386", "x86")
 
 
+def python_headers() -> list[str]:
+    """Return the compiler flags for this Python's own headers; none if they are not installed."""
+    folders = dict.fromkeys(sysconfig.get_path(name) for name in ("include", "platinclude"))
+    found = any(Path(folder, "Python.h").exists() for folder in folders)
+    return ["-DHAVE_PYTHON_H", *(f"-I{folder}" for folder in folders)] if found else []
+
+
 def compile_with(compiler: list[str], to: Path, *, mac: bool = sys.platform == "darwin") -> str:
-    """Compile the kernel. Returns what the compiler complained of, or nothing if it worked."""
-    flags = ["-std=gnu11", "-O2", "-fPIC", "-shared", "-fvisibility=hidden", f"-DSOURCE={source()}"]
-    # On Linux no C library is linked, so the kernel runs with each of them.
-    flags += ["-undefined", "dynamic_lookup"] if mac else ["-ffreestanding", "-nostdlib"]
+    """Compile the extension. Return the compiler's complaint, or nothing if it worked."""
+    flags = ["-std=gnu11", "-O2", "-fPIC", "-shared", "-fvisibility=hidden", "-UNDEBUG", f"-DSOURCE={source()}"]
+    flags += ["-undefined", "dynamic_lookup"] if mac else []
     flags += shlex.split(os.environ.get("CFLAGS", ""))
     with tempfile.TemporaryDirectory() as folder:
         caches = {"ZIG_GLOBAL_CACHE_DIR": folder, "ZIG_LOCAL_CACHE_DIR": folder}
         made = Path(folder, COMPILED)
-        done = subprocess.run(
-            [*compiler, *flags, "-o", str(made), str(HERE / "_native.c")],
-            capture_output=True, text=True, errors="replace", env=os.environ | caches,
-        )  # fmt: skip
+        command = [*compiler, *flags, "-o", str(made), *map(str, sorted(SOURCES.glob("*.c")))]
+        done = subprocess.run(command, capture_output=True, text=True, errors="replace", env=os.environ | caches)
         if done.returncode:
-            return done.stderr.strip() or f"{compiler[0]} ended with exit code {done.returncode}"
-        # A file is replaced and not written over, because a node may run on it.
+            return done.stderr.strip() or f"{compiler[0]} exited with status {done.returncode}"
+        # The file is replaced and not overwritten, because a node may be running on it.
         new = to.with_suffix(f".{os.getpid()}")
         shutil.copy(made, new)
         new.replace(to)
     return ""
 
 
-def unwanted() -> str:
-    """Why this Python gets no kernel in C, whatever compilers there are; nothing if it does."""
-    if os.environ.get("NEBULA_KERNEL") == "py":
-        return "NEBULA_KERNEL=py was set when Nebula was installed"
+def load_error(library: Path) -> str:
+    """Load a compiled extension in a new process. Return the error, or nothing if it worked."""
+    program = "import importlib.util as u, sys; s = u.spec_from_file_location('_native', sys.argv[1]); "
+    program += "s.loader.exec_module(u.module_from_spec(s))"
+    command = [sys.executable, "-I", "-S", "-c", program, str(library)]
+    done = subprocess.run(command, capture_output=True, text=True, errors="replace")
+    return f"error while loading it: {done.stderr.strip().rpartition(chr(10))[2]}" if done.returncode else ""
+
+
+def unsupported() -> str:
+    """Return why this Python cannot use the extension, whatever compilers there are; nothing if it can."""
     if sys.implementation.name != "cpython" or sysconfig.get_config_var("Py_GIL_DISABLED"):
-        return "the one in C runs only on CPython with its global lock"
-    return ""
+        return "the C extension requires CPython with its global interpreter lock"
+    return "the C extension is not built for Windows" if sys.platform == "win32" else ""
+
+
+def unwanted() -> str:
+    """Return why the extension is not compiled at all; nothing if it is."""
+    variable, value = choice()
+    return f"{variable}=py was set when Nebula was installed" if value == "py" else unsupported()
 
 
 def compile_extension(to: Path) -> str:
-    """Compile the kernel for this Python with the first compiler that can. Returns why that was not possible, if so."""
+    """Compile the extension for this Python with the first compiler that can. Return why that was not possible, if so."""
     complaint = ""
     for compiler in compilers():
-        said = compile_with(compiler, to)
-        if not said:
+        output = compile_with([*compiler, *python_headers()], to) or load_error(to)
+        if not output:
             return ""
-        print(f"{shlex.join(compiler)}:\n{said}", file=sys.stderr)
-        complaint = complaint or next((line for line in said.splitlines() if "error" in line), said.splitlines()[0])
+        print(f"{shlex.join(compiler)}:\n{output}", file=sys.stderr)
+        lines = output.splitlines()
+        complaint = complaint or next((line for line in lines if "error" in line), lines[0])
     if complaint:
-        return f"it could not be compiled ({complaint})"
-    return "no C compiler was there when Nebula was installed"
+        return f"the C extension could not be compiled ({complaint})"
+    return "no C compiler was found when Nebula was installed"
 
 
 def place() -> str:
-    """Put the kernel beside its source, or else a note why it is missing. Returns what the note says.
+    """Put the extension beside this file, or else a note why it is missing. Return the note's text.
 
-    :raises SystemExit: it is missing, and NEBULA_KERNEL=c asks for it.
+    :raises SystemExit: it is missing, and NEBULA_NATIVE=c requires it.
     """
     why = unwanted() or compile_extension(HERE / COMPILED)
-    if why and os.environ.get("NEBULA_KERNEL") == "c":
-        raise SystemExit(f"NEBULA_KERNEL=c: {why}")
+    variable, value = choice()
+    if why and value == "c":
+        raise SystemExit(f"{variable}=c: {why}")
     if why:
         (HERE / COMPILED).unlink(missing_ok=True)
         (HERE / MISSING).write_text(f"{why}\n")
@@ -161,7 +191,7 @@ def get_requires_for_build_editable(config: BuildConfig = None) -> list[str]:
 
 
 def missing_compiler(config: BuildConfig) -> list[str]:
-    """`ziglang` if the kernel cannot be compiled without it and pip can get it: else pip would give up the whole installation."""
+    """`ziglang` if the extension cannot be compiled without it and pip can get it: else pip would give up the whole installation."""
     if config and "target" in config:
         return [ZIG]
     with tempfile.TemporaryDirectory() as folder:
@@ -182,7 +212,7 @@ def build_editable(directory: str, config: BuildConfig = None, metadata: str | N
 
 
 def build_wheel(directory: str, config: BuildConfig = None, metadata: str | None = None) -> str:
-    """A wheel for this machine or the target in `config`; one for all machines if it has no kernel in C."""
+    """A wheel for this machine or the target in `config`; one for all machines if it has no C extension."""
     from setuptools import build_meta
 
     with tempfile.TemporaryDirectory() as folder:
@@ -199,7 +229,7 @@ def build_wheel(directory: str, config: BuildConfig = None, metadata: str | None
 
 
 def compile_for(target: str, folder: Path) -> tuple[Path, str]:
-    """The kernel for one of `TARGETS`, and the tag of its wheels."""
+    """The extension for one of `TARGETS`, and the tag of its wheels."""
     if target not in TARGETS:
         raise SystemExit(f"target={target}: there are {', '.join(TARGETS)}")
     machine, tag = TARGETS[target]
@@ -220,7 +250,7 @@ def native_tag() -> str:
 
 
 def add(pure: Path, file: Path, platform_tag: str, directory: Path) -> str:
-    """Write the wheel `pure` with one more file of the kernel into `directory`, and return its name.
+    """Write the wheel `pure` with one more file of the extension into `directory`, and return its name.
 
     A wheel with compiled code has the tag of a platform.
     """
@@ -242,7 +272,7 @@ def add(pure: Path, file: Path, platform_tag: str, directory: Path) -> str:
 
 
 def main() -> int:
-    """The command of `make native`. Returns 1 and says why, if there is no kernel now."""
+    """The command of `make native`. Returns 1 and says why, if there is no extension now."""
     why = place()
     if why:
         print(why, file=sys.stderr)

@@ -1,4 +1,4 @@
-"""The kernel in Python: it runs where the one in C does not, and says what that one must do."""
+"""The C extension's functions on batches, in Python. They run where it is missing, and specify what it must do."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ PRODUCER = struct.Struct(">qhqB")
 BATCH = struct.Struct(">iiqi")
 """First and last sequence number, offset behind the last record, term."""
 IN_TRANSACTION = 0x80
-"""Added to the number of batches of a producer that has a transaction open: a lane takes only batches of that transaction from it."""
+"""Added to the number of batches of a producer that has a transaction open: the fast path takes only that transaction's batches."""
 OVERHEAD = 150
 """Bytes that Python needs for one more entry of a dictionary: the number, the bytes object, its place in the table."""
 Producers = dict[int, bytes]

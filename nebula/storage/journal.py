@@ -36,10 +36,10 @@ import random
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass
-from typing import NamedTuple
 
 from nebula.levels import JOURNAL, FinalizedLevel
 from nebula.model import GroupID, Position
+from nebula.native.boundary import JournalLease
 from nebula.storage.background import Background, ErrorCallback, LogJobs
 from nebula.storage.chain import Chain
 from nebula.storage.disk import Disk, File, Syncable, has_none_left, is_full
@@ -80,23 +80,6 @@ class JournalSettings:
     age_per_log_s: float = 0.1
     max_age_s: float = 30.0
     """A checkpoint is due when the oldest frame is `age_per_log_s` old for each log to sync, within these bounds."""
-
-
-class JournalLease(NamedTuple):
-    """All that a foreign writer needs to append frames. It is valid until Python next uses the journal."""
-
-    fd: int
-    position: int
-    """Where the next frame begins in the file."""
-    room: int
-    """Bytes that may be written from there on, padding included."""
-    number: int
-    """The number of the next frame."""
-    salt: int
-    repeated: bytes
-    """The entry table of the previous frame, which the next one must repeat."""
-    bypass_bytes: int
-    bypass_bytes_per_log: int
 
 
 class Ring:
@@ -254,7 +237,7 @@ class NodeJournal:
     def synced(self) -> None:
         """Record that the frame in flight is durable."""
         self.in_flight = False
-        self._checkpoint_if_half_full()
+        self.checkpoint_if_half_full()
 
     def lease(self) -> JournalLease | None:
         """Let a foreign writer append frames until it calls `appended`. Return None if it may not write now.
@@ -334,7 +317,7 @@ class NodeJournal:
         if self._stopped or self._level.now < JOURNAL:
             return
         self._grow()
-        self._checkpoint_if_half_full()
+        self.checkpoint_if_half_full()
         if not self.ring.used:
             self._unsynced.close()
             return
@@ -343,7 +326,7 @@ class NodeJournal:
         if urgent or self._clock() - self._oldest_at >= age_s:
             self.checkpoint()
 
-    def _checkpoint_if_half_full(self) -> None:
+    def checkpoint_if_half_full(self) -> None:
         if 2 * self.ring.used >= self.ring.size > 0 and not self._checkpointing:
             self._wanted_bytes = max(self._wanted_bytes, min(GROWTH_FACTOR * self.ring.size, self._settings.max_bytes))
             self.checkpoint()

@@ -27,7 +27,7 @@ NEEDED = (
     "nebula.broker.process.supervisor", "nebula.cli.first_start", "nebula.broker.http.server",
 )  # fmt: skip
 """What a node imports, some of it only while it starts."""
-READ_AT_IMPORT = ("NEBULA_KERNEL", "PYTHONPATH")
+READ_AT_IMPORT = ("NEBULA_NATIVE", "NEBULA_KERNEL", "PYTHONPATH")
 """Variables that a fork cannot obey any more."""
 FunctionCalls = Sequence[tuple[str, Any]]
 """Functions by their full names ("package.module:function"), each with its argument, which JSON can write."""

@@ -12,9 +12,10 @@ from nebula.broker.coordinators.consumer_groups import GroupShard
 from nebula.broker.coordinators.shard import Shard
 from nebula.broker.coordinators.transaction_coordinators import MarkerSender, TransactionCoordinators
 from nebula.broker.disk.commit import GroupCommit
-from nebula.broker.kafka.apis.fetch import FetchAttempts, Sessions
+from nebula.broker.kafka.apis.fetch import FetchAttempts
 from nebula.broker.kafka.auth.scram import ScramExchange
 from nebula.broker.kafka.client_sockets import PendingProduceResponse
+from nebula.broker.kafka.fetch_sessions import Sessions
 from nebula.broker.kafka.partition_servers import PartitionServers
 from nebula.broker.kafka.server import ClientProtocol
 from nebula.broker.network import duplicate_names
@@ -320,7 +321,7 @@ PRODUCERS = (
            ReplicaProducers.wrote, "self.state.append_all(entry.data)", "pass",
            (Seeds("producers"),)),
     Mutant("committed records are read whose transaction may still lose its end",
-           PartitionTransactions.first_unstable, "*[began for _, began in self._ended]", "high",
+           PartitionTransactions.first_undecided, "*[began for _, began in self._ended]", "limit",
            (Test("cluster.test_partition_transactions.PartitionTests.test_it_waits_for_the_commit_of_the_end"),)),
     Mutant("compaction removes the end of a transaction before its records",
            EndedTransactions.rewritten, "needed or number in self._alive", "needed",
@@ -332,16 +333,16 @@ PRODUCERS = (
            PendingProduceResponse.settled, "self.connection.refused.note(", "(",
            (Test("broker.replicas.test_short_way.ShortWayTests.test_what_comes_behind_a_lost_batch"),)),
     Mutant("an answer in a lane goes to the next client with its descriptor",
-           FramedProtocol.connectionLost, "self.recall()", "pass",
+           FramedProtocol.connectionLost, "self.detach()", "pass",
            (Test(f"{SOCKETS}.test_the_next_client_with_its_descriptor"),)),
     Mutant("a lane answers before Python's earlier answers have left",
-           ClientProtocol.is_free, "self.row or ", "",
+           ClientProtocol.is_writable, "self.row or ", "",
            (Test(f"{SOCKETS}.test_behind_an_answer_of_python"),)),
     Mutant("answers stay in the lane of a leader that was replaced",
            FastPath.leadership_lost, "self.take_clients_back()", "pass",
            (Test(f"{SOCKETS}.test_leadership_is_lost"),)),
     Mutant("a client keeps its lanes when its rights end",
-           FastPath.prepare, "self.take_clients_back()", "pass",
+           FastPath._prepare, "self.take_clients_back()", "pass",
            (Test(f"{SOCKETS}.test_rights_and_quotas"),)),
     Mutant("nobody syncs what a lane has left to Python",
            Chain.grew, "self._unsynced.wrote(file, segment, segment.size - nbytes)", "pass",

@@ -29,8 +29,6 @@ def _continues(known: bytes | None, epoch: int, first: int) -> bool:
 LOWEST, FLEXIBLE, BY_ID, HIGHEST = 7, 9, 13, 13
 """Versions of Produce: 7 is the first that allows every compression codec, from 9 on lengths are compact (KIP-482), and 13 has the
 topic's id instead of its name."""
-MOST_BATCHES = 64
-"""Batches of one request. A request with more of them is not an everyday one."""
 
 
 class RunFields(Protocol):
@@ -104,7 +102,7 @@ def _read(frame: memoryview, topics: Topics) -> tuple[int, list[tuple[bytes, lis
     for _ in range(count):
         name, at = _name(frame, at, version)
         parts, at = _count(frame, at, compact)
-        if parts < 1 or len(seen) + parts > MOST_BATCHES or not name:
+        if parts < 1 or not name:
             return None
         rows: list[Row] = []
         topic = b"\0" + name if version >= BY_ID else name

@@ -1,4 +1,4 @@
-"""Nebula is installed with a kernel in C wherever some compiler can make it, and without one elsewhere."""
+"""Nebula is installed with a C extension wherever some compiler can make it, and without one elsewhere."""
 
 from __future__ import annotations
 
@@ -19,8 +19,7 @@ class FallbackTests(SynchronousTestCase):
     def setUp(self) -> None:
         self.folder = Path(self.mktemp())
         self.folder.mkdir()
-        self.patch(builder, "HERE", self.folder)  # an empty source, so a compiler has nothing to do
-        (self.folder / "_native.c").write_text("")
+        self.patch(builder, "HERE", self.folder)
         self.patch(sys, "stderr", io.StringIO())
 
     def compiler(self, program: str) -> list[str]:
@@ -28,29 +27,31 @@ class FallbackTests(SynchronousTestCase):
         return [sys.executable, "-c", program]
 
     def test_the_second_one_works(self) -> None:
-        """If this failed, a Mac without developer tools, whose `cc` only complains, would get no kernel from another compiler."""
+        """If this failed, a Mac without developer tools, whose `cc` only complains, would get no extension from another compiler."""
         good = self.compiler("import sys; open(sys.argv[sys.argv.index('-o') + 1], 'w').write('made')")
         self.patch(builder, "compilers", lambda: [self.compiler("raise SystemExit('error: no developer tools')"), good])
+        self.assertIn("no developer tools", builder.place())  # what the second one has made cannot be loaded
+        self.patch(builder, "load_error", lambda _library: "")
         (self.folder / builder.MISSING).write_text("an old note")
         self.assertEqual((builder.place(), builder.why_missing()), ("", ""))
         self.assertEqual((self.folder / builder.COMPILED).read_text(), "made")
         self.assertEqual(builder.main(), 0)  # or `make native` would say that it failed
 
     def test_none_works(self) -> None:
-        """If this failed, a node would load the kernel of an earlier version, or nobody would learn why there is none."""
+        """If this failed, a node would load the extension of an earlier version, or nobody would learn why there is none."""
         (self.folder / builder.COMPILED).write_text("old")
         self.patch(builder, "compilers", lambda: [])
-        self.assertEqual(builder.place(), "no C compiler was there when Nebula was installed")
+        self.assertEqual(builder.place(), "no C compiler was found when Nebula was installed")
         self.assertEqual(builder.why_missing(), builder.place())
         self.assertFalse((self.folder / builder.COMPILED).exists())
         self.assertEqual(builder.main(), 1)
         self.patch(builder, "compilers", lambda: [self.compiler("raise SystemExit('x.c:1: error: no such header')")])
-        self.assertEqual(builder.place(), "it could not be compiled (x.c:1: error: no such header)")
+        self.assertEqual(builder.place(), "the C extension could not be compiled (x.c:1: error: no such header)")
 
     def test_what_was_asked_for(self) -> None:
-        """If this failed, an image that has to be fast could be built without the kernel in C, and nobody would notice."""
+        """If this failed, an image that has to be fast could be built without the C extension, and nobody would notice."""
         self.patch(builder, "compilers", lambda: [])
-        with mock.patch.dict(os.environ, NEBULA_KERNEL="c"):
+        with mock.patch.dict(os.environ, NEBULA_NATIVE="c"):
             self.assertRaises(SystemExit, builder.place)
         with mock.patch.dict(os.environ, NEBULA_KERNEL="py"):
             self.assertEqual(builder.place(), "NEBULA_KERNEL=py was set when Nebula was installed")

@@ -1,7 +1,8 @@
-"""The lanes take what their model in Python takes, however the bytes are cut or damaged. `tests.simulation` has them in whole nodes."""
+"""The fast path accepts what its model in Python accepts, however the bytes are cut or corrupted. `tests.simulation` has whole nodes."""
 
 from __future__ import annotations
 
+import errno
 import random
 import struct
 from collections import defaultdict
@@ -13,139 +14,126 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import wire
 from nebula.broker.replicas.appends import ReplicaProducers
-from nebula.broker.replicas.fast_path import CLIENT, FRAME, INLET, NEVER, OUTLET, RETURNED, Moved, Released
 from nebula.cluster.producers import ProducerState
 from nebula.model import START, Position
-from nebula.native import reference
-from nebula.raft import codec
+from nebula.native import boundary, reference
+from nebula.native.boundary import LEFTOVER_CONNECTION, LEFTOVER_FRAME, BatchLimits, JournalLease, TopicGrant
 from nebula.raft.messages import Append, AppendReply
 from nebula.raft.runs import entries_of
 from nebula.records.batch import TRANSACTIONAL, read_header, stamp, walk
 from nebula.records.control import TransactionEnd, end_batch
 from nebula.records.entries import Run
 from nebula.records.record import build_batch
+from nebula.storage.journal_format import ENTRY, encode_frame
+from tests.native.harness import ANY_BATCH, INBOUND, OUTBOUND, Harness, framed, raft_frame
 from tests.native.model import take
 from tests.native.publishes import NOW, TOPICS, Producer, open_runs, stream
 from tests.native.test_functions import compiled_extension, some_run
 
-IN_PLACE = 1000, 1 << 30, 10**6
-"""Everything may be synced at once."""
-
-
-class Hands:
-    """Files and sockets in memory."""
-
-    def __init__(self) -> None:
-        self.files, self.sent = defaultdict[int, bytes](bytes), defaultdict[int, bytes](bytes)
-        self.unsynced: set[int] = set()
-
-    def write(self, file: int, data: bytes, at: int) -> int:
-        assert at == len(self.files[file])
-        self.files[file] += data
-        self.unsynced.add(file)
-        return 0
-
-    def sync(self, file: int) -> int:
-        self.unsynced.remove(file)
-        return 0
-
-    def send(self, socket: int, data: bytes) -> int:
-        self.sent[socket] += data
-        return len(data)
-
-    def microseconds(self) -> int:
-        return 1
+JOURNAL = 999
+LEASE = JournalLease(JOURNAL, 0, 1 << 20, 40, 77, ENTRY.pack(*range(8)), 256 << 10, 32 << 10)
 
 
 def pieces(rng: random.Random, data: bytes, socket: int) -> list[dict[int, bytes]]:
-    """Turns in which these bytes arrive."""
+    """Return turns in which these bytes arrive."""
     cuts = sorted(rng.randint(0, len(data)) for _ in range(rng.randrange(4)))
     return [{socket: data[start:end]} for start, end in zip([0, *cuts], [*cuts, len(data)], strict=True)]
 
 
-def compare_publishes(kernel: Any, rng: random.Random) -> int:
-    """Give a client's bytes to lanes that are alone in their groups, and to `take`. Returns how many publishes both took."""
-    data, topics, hands, lanes = bytes(stream(rng)), open_runs(rng), Hands(), kernel.new_lanes()
+def compare_publishes(extension: Any, rng: random.Random, data: bytes | None = None) -> int:
+    """Give a client's bytes to leaders without followers, and to `take`. Return how many produce requests both accepted."""
+    data = bytes(stream(rng)) if data is None else data
+    topics, harness = open_runs(rng), Harness(extension)
     runs: list[Any] = list({id(run): run for each in topics.values() for run in each.values()}.values())
     groups, producers = {id(run): group for group, run in enumerate(runs)}, [dict[int, bytes]() for _ in runs]
-    grants = {key: {index: groups[id(run)] for index, run in each.items()} for key, each in topics.items()}
+    grants = {
+        key: TopicGrant(key[-16:] if key[0] == 0 else key, tuple(groups.get(id(each.get(n)), -1) for n in range(70)))
+        for key, each in topics.items()
+    }
     for group, run in enumerate(runs):
-        rules = (run.log_start, run.most_bytes, run.oldest_ms, run.latest_ms, False)
-        kernel.lend(
-            lanes,
-            group,
-            run.term,
-            run.offset,
-            group,
-            0,
-            run.room,
-            -1,
-            0,
-            -1,
-            False,
-            True,
-            0,
-            *rules,
-            producers[group],
-            [],
-        )
-        kernel.tell(lanes, group, run.term, 0, NEVER)
-    rest, who, taken = data, b"", 0
+        limits = BatchLimits(run.most_bytes, NOW - run.oldest_ms, run.latest_ms - NOW, False)
+        harness.attach(group, run.term, run.offset, limits, producers[group], run.log_start)
+    rest, identity, accepted = data, b"", 0
     while True:  # once more for each client id
-        kernel.watch(lanes, 0, CLIENT, 0, 0, 0, 0, grants, who, b"")
-        kernel.set_free(lanes, 0, True)
+        harness.connect(0, grants=grants, identity=identity)
         turns = iter(pieces(rng, rest, 0))
-        kernel.play(lanes, *IN_PLACE, hands, turns)
-        back = Released(*kernel.release(lanes, 0))
-        rest, taken = back.rest + b"".join(turn[0] for turn in turns), taken + back.publishes
-        if back.asks in (None, who):
+        harness.run(turns)
+        released = harness.release(0)
+        rest = released.received + b"".join(turn[0] for turn in turns)
+        accepted += released.produces
+        if released.ungranted_identity in (None, identity):
             break
-        who = back.asks or b""
-    at, answers = take(data, topics)  # type: ignore[arg-type]
-    assert (rest, hands.sent[0], hands.unsynced) == (data[at:], b"".join(answers), set()), data.hex()
-    found = [(hands.files[group], list(known.items())) for group, known in enumerate(producers)]
+        identity = released.ungranted_identity or b""
+    at, responses = take(data, topics)  # type: ignore[arg-type]
+    assert (rest, harness.sent[0], harness.unsynced) == (data[at:], b"".join(responses), set()), data.hex()
+    found = [(harness.files[group], list(known.items())) for group, known in enumerate(producers)]
     assert found == [(run.data[6:], list(run.producers.items())) for run in runs], data.hex()
-    return taken
+    return accepted
 
 
-def compare_appends(kernel: Any, rng: random.Random) -> bool:
-    """Give a follower's lane an append, which is damaged now and then. Returns whether it was everyday."""
-    run, hands, lanes = bytes(some_run(rng)), Hands(), kernel.new_lanes()
-    with patch.object(reference, "_TRANSACTIONAL", 0):  # a lane takes these too
+def compare_appends(extension: Any, rng: random.Random) -> bool:
+    """Give a follower an append, which is corrupt now and then. Return whether the fast path is to accept it."""
+    run, harness = bytes(some_run(rng)), Harness(extension)
+    with patch.object(reference, "_TRANSACTIONAL", 0):  # the fast path accepts these too
         size, end, newest, last, count, *_ = reference.follow(run, 5, 3, 0)
-    message = b"".join(
-        codec.encode(9, Append(3, Position(3, 5), Run((run,), Position(3, end), len(run)), Position(3, 2), 4))
-    )
-    frame, damaged = bytearray(b"R" + struct.pack(">I", len(message)) + message), rng.random() < 0.3
-    if damaged:
+    append = Append(3, Position(3, 5), Run((run,), Position(3, end), len(run)), Position(3, 2), 4)
+    frame, is_corrupt = bytearray(raft_frame((9, append))), rng.random() < 0.3
+    if is_corrupt:
         frame[rng.randrange(min(len(frame), 100))] = rng.getrandbits(8)
-    kernel.watch(lanes, 0, INLET, 7, 0, 0, 0, None, b"", b"")
-    kernel.watch(lanes, 1, OUTLET, 0, 0, 0, 0, None, b"", b"")
-    kernel.set_free(lanes, 1, True)
-    kernel.lend(lanes, 9, 3, 5, 2, 0, 1 << 30, -1, 0, 5, *(0,) * 8, {}, [(7, 1, 0, 0, 0)])
-    kernel.tell(lanes, 9, 3, 0, NEVER)
-    moved, left, *_ = kernel.play(lanes, *IN_PLACE, hands, iter(pieces(rng, struct.pack(">I", len(frame)) + frame, 0)))
-    assert RETURNED not in [what for what, *_ in left] and not hands.unsynced
-    everyday = bool(run) and size == len(run)
-    if not damaged and everyday:
-        row, reply = Moved(*moved[0]), b"".join(codec.encode(9, AppendReply(3, Position(3, end), 4)))
-        assert (row.end, row.newest_ms, row.last_at, row.batches, row.commit) == (end, newest, last, count, 2), (
-            run.hex()
-        )
-        assert (hands.files[2], hands.sent[1][9:], left) == (run, reply, []), run.hex()
-    elif not damaged:
-        assert (hands.files[2], hands.sent[1], left) == (b"", b"", [(FRAME, 0, frame)]), run.hex()
-    return everyday
+    harness.connect_leader()
+    harness.attach(9, 3, 5, None)
+    leftovers = harness.run(pieces(rng, framed(bytes(frame)), INBOUND)).leftovers
+    assert LEFTOVER_CONNECTION not in [kind for kind, *_ in leftovers] and not harness.unsynced
+    is_accepted = bool(run) and size == len(run)
+    if not is_corrupt and is_accepted:
+        progress, reply = harness.progress(9), framed(raft_frame((9, AppendReply(3, Position(3, end), 4))))
+        found = progress.end_offset, progress.newest_ms, progress.last_position, progress.batches, progress.commit
+        assert found == (end, newest, last, count, 2), run.hex()
+        assert (harness.files[9], harness.sent[OUTBOUND], leftovers) == (run, reply, []), run.hex()
+    elif not is_corrupt:
+        expected = b"", b"", [(LEFTOVER_FRAME, INBOUND, frame)]
+        assert (harness.files[9], harness.sent[OUTBOUND], leftovers) == expected, run.hex()
+    return is_accepted
 
 
-class LaneTests(SynchronousTestCase):
-    """Without a node around them."""
+def one_batch(offset: int, size: int = 1) -> Append:
+    """Return an append of one record in term 3."""
+    batch = build_batch([(None, bytes(size), (), NOW)])
+    stamp(batch, offset, 3)
+    return Append(3, Position(3, offset), Run((batch,), Position(3, offset + 1), len(batch)), Position(3, 0), 4)
+
+
+def appends(groups: range, offset: int, size: int = 1) -> dict[int, bytes]:
+    """Return a turn with one record for each group."""
+    return {INBOUND: framed(raft_frame(*((group, one_batch(offset, size)) for group in groups)))}
+
+
+class FastPathTests(SynchronousTestCase):
+    """Produce requests and appends, without a node."""
+
+    def test_the_boundary(self) -> None:
+        """If this failed, C would take one field of a tuple for another."""
+        declared = compiled_extension().boundary_fields()
+        self.assertEqual(boundary.mismatches(declared), [])
+        self.assertEqual(boundary.mismatches(declared.replace("bio_in bio_out", "bio_out bio_in")), ["Endpoint"])
 
     def test_publishes(self) -> None:
-        """If this failed, a node with lanes would store or answer something else than one without."""
-        self.assertGreater(
-            sum(compare_publishes(compiled_extension(), random.Random(seed)) for seed in range(300)), 300
-        )
+        """If this failed, a node with the fast path would store or respond something else than one without."""
+        accepted = sum(compare_publishes(compiled_extension(), random.Random(seed)) for seed in range(300))
+        self.assertGreater(accepted, 300)
+
+    def test_hundreds_of_partitions(self) -> None:
+        """If this failed, a produce request for many partitions would go to Python, and detach them all."""
+        harness = Harness(compiled_extension())
+        for group in range(700):
+            harness.attach(group, 1, 0, ANY_BATCH)
+        parts = [{"index": index, "records": build_batch([(None, b"v", (), NOW)])} for index in range(700)]
+        body = {"transactional_id": None, "acks": -1, "topic_data": [{"name": "t", "partition_data": parts}]}
+        request = b"".join(map(bytes, wire.encode_request(0, 9, 1, "c", body)))
+        harness.connect(0, grants={b"t": TopicGrant(b"t", tuple(range(700)))}, identity=request[12:17])
+        self.assertEqual((harness.run([{0: request}], LEASE).leftovers, harness.synced), ([], [JOURNAL]))
+        rows = wire.decode_response(0, 9, memoryview(harness.sent[0])[4:])[1]["responses"][0]["partition_responses"]
+        self.assertEqual([(row["index"], row["error_code"]) for row in rows], [(index, 0) for index in range(700)])
 
     def test_the_models_answers(self) -> None:
         """If this failed, batches would get other offsets than their answers say, or answers that clients cannot read."""
@@ -172,26 +160,25 @@ class LaneTests(SynchronousTestCase):
         self.assertEqual(take(frames, runs)[0], len(frames))  # type: ignore[arg-type]
         run = runs[b"alerts"][0]
         self.assertGreater(len(run.producers), 5)
-        for kernel in (reference, compiled_extension()):
+        for functions in (reference, compiled_extension()):
             known: dict[int, bytes] = {}
-            self.assertEqual(kernel.remember(bytes(run.data[6:]), known), run.grown)
+            self.assertEqual(functions.remember(bytes(run.data[6:]), known), run.grown)
             self.assertEqual(list(known.items()), list(run.producers.items()))
-            self.assertRaises((ValueError, struct.error), kernel.remember, b"x" * 30, known)
+            self.assertRaises((ValueError, struct.error), functions.remember, b"x" * 30, known)
 
     def test_appends(self) -> None:
-        """If this failed, a follower's lane would acknowledge what Python refuses, or lose what it leaves to Python."""
-        self.assertIn(
-            sum(compare_appends(compiled_extension(), random.Random(seed)) for seed in range(400)), range(30, 370)
-        )
+        """If this failed, a follower would acknowledge what Python refuses, or lose what it leaves to Python."""
+        accepted = sum(compare_appends(compiled_extension(), random.Random(seed)) for seed in range(400))
+        self.assertIn(accepted, range(30, 370))
 
     def test_transactions_that_are_followed(self) -> None:
         """If this failed, a follower that becomes the leader would know other transactions, or other producers, than its log has."""
-        rng, kernel, hands = random.Random(5), compiled_extension(), Hands()
-        lanes, offset, sequences = kernel.new_lanes(), 0, defaultdict[int, int](int)
+        rng, harness = random.Random(5), Harness(compiled_extension())
+        offset, sequences = 0, defaultdict[int, int](int)
         found, expected = (ReplicaProducers.__new__(ReplicaProducers) for _ in range(2))
         found.state, expected.state, expected.end = ProducerState(), ProducerState(), START
-        kernel.watch(lanes, 0, INLET, 7, 0, 0, 0, None, b"", b"")
-        kernel.lend(lanes, 9, 3, 0, 2, 0, 1 << 30, -1, 0, 0, *(0,) * 8, found.state.rows, [(7, 1, 0, 0, 0)])
+        harness.connect_leader()
+        harness.attach(9, 3, 0, None, found.state.rows)
         for _ in range(100):
             place, batches = Position(3, offset), list[bytearray]()
             for number in rng.choices((-1, 1, 2, 3, 4), k=rng.randint(1, 6)):
@@ -204,71 +191,90 @@ class LaneTests(SynchronousTestCase):
                 stamp(batches[-1], offset, 3)
                 offset += 1
             run = Run((b"".join(batches),), Position(3, offset), sum(map(len, batches)))
-            message = b"".join(codec.encode(9, Append(3, place, run, place, 0)))
-            frame = struct.pack(">IcI", len(message) + 5, b"R", len(message)) + message
-            (row,), left, *_ = kernel.play(lanes, *IN_PLACE, hands, iter([{0: frame}]))
-            moved = Moved(*row)
-            found.followed(moved.unnoted)
+            leftovers = harness.run([{INBOUND: framed(raft_frame((9, Append(3, place, run, place, 0))))}]).leftovers
+            progress = harness.progress(9)
+            found.followed(progress.unrecorded)
             expected.wrote(entries_of(run, place))
-            self.assertEqual((moved.persisted, left, found.state.encode()), (offset, [], expected.state.encode()))
-            self.assertLessEqual(moved.newest_ms, NOW)
+            self.assertEqual(
+                (progress.persisted, leftovers, found.state.encode()), (offset, [], expected.state.encode())
+            )
+            self.assertLessEqual(progress.newest_ms, NOW)
         for at in (21, 22, 26, 60, *range(61, 71), 77):
             other = end_batch(2, 0, TransactionEnd(True, 1), NOW)
             other[at] ^= 2
             other[17:21] = crc32c(other[21:]).to_bytes(4, "big")
             stamp(other, offset, 3)
             run = Run((other,), Position(3, read_header(other).end_offset), len(other))
-            message = b"".join(codec.encode(9, Append(3, Position(3, offset), run, place, 0)))
-            frame = struct.pack(">IcI", len(message) + 5, b"R", len(message)) + message
-            self.assertEqual(
-                kernel.play(lanes, *IN_PLACE, hands, iter([{0: frame}]))[:2], ([], [(FRAME, 0, frame[4:])])
-            )
-
-    def test_syncs_run_out_of_time(self) -> None:
-        """If this failed, a slow disk would keep the reactor for all files of a turn, or lanes would acknowledge the unsynced ones."""
-        kernel, hands = compiled_extension(), Hands()
-        lanes, frame = kernel.new_lanes(), b"R"
-        self.patch(hands, "microseconds", lambda: 400_000 * (len(hands.files) - len(hands.unsynced)))
-        kernel.watch(lanes, 0, INLET, 7, 0, 0, 0, None, b"", b"")
-        kernel.watch(lanes, 1, OUTLET, 0, 0, 0, 0, None, b"", b"")
-        kernel.set_free(lanes, 1, True)
-        batch = build_batch([(None, b"v", (), NOW)])
-        stamp(batch, 5, 3)
-        append = Append(3, Position(3, 5), Run((batch,), Position(3, 6), len(batch)), Position(3, 2), 4)
-        for group in range(20):
-            kernel.lend(lanes, group, 3, 5, group, 0, 1 << 30, -1, 0, 5, *(0,) * 8, {}, [(7, 1, 0, 0, 0)])
-            message = b"".join(codec.encode(group, append))
-            frame += struct.pack(">I", len(message)) + message
-        moved, *_, cut_at, _errno = kernel.play(
-            lanes, *IN_PLACE, hands, iter([{0: struct.pack(">I", len(frame)) + frame}])
-        )
-        self.assertEqual((cut_at, hands.unsynced), (3, set(range(3, 20))))
-        self.assertEqual([Moved(*row).persisted for row in moved], [6] * 3 + [5] * 17)
-        replies = [b"".join(codec.encode(group, AppendReply(3, Position(3, 6), 4))) for group in range(3)]
-        self.assertEqual(hands.sent[1][5:], b"".join(struct.pack(">I", len(each)) + each for each in replies))
+            frame = raft_frame((9, Append(3, Position(3, offset), run, place, 0)))
+            report = harness.run([{INBOUND: framed(frame)}])
+            self.assertEqual((report.changed, report.leftovers), ([], [(LEFTOVER_FRAME, INBOUND, frame)]))
 
     def test_a_failed_sync(self) -> None:
-        """If this failed, a publish would be acknowledged after a sync that failed, or after the next one (durability rule 3)."""
-        self.fails("sync")
+        """If this failed, a batch would be acknowledged after a sync that failed, or after the next one (durability rule 3)."""
+        self.fails("sync", None)
+        self.fails("sync", LEASE)
 
     def test_a_failed_write(self) -> None:
-        """If this failed, the other lanes of a turn would go on acknowledging on a disk that has failed."""
-        self.fails("write")
+        """If this failed, the other partitions of a turn would go on acknowledging on a disk that has failed."""
+        self.fails("write", None)
 
-    def fails(self, call: str) -> None:
-        """Nothing is answered once this call of the hands has failed."""
-        kernel, hands, rng = compiled_extension(), Hands(), random.Random(1)
-        lanes, request = kernel.new_lanes(), Producer(-1).request(rng, 7)
-        grants = {
-            name.encode(): {index: 3 * number + index for index in range(3)} for number, name in enumerate(TOPICS)
-        }
+    def fails(self, call: str, lease: JournalLease | None) -> None:
+        """Check that nothing is sent once this I/O operation has failed."""
+        harness, request = Harness(compiled_extension()), Producer(-1).request(random.Random(1), 7)
+        names = [name.encode() for name in TOPICS]
+        grants = {name: TopicGrant(name, tuple(range(3 * n, 3 * n + 3))) for n, name in enumerate(names)}
         for group in range(9):
-            kernel.lend(
-                lanes, group, 1, 0, group, 0, 1 << 30, -1, 0, 0, False, True, 0, 0, 1 << 20, 0, 2 * NOW, False, {}, []
-            )
-        kernel.watch(lanes, 0, CLIENT, 0, 0, 0, 0, grants, request[12 : 16 + request[13]], b"")
-        kernel.set_free(lanes, 0, True)
-        self.patch(hands, call, lambda *_: 5)
-        *_, errno = kernel.play(lanes, *IN_PLACE, hands, iter([{0: request}] * 2))
-        self.assertEqual((errno, kernel.publishes(lanes, 0), dict(hands.sent)), (5, 1, {}))
-        self.assertRaises(ValueError, kernel.play, lanes, *IN_PLACE, Hands(), iter(()))
+            harness.attach(group, 1, 0, ANY_BATCH)
+        harness.connect(0, grants=grants, identity=request[12 : 16 + request[13]])
+        self.patch(harness, call, lambda *_: errno.EIO)
+        report = harness.run([{0: request}] * 2, lease)
+        self.assertEqual((report.fatal_errno, harness.release(0).produces, dict(harness.sent)), (errno.EIO, 1, {}))
+        self.assertRaises(ValueError, harness.run, ())
+
+
+class SyncTests(SynchronousTestCase):
+    """Twenty followers, and the journal."""
+
+    def setUp(self) -> None:
+        self.harness = Harness(compiled_extension())
+        self.harness.connect_leader()
+        for group in range(20):
+            self.harness.attach(group, 3, 5, None)
+
+    def test_frames_are_pythons(self) -> None:
+        """If this failed, a turn would cost a sync for each partition, or a replay could not read what the fast path has journaled."""
+        report = self.harness.run([appends(range(20), 5), appends(range(3), 6)], LEASE)
+        expected, repeated = b"", LEASE.repeated
+        for turn, count in enumerate((20, 3)):
+            data = bytes(one_batch(5 + turn).run.chunks[0])
+            rows = (ENTRY.pack(group, 1, len(data), 3, 0, turn * len(data), 3, 6 + turn) for group in range(count))
+            table = b"".join(rows)
+            expected += b"".join(encode_frame(LEASE.salt, LEASE.number + turn, table, repeated, [data] * count))
+            repeated = table
+        self.assertEqual((self.harness.files[JOURNAL], self.harness.synced), (expected, [JOURNAL] * 2))
+        self.assertEqual((report.journal_bytes, report.journal_frames, report.journal_table), (len(expected), 2, table))
+        self.assertEqual((report.urgent, self.harness.progress(0).journaled_size), ([], 2 * len(data)))
+
+    def test_large_writes_bypass_the_journal(self) -> None:
+        """If this failed, large batches would be written twice."""
+        self.harness.run([appends(range(2), 5, 200_000)], LEASE)
+        self.assertEqual((self.harness.synced, self.harness.progress(0).persisted), ([0, 1], 6))
+
+    def assert_left_to_python(self, urgent: list[int]) -> None:
+        self.assertEqual((urgent, self.harness.synced, self.harness.sent[OUTBOUND]), ([0], [], b""))
+
+    def test_a_full_ring(self) -> None:
+        """If this failed, a frame would overwrite live ones."""
+        self.assert_left_to_python(self.harness.run([appends(range(1), 5)], LEASE._replace(room=4095)).urgent)
+
+    def test_earlier_bytes_are_not_synced(self) -> None:
+        """If this failed, a frame would acknowledge a log that has a hole before it after a power cut."""
+        self.harness.run([appends(range(1), 5)], LEASE._replace(room=0))
+        self.assert_left_to_python(self.harness.run([appends(range(1), 6)], LEASE).urgent)
+
+    def test_a_slow_sync(self) -> None:
+        """If this failed, a slow disk would keep the reactor turn after turn."""
+        self.patch(self.harness, "microseconds", lambda: 2_000_000 * len(self.harness.synced))
+        turns = iter([appends(range(20), 5), appends(range(20), 6)])
+        self.assertEqual(self.harness.run(turns, LEASE).sync_times, [(2.0, 1)])
+        self.assertEqual((len(list(turns)), self.harness.progress(19).persisted), (1, 6))

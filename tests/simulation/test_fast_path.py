@@ -19,17 +19,17 @@ from tests.simulator.cluster.scene import Scene
 from tests.simulator.cluster.world import BusyWorld
 
 
-def lanes_of(member: Member) -> FastPath:
-    assert member.node is not None and member.node.peers.lanes is not None
-    return member.node.peers.lanes
+def fast_path_of(member: Member) -> FastPath:
+    assert member.node is not None and member.node.peers.fast_path is not None
+    return member.node.peers.fast_path
 
 
 class LaneTests(SynchronousTestCase):
     """Three nodes with lanes, of which Python takes nothing back without a reason."""
 
     def setUp(self) -> None:
-        self.patch(native, "IN_C", compiled_extension())
-        self.patch(reactor, "WITH_LANES", 1.0)
+        self.patch(native, "EXTENSION", compiled_extension())
+        self.patch(reactor, "WITH_FAST_PATH", 1.0)
 
     @contextmanager
     def steady(self, **configs: str) -> Iterator[tuple[Scene, OperatedTopic, Member, list[Member]]]:
@@ -40,8 +40,8 @@ class LaneTests(SynchronousTestCase):
             leader = scene.leader_of(topic)
             for _ in range(10):
                 scene.publish(topic)
-            self.assertGreater(lanes_of(leader).answered, 3)
-            self.assertTrue(all(lanes_of(member).loans for member in scene.members.values()))
+            self.assertGreater(fast_path_of(leader).produces, 3)
+            self.assertTrue(all(fast_path_of(member).partitions.attached for member in scene.members.values()))
             yield scene, topic, leader, [member for member in scene.members.values() if member is not leader]
 
     def test_busy_worlds(self) -> None:
@@ -55,10 +55,10 @@ class LaneTests(SynchronousTestCase):
             for slow in (followers, [leader, followers[0]], [leader]):
                 for member in scene.members.values():
                     member.machine.files.sync_s = 0.05 if member in slow else SYNC_S
-                before = lanes_of(leader).answered
+                before = fast_path_of(leader).produces
                 for _ in range(25):
                     scene.publish(topic)
-                self.assertGreater(lanes_of(leader).answered, before + 10)
+                self.assertGreater(fast_path_of(leader).produces, before + 10)
             assert leader.node is not None
             self.assertLessEqual(leader.node.data.log_syncs.in_place()[0], 0)
 
@@ -70,7 +70,9 @@ class LaneTests(SynchronousTestCase):
                 full.machine.files.capacity = full.machine.files.used() + 30
                 scene.writer.publish(topic)
                 scene.run_for(0.02)
-                self.assertTrue(full.node is not None and full.node.space.full and not lanes_of(full).loans)
+                self.assertTrue(
+                    full.node is not None and full.node.space.full and not fast_path_of(full).partitions.attached
+                )
                 scene.run_for(1.0)
                 full.machine.files.capacity = UNLIMITED
                 scene.publish(topic, 5)
@@ -94,22 +96,24 @@ class LaneTests(SynchronousTestCase):
                 scene.network.cuts |= {(here, other), (other, here)}
             scene.writer.publish(topic)
             scene.run_for(0.02)
-            self.assertEqual((len(lanes_of(leader).clients), scene.writer.waiting), (1, 1))
-            scene.wait("the record is stored", lambda: not (scene.writer.waiting or lanes_of(leader).led))
+            self.assertEqual((len(fast_path_of(leader).clients), scene.writer.waiting), (1, 1))
+            scene.wait(
+                "the record is stored", lambda: not (scene.writer.waiting or fast_path_of(leader).partitions.led)
+            )
             self.assertEqual(scene.writer.failed, {})
 
     def test_a_follower_that_is_away(self) -> None:
         """If this failed, a partition would leave its lane for as long as one node is down, or that node would never catch up."""
         with self.steady() as (scene, topic, leader, followers):
             followers[0].kill()
-            before = lanes_of(leader).answered
+            before = fast_path_of(leader).produces
             for _ in range(40):
                 scene.publish(topic, 3)
-            self.assertGreater(lanes_of(leader).answered, before + 20)
+            self.assertGreater(fast_path_of(leader).produces, before + 20)
 
     def test_links_that_the_kernel_cannot_use(self) -> None:
         """If this failed, each publish would wait for a heartbeat where the kernel can read clients and cannot write to other nodes."""
-        self.patch(PeerProtocol, "wires", lambda _self: None)
+        self.patch(PeerProtocol, "endpoint", lambda _self: None)
         with Scene() as scene:
             topic = scene.create("t")
             scene.publish(topic)

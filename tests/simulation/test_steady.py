@@ -8,8 +8,8 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import native
+from nebula.broker.replicas.attached_replicas import AttachedReplicas
 from nebula.broker.replicas.environment import CONTROLLER
-from nebula.broker.replicas.fast_path import FastPath
 from nebula.broker.replicas.replica import Replica
 from nebula.raft import messages as m
 from nebula.testing.storm.topics import OperatedTopic
@@ -25,13 +25,13 @@ class WorkTests(SynchronousTestCase):
     """Each partition gets a record about twice a second: rarely enough to have fallen asleep in between."""
 
     def setUp(self) -> None:
-        self.patch(native, "IN_C", compiled_extension())
+        self.patch(native, "EXTENSION", compiled_extension())
         self.patch(reactor, "UNREST", (0.0,))
         self.work: Counter[Any] = Counter()
         self.count(Replica, "step", lambda _replica, _sender, message: type(message))
         self.count(Replica, "wake", lambda replica: "wake" if replica.dormant else None)
         self.count(Replica, "tick", lambda _replica, _now: "tick")
-        self.count(FastPath, "_lend", lambda _fast_path, _replica: "attach")
+        self.count(AttachedReplicas, "_attach", lambda _fast_path, _replica: "attach")
 
     def count(self, owner: type, name: str, kind: Any) -> None:
         """Count the calls of a method for partitions, by what `kind` makes of their arguments."""
@@ -67,7 +67,7 @@ class WorkTests(SynchronousTestCase):
 
     def test_on_the_fast_path(self) -> None:
         """If this failed, Python would handle Raft messages, or attach partitions again, for records that C can handle alone."""
-        self.patch(reactor, "WITH_LANES", 1.0)
+        self.patch(reactor, "WITH_FAST_PATH", 1.0)
         work = self.measure()
         messages = sum(count for kind, count in work.items() if isinstance(kind, type))
         self.assertLess(messages / RECORDS, 0.05, work)
@@ -75,5 +75,5 @@ class WorkTests(SynchronousTestCase):
 
     def test_in_python(self) -> None:
         """If this failed, a node without the C extension would spend heartbeats and ticks on partitions with traffic."""
-        self.patch(reactor, "WITH_LANES", 0.0)
+        self.patch(reactor, "WITH_FAST_PATH", 0.0)
         self.assertEqual(self.measure(), {m.Append: 2 * RECORDS, m.AppendReply: 2 * RECORDS})

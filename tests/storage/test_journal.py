@@ -194,7 +194,7 @@ class FrameTests(JournalTestCase):
             frame = encode_frame(lease.salt, lease.number, table, lease.repeated, [bytes(entry.data)])
             node.journal.appended(lease, ring.pwritev(frame, lease.position), 1, table)
             ring.sync()
-            node.drain.lanes = LazyReports(lambda chain=chain, row=row: chain.journaled(row.size))
+            node.drain.fast_path = LazyReports(lambda chain=chain, row=row: chain.journaled(row.size))
             node.write(2)
             if checkpoint:
                 node.journal.checkpoint()

@@ -33,7 +33,7 @@ LEAST_FILES = 100
 class RealFile:
     """An open file. After close() its descriptor is -1, so a late user fails instead of reaching somebody else's file."""
 
-    __slots__ = ("_disk", "_fd", "_files", "_identity", "clean", "path", "recall", "used")
+    __slots__ = ("_disk", "_fd", "_files", "_identity", "clean", "detach", "path", "used")
 
     def __init__(self, path: str, fd: int, disk: RealDisk) -> None:
         self.path = path
@@ -44,8 +44,8 @@ class RealFile:
         """Nothing was written that no sync was asked for."""
         self.used = False
         """Since `Descriptors` last looked."""
-        self.recall: Callable[[], None] | None = None
-        """Takes the descriptor back from a lane that has it."""
+        self.detach: Callable[[], None] | None = None
+        """Takes the descriptor back from the fast path."""
         self._identity: tuple[int, int] | None = None
         """Device and inode of a file that is kept: its descriptor may be taken away, and comes back with its next use."""
 
@@ -60,13 +60,13 @@ class RealFile:
 
     @property
     def descriptor(self) -> int:
-        """For whoever sets `recall`; below 0 if there is none now."""
+        """For whoever sets `detach`; below 0 if there is none now."""
         return self._fd
 
     def park(self) -> None:
         """Give up the descriptor, until the next use."""
-        if self.recall is not None:
-            self.recall()
+        if self.detach is not None:
+            self.detach()
         fd, self._fd = self._fd, PARKED
         self._files.close(fd)
 
@@ -152,8 +152,8 @@ class RealFile:
 
     def close(self) -> None:
         """Close the file. What was not synced may be lost. A second call does nothing."""
-        if self.recall is not None:
-            self.recall()
+        if self.detach is not None:
+            self.detach()
         fd, self._fd = self._fd, -1
         if fd >= 0:
             if self._identity is not None:

@@ -5,11 +5,12 @@ that it uses, and gets a `Caller` (who asks). It raises what is wrong, and `refu
 
 - `host`: puts this wing and the coordinators together.
 - `server`: client connections and the order of their answers. `connection`: what the others must know of one. `connection_limits`: how many
-  there may be, their memory, and when they end. `client_sockets`: everyday publishes, in lanes or in Python, and the answers that a
-  connection is owed.
+  there may be, their memory, and when they end. `client_sockets`: clients on the fast path, and the responses that a
+  connection waits for.
 - `auth`: authentication, authorization and the audit log. `quotas`: how much it has had, and how long it has to wait.
 - `rows`: the lists in requests, each row by itself, and long ones in slices.
 - `reference`: the manual's tables of calls and rights.
+- `fetch_sessions`: the partitions that consumers fetch. `fetch_handover`: how they get to the fast path and back.
 - `partition_servers`: which replica may serve what. `long_poll`: requests that wait for records.
 - `pattern_topics`: topics that consumers subscribe to by a regular expression.
 - `publish`: publishing from within the process, also of what share groups give up.

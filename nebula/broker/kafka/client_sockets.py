@@ -1,15 +1,14 @@
-"""Everyday publishes, and the answers that a connection is owed.
+"""Attaches client connections to the fast path, and keeps the responses that a connection is waiting for.
 
-A client that publishes is lent to the lanes (`replicas/fast_path.py`). What Python reads of it has a short way if it is one plain
-batch (`ProduceShortcut.short_way`).
-
-The kernel takes a client's publishes only to topics that it was *granted*, under the client id and transactional id that it had then.
-In front of any other request the client comes back, and Python answers that. It is lent again with its next publish.
+A client is attached after Python has handled a produce request or a fetch of it (`replicas/fast_path.py`). The fast path accepts batches
+only for topics that the client was *granted*, under the client id and transactional id that it had then. At any other request the
+connection returns, and Python handles that request. A produce request with one plain batch has a shortcut in Python (`ProduceShortcut`).
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import dataclass
 from functools import partial
 from time import perf_counter
 from typing import TYPE_CHECKING, Any, Protocol
@@ -18,17 +17,18 @@ from nebula import wire
 from nebula.broker.control.view import ClusterView
 from nebula.broker.kafka.auth.authorizer import Authorizer
 from nebula.broker.kafka.connection import Caller, KafkaConnection
+from nebula.broker.kafka.fetch_handover import FetchHandover
+from nebula.broker.kafka.fetch_sessions import Session
 from nebula.broker.kafka.quotas import ClientQuotas
 from nebula.broker.kafka.refusals import code_of, known_code
 from nebula.broker.process.clock import Clock
 from nebula.broker.process.turns import at_turn_end
-from nebula.broker.replicas.fast_path import CLIENT, NEVER, AttachableConnection, FastPath, Grants, PendingAck, Released
+from nebula.broker.replicas.fast_path import AttachableConnection, FastPath
 from nebula.broker.replicas.replicas import Replicas
 from nebula.cluster.access.acls import Operation, Resource
-from nebula.cluster.admission import PLAIN
-from nebula.cluster.configs import effective
-from nebula.cluster.topics import INTERNAL, Topic
+from nebula.cluster.topics import Topic
 from nebula.model import Buffer, NebulaError, Offset, Position
+from nebula.native.boundary import CLIENT, NEVER, ConnectionSetup, Grants, PendingAck, Released, TopicGrant
 from nebula.records.batch import HEADER_SIZE, plain_batch, read_header
 from nebula.wire.fast_produce import Layout, SingleBatch
 
@@ -37,28 +37,46 @@ if TYPE_CHECKING:
     from nebula.wire.bodies.core import ProduceAnswer
 
 MAX_SKIPPED_REQUESTS = 63
-"""Publishes that a client waits at most to be lent again, if the kernel could take none of them: lending costs some microseconds."""
+"""A client whose requests the fast path could not handle is attached less and less often, down to once in this many requests."""
 SILENT_S = 3.0
-"""A client without a whole publish for so long is taken back: Python looks after those that are idle or stuck (`IdleClients`)."""
+"""A client without a whole request for so long is taken back, because Python watches idle and stuck clients (`IdleClients`)."""
+
+
+@dataclass(slots=True)
+class AttachedClient:
+    """A client connection on the fast path."""
+
+    fd: int
+    refund: Callable[[int], None] | None
+    """Takes what is left of the advance on the client's quota."""
+    session: Session | None
+    request_count: int = 0
+    """The requests that the fast path had handled at the last tick."""
 
 
 class ClientSockets:
-    def __init__(self, reactor: Clock, everyday: ProduceShortcut | None, lanes: FastPath | None) -> None:
-        self._reactor = reactor
-        self._everyday = everyday
-        self._lanes = lanes
-        self._lent: dict[AnsweredConnection, tuple[int, int]] = {}
-        """Their numbers, and how many publishes the kernel had taken at the last look."""
-        self._ready: dict[AnsweredConnection, None] = {}
-        """Clients whose answers may leave, as far as they are at the head of their rows."""
+    """The client connections of a node that are on the fast path, and those that have responses to send."""
 
-    @property
-    def on_fast_path(self) -> int:
-        """How many publishes the kernel has answered."""
-        return self._lanes.answered if self._lanes is not None else 0
+    def __init__(
+        self,
+        reactor: Clock,
+        shortcut: ProduceShortcut | None,
+        fetches: FetchHandover | None,
+        fast_path: FastPath | None,
+    ) -> None:
+        self._reactor = reactor
+        self._shortcut = shortcut
+        self._fetches = fetches
+        self._fast_path = fast_path
+        self._attached: dict[AnsweredConnection, AttachedClient] = {}
+        self._ready: dict[AnsweredConnection, None] = {}
+        """Clients whose responses may be sent, as far as no earlier one is missing."""
+        if fast_path is not None and shortcut is not None:
+            fast_path.is_auth_required = shortcut.is_auth_required
+            fast_path.partitions.find_topic = shortcut.find_topic
 
     def ready(self, connection: AnsweredConnection) -> None:
-        """Let `connection` send at the end of the turn: pipelined publishes are answered together."""
+        """Let `connection` send at the end of the turn, so that the responses to pipelined requests leave together."""
         if not self._ready:
             at_turn_end(self._reactor, self._send)
         self._ready[connection] = None
@@ -68,90 +86,109 @@ class ClientSockets:
         for connection in ready:
             connection.flush()
 
-    def published(self, connection: AnsweredConnection) -> None:
-        """Python has got a publish. Let the kernel take the next ones."""
-        writable, lanes = connection.writable, self._lanes
-        if writable.passed:
-            writable.passed -= 1
-        elif lanes is not None:
-            lanes.offer(connection, partial(self._lend, lanes, connection))
+    def offer(self, connection: AnsweredConnection) -> None:
+        """Let the fast path handle the next requests of a client whose produce request or fetch Python has handled."""
+        if connection.writable.skipped:
+            connection.writable.skipped -= 1
+        elif self._fast_path is not None:
+            self._fast_path.offer(connection, partial(self._attach, self._fast_path, connection))
 
-    def _lend(self, lanes: FastPath, connection: AnsweredConnection) -> None:
+    def _attach(self, fast_path: FastPath, connection: AnsweredConnection) -> None:
         writable = connection.writable
-        grants = writable.granted(lanes.rules, writable.who)
-        allowance = self._everyday.allowance(connection) if self._everyday is not None else None
-        nbytes, give_back = allowance or (NEVER, lambda _left: None)
-        back = partial(self._back, lanes, connection, give_back)
-        number = lanes.watch(connection, CLIENT, back, 0, grants, writable.who) if nbytes else -1
-        if number >= 0:
-            lanes.allow(number, nbytes)
-            self._lent[connection] = number, 0
-        else:
-            give_back(nbytes)
-            writable.passed = MAX_SKIPPED_REQUESTS
+        endpoint = connection.endpoint()
+        if endpoint is None:
+            writable.skipped = MAX_SKIPPED_REQUESTS
+            return
+        session = connection.fetch_session if writable.is_fetching else None
+        fetcher = None
+        if session is not None and self._fetches is not None:
+            fetcher = self._fetches.hand_over(fast_path.partitions, session, connection.caller(connection.client_id))
+        if writable.is_fetching and fetcher is None:
+            writable.back_off()
+            return
+        advance = self._shortcut.allowance(connection) if self._shortcut is not None else None
+        allowance, refund = advance or (NEVER, None)
+        if not allowance and fetcher is None:
+            writable.skipped = MAX_SKIPPED_REQUESTS
+            return
+        grants = writable.granted(fast_path.rules, writable.identity)
+        setup = ConnectionSetup(
+            endpoint, CLIENT, grants=grants, identity=writable.identity, allowance=allowance, fetcher=fetcher
+        )
+        self._attached[connection] = AttachedClient(endpoint.fd, refund, session)
+        if session is not None:
+            session.take_back = connection.detach
+        fast_path.attach_connection(connection, setup, partial(self._released, fast_path, connection))
 
     def tick(self) -> None:
-        """Called about once a second."""
+        """Record which attached clients are active, and take back the silent ones. Called about once a second."""
         now = perf_counter()
-        for connection, (number, before) in list(self._lent.items()):
-            assert self._lanes is not None
-            publishes = self._lanes.publishes(number)
-            if publishes > before:
-                self._lent[connection], connection.asked = (number, publishes), now
+        for connection, client in list(self._attached.items()):
+            assert self._fast_path is not None
+            count = self._fast_path.request_count(client.fd)
+            if count > client.request_count:
+                client.request_count = count
+                connection.asked = now
+                if client.session is not None and self._fetches is not None:
+                    self._fetches.sessions.touch(client.session)
             elif now - connection.asked >= SILENT_S:
-                connection.recall()
+                connection.detach()
 
-    def _back(
-        self, lanes: FastPath, connection: AnsweredConnection, give_back: Callable[[int], None], released: Released
-    ) -> None:
-        """Python owes the client what the kernel did. `give_back` gets what is left of its quota's advance."""
-        give_back(released.allowance)
-        if released.publishes > self._lent.pop(connection)[1]:
+    def _released(self, fast_path: FastPath, connection: AnsweredConnection, released: Released) -> None:
+        """Take over the session and the pending responses of a connection that returns to Python."""
+        client = self._attached.pop(connection)
+        handled = released.produces + released.fetches
+        if client.refund is not None:
+            client.refund(released.allowance)
+        if client.session is not None and self._fetches is not None:
+            self._fetches.take_back(client.session, released)
+        if handled > client.request_count:
             connection.asked = perf_counter()
         if not connection.open:
             return
-        rows: list[PendingAck] = []
-        for row in map(PendingAck._make, released.owed):
-            rows.append(row)
-            if row.answer:
-                self._owe(lanes, connection, rows)
-                rows = []
-        granted = released.asks is not None and self._grant(lanes, connection, released.asks, released.rest)
-        writable = connection.writable
-        writable.passed = writable.patience = (
-            0 if granted or released.publishes else min(MAX_SKIPPED_REQUESTS, 2 * writable.patience + 1)
-        )
+        acks: list[PendingAck] = []
+        for ack in map(PendingAck._make, released.pending_acks):
+            acks.append(ack)
+            if ack.response:
+                self._await_commits(fast_path, connection, acks)
+                acks = []
+        identity = released.ungranted_identity
+        was_granted = identity is not None and self._grant(fast_path, connection, identity, released.received)
+        if was_granted or handled:
+            connection.writable.skipped = connection.writable.backoff = 0
+        else:
+            connection.writable.back_off()
 
-    def _owe(self, lanes: FastPath, connection: AnsweredConnection, rows: list[PendingAck]) -> None:
-        """The answer to one request."""
-        headers = b"".join(row.header for row in rows)
-        slot = PendingProduceResponse(connection, rows[-1].answer, rows[-1].version, headers)
+    def _await_commits(self, fast_path: FastPath, connection: AnsweredConnection, acks: list[PendingAck]) -> None:
+        """Send the response to one produce request when its batches are committed."""
+        headers = b"".join(ack.header for ack in acks)
+        slot = PendingProduceResponse(connection, acks[-1].response, acks[-1].version, headers)
         connection.owe(slot)
-        for number, row in enumerate(rows):
-            replica = lanes.led[row.group]
-            if row.committed or (replica.applied.term == row.term and replica.applied.offset >= row.end):
+        for number, ack in enumerate(acks):
+            replica = fast_path.partitions.led[ack.group]
+            if ack.is_committed or (replica.applied.term == ack.term and replica.applied.offset >= ack.end_offset):
                 slot.committed()
             else:
-                replica.appends.wait(Position(row.term, row.end), partial(slot.settled, number))
-                lanes.commit_changed(replica)
+                replica.appends.wait(Position(ack.term, ack.end_offset), partial(slot.settled, number))
+                fast_path.commit_changed(replica)
 
-    def _grant(self, lanes: FastPath, connection: AnsweredConnection, who: bytes, rest: bytes) -> bool:
-        """Grant the topics of the request at the head of `rest`. False if one of them has to stay in Python."""
+    def _grant(self, fast_path: FastPath, connection: AnsweredConnection, identity: bytes, received: bytes) -> bool:
+        """Grant the topics of the first request in `received`. Return False if one of them has to stay in Python."""
         try:
-            request = wire.decode_request(memoryview(rest)[4 : 4 + int.from_bytes(rest[:4], "big")])
-            return self._everyday is not None and self._everyday.grant(lanes, connection, who, request)
-        except Exception:  # the request's own way meets the same error, and ends this connection alone
+            request = wire.decode_request(memoryview(received)[4 : 4 + int.from_bytes(received[:4], "big")])
+            return self._shortcut is not None and self._shortcut.grant(fast_path, connection, identity, request)
+        except Exception:  # handling the request meets the same error, and ends this connection alone
             return False
 
 
 class AnsweredConnection(KafkaConnection, AttachableConnection, Protocol):
-    """What those must know of a connection who owe it answers. `server.py` explains the members."""
+    """A client connection as those see it that respond to it. `server.py` describes the members."""
 
     asked: float
     writable: Any
 
     def caller(self, client_id: str | None) -> Caller: ...
-    def recall(self) -> None: ...
+    def detach(self) -> None: ...
     def owe(self, slot: ResponseSlot) -> ResponseSlot: ...
     def slot_filled(self, slot: ResponseSlot, seconds: float) -> None: ...
     def flush(self) -> None: ...
@@ -177,7 +214,7 @@ class ResponseSlot:
 
 
 class PendingProduceResponse(ResponseSlot):
-    """The answer to an everyday publish, ready made. It becomes true when all of its batches are committed."""
+    """The encoded response to a produce request. It is sent when all of its batches are committed."""
 
     __slots__ = ("_headers", "_left", "_version")
 
@@ -213,32 +250,44 @@ class PendingProduceResponse(ResponseSlot):
         self.settled(0, offset, error)
 
 
-BY_ID = b"\0"
-"""Before a topic's id. Names have no such byte."""
-ON_FAST_PATH = ("cleanup.policy", "min.insync.replicas")
-"""Configs that lanes keep to, whatever they say."""
-
-
 class Writable:
-    """The topics that a connection has published to lately, for as long as nothing can have changed that."""
+    """The topics that a connection may produce to without another check, and how often it is offered to the fast path."""
 
-    __slots__ = ("_allowed", "_granted_at", "_grants", "_rules", "caller", "passed", "patience", "who")
+    __slots__ = (
+        "_allowed",
+        "_granted_at",
+        "_grants",
+        "_rules",
+        "backoff",
+        "caller",
+        "identity",
+        "is_fetching",
+        "skipped",
+    )
 
     def __init__(self) -> None:
         self._rules = -1
         self._allowed: set[str] = set()
         self._grants: Grants = {}
         self._granted_at: object = None
-        self.who = b""
+        self.identity = b""
         self.caller: Caller | None = None
-        """Who has the grants."""
-        self.passed = self.patience = 0
-        """Publishes until the connection is lent again, and how many that were the last time."""
+        """The holder of the grants."""
+        self.is_fetching = False
+        """The request after which it was offered is a fetch."""
+        self.skipped = 0
+        self.backoff = 0
+        """Requests until the connection is offered again, and how many those were the last time."""
 
-    def granted(self, rules: object, who: bytes) -> Grants:
-        """What lanes may take of requests that name `who`, while the lanes' `rules` stay the same."""
-        if (self._granted_at, self.who) != (rules, who):
-            self._granted_at, self.who, self._grants = rules, who, {}
+    def back_off(self) -> None:
+        self.skipped = self.backoff = min(MAX_SKIPPED_REQUESTS, 2 * self.backoff + 1)
+
+    def granted(self, rules: object, identity: bytes) -> Grants:
+        """Return the grants for requests with this identity. They hold while the fast path's `rules` stay the same."""
+        if (self._granted_at, self.identity) != (rules, identity):
+            self._granted_at = rules
+            self.identity = identity
+            self._grants = {}
         return self._grants
 
     def allows(self, topic: Topic, rules: int) -> bool:
@@ -253,7 +302,7 @@ class Writable:
 
 
 class ProduceShortcut:
-    """What the lanes may take of a node's clients, and Python's short way. Nothing is refused here: the generic call does that."""
+    """Grants topics for the fast path, and is Python's shortcut for one plain batch. It refuses nothing: `ProduceApi` does that."""
 
     def __init__(
         self,
@@ -272,7 +321,7 @@ class ProduceShortcut:
         return self._quotas.allowance(caller) if caller is not None and self._cluster.state.access.quotas.rows else None
 
     def is_auth_required(self) -> bool:
-        """Are rights checked? That may begin while the node runs."""
+        """Return whether ACLs are checked. That may begin while the node runs."""
         return self._authorizer.enabled
 
     def short_way(self, connection: AnsweredConnection, single: SingleBatch) -> bool:
@@ -302,32 +351,33 @@ class ProduceShortcut:
         connection.owe(answer)
         return True
 
-    def grant(self, lanes: FastPath, connection: AnsweredConnection, who: bytes, request: wire.Request) -> bool:
-        """Let lanes take what the client publishes as in this request. False: Python has to look at that."""
-        caller, transaction = connection.caller(request.client_id), request.body["transactional_id"]
+    def find_topic(self, name: str) -> Topic | None:
+        return self._cluster.topic(name)
+
+    def grant(
+        self, fast_path: FastPath, connection: AnsweredConnection, identity: bytes, request: wire.Request
+    ) -> bool:
+        """Let the fast path accept requests like this one. Return False if Python has to handle them, or if they were granted before."""
+        caller = connection.caller(request.client_id)
+        transaction = request.body["transactional_id"]
         if transaction is not None and not self._authorizer.may(
             caller, Operation.WRITE, Resource.TRANSACTIONAL_ID, transaction
         ):
             return False
-        grants, known = connection.writable.granted(lanes.rules, who), True
+        grants = connection.writable.granted(fast_path.rules, identity)
+        count = len(grants)
         connection.writable.caller = caller
         for data in request.body["topic_data"]:
-            name, topic_id = data.get("name", ""), data.get("topic_id", b"")
+            name = data.get("name", "")
+            topic_id = data.get("topic_id", b"")
             topic = self._cluster.topic(name, topic_id)
-            if topic is None or topic.name in INTERNAL or not self._may_write(connection, topic):
+            if topic is None or not self._may_write(connection, topic):
                 return False
-            if topic.name not in lanes.wanted:
-                if any(
-                    effective(topic.configs, key) != value for key, value in PLAIN.items() if key not in ON_FAST_PATH
-                ):
-                    return False
-                lanes.wanted[topic.name] = (
-                    topic.configs,
-                    {index: each.group for index, each in enumerate(topic.partitions)},
-                )
-            key = name.encode() or BY_ID + topic_id
-            known, grants[key] = known and key in grants, lanes.wanted[topic.name][1]
-        return not known
+            known = fast_path.partitions.topic(topic.name)
+            if not known.accepts_produce:
+                return False
+            grants[TopicGrant.key(name, topic_id)] = TopicGrant(name.encode() or topic_id, known.groups)
+        return len(grants) > count
 
     def _may_write(self, connection: AnsweredConnection, topic: Topic) -> bool:
         """Has the client the right to write there? It is judged again only when a rule has changed."""

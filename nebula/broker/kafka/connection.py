@@ -8,6 +8,7 @@ from typing import NamedTuple, Protocol
 
 from cryptography import x509
 
+from nebula.broker.kafka.fetch_sessions import Session
 from nebula.model import Buffer, InvalidBatch
 from nebula.native.reference import SEQUENCES
 from nebula.records.batch import Header, read_header
@@ -46,10 +47,12 @@ class ConnectionAuthentication(Protocol):
 class KafkaConnection(Protocol):
     open: bool
     """Is the client still there?"""
-    at_close: set[Callable[[], None]]
+    at_close: set[Callable[[], object]]
     """Called when the connection ends, by whoever would wait for nothing then."""
     refused: RefusedBatches
     """What its idempotent producers were refused lately."""
+    fetch_session: Session | None
+    """The partitions of its latest fetch."""
     software: str
     """The name of the client's library, as it says itself; empty if it has not."""
 

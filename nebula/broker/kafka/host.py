@@ -31,7 +31,7 @@ from nebula.broker.kafka.apis.acls import AclApi, QuotaApi
 from nebula.broker.kafka.apis.assigned_groups import AssignedGroupApi, InternalTopics
 from nebula.broker.kafka.apis.cluster import ClusterApi, CoordinatorApi, QuorumApi
 from nebula.broker.kafka.apis.configs import CarryOutOrder, ConfigApi, ReportBuilder
-from nebula.broker.kafka.apis.fetch import FetchApi, Sessions
+from nebula.broker.kafka.apis.fetch import FetchApi
 from nebula.broker.kafka.apis.group_offsets import OffsetApi
 from nebula.broker.kafka.apis.groups import GroupApi
 from nebula.broker.kafka.apis.logs import LogApi
@@ -48,6 +48,8 @@ from nebula.broker.kafka.auth.authorizer import Authorizer
 from nebula.broker.kafka.auth.tokens import TokenKeys
 from nebula.broker.kafka.client_sockets import ProduceShortcut
 from nebula.broker.kafka.connection_limits import IdleClients
+from nebula.broker.kafka.fetch_handover import FetchHandover
+from nebula.broker.kafka.fetch_sessions import Sessions
 from nebula.broker.kafka.partition_servers import FollowerReads, PartitionServers
 from nebula.broker.kafka.pattern_topics import PatternTopics
 from nebula.broker.kafka.publish import DeadLetters, InProcessPublisher
@@ -90,7 +92,7 @@ class ServiceHost:
         order: CarryOutOrder,
         awaited: Callable[[], str],
         wall_ms: Callable[[], int],
-        lanes: FastPath | None = None,
+        fast_path: FastPath | None = None,
     ) -> None:
         """:param jobs: makes a thread for work that takes long. :param trust: None unless the cluster has a secret.
         :param awaited: says why this node belongs to no cluster yet; nothing if it does."""
@@ -104,6 +106,9 @@ class ServiceHost:
         self.partitions = PartitionServers(cluster, replicas, peers, listeners, settings.rack)
         self.follower_reads = FollowerReads(replicas, peers.call, serve, clock.seconds)
         self.everyday = ProduceShortcut(cluster, replicas, self.authorizer, self.quotas, self.wall_ms)
+        sessions = Sessions(random.SystemRandom(), time.monotonic)
+        self.fetches = FetchHandover(cluster, replicas, self.authorizer, self.quotas, sessions, settings.rack)
+        self._fast_path = fast_path
         self.backlog = PublishQueues(reactor)
         self.topic_metadata = TopicMetadataCache(cluster, replicas)
         self.share_sessions = ShareSessions(self._session_ended)
@@ -125,7 +130,8 @@ class ServiceHost:
         owners = produce, *self._owners(serve, listeners, report, order, awaited)
         self.calls = Calls(owners, cluster, replicas, self.authorizer, self.quotas, self.turns)
         self.server = NodeServer(
-            reactor, self.calls.dispatch, everyday=self.everyday, lanes=lanes, log_in=self.authenticator.begin,
+            reactor, self.calls.dispatch, everyday=self.everyday, fetches=self.fetches, fast_path=fast_path,
+            log_in=self.authenticator.begin,
             limits=client_limits(settings.max_connections, settings.max_connections_per_ip, self.quotas.connect),
         )  # fmt: skip
         self._idle = IdleClients(self.server.connections, settings.client_idle)
@@ -176,7 +182,6 @@ class ServiceHost:
         topics, groups, quotas, reactor = self.topics, self.groups, self.quotas, self.reactor
         patterns = PatternTopics(cluster, groups, authorizer, self.turns)
         internal_topics = InternalTopics(cluster, topics, authorizer, quotas, reactor)
-        sessions = Sessions(random.SystemRandom(), time.monotonic)
         producer_ids = ProducerIds(lambda count: cluster.submit(AllocateProducerIds(cluster.me.node, count)))
         placement = PlacementApi(cluster, replicas, topics, self.peers)
         quorum = QuorumApi(cluster, replicas, self.peers)
@@ -185,7 +190,7 @@ class ServiceHost:
         return [
             placement,
             quorum,
-            FetchApi(cluster, replicas, partitions, authorizer, quotas, self.follower_reads, sessions, self.turns),
+            FetchApi(cluster, replicas, partitions, authorizer, quotas, self.follower_reads, self.fetches.sessions, self.turns),
             LogApi(cluster, replicas, partitions, self.settings, reactor, self.turns),
             MetadataApi(cluster, replicas, partitions, authorizer, topics, self.identity, self.topic_metadata, self.turns),
             TopicApi(cluster, authorizer, quotas, topics, self.settings),
@@ -227,7 +232,7 @@ class ServiceHost:
     def samples(self) -> Iterator[Sample]:
         """For metrics: connections, batches that wait, and how long each kind of request took."""
         yield "nebula_client_connections", (), len(self.server.connections)
-        yield "nebula_lane_publishes", (), self.server.sockets.on_fast_path
+        yield from self._fast_path.samples() if self._fast_path is not None else [("nebula_lane_publishes", (), 0)]
         yield "nebula_publishes_waiting", (), self.backlog.waiting
         for api, timing in sorted(self.server.timings.items()):
             yield "nebula_request_seconds", (CALLS[api].name,), timing

@@ -61,19 +61,14 @@ class LongPoll(Generic[A]):
     ) -> Deferred[A]:
         """Wait for these partitions. Fires with the answer; never, if the client has gone. `first`: an attempt that is under way."""
         self._waits = True
-        self.watch(watched)
+        self._watched = list(watched)
+        for partition in watched:
+            partition.watch(self._wake)
         self._connection.at_close.add(self._left)
         self._timer = self._turns.clock.callLater(max(0, min(max_wait_ms, MAX_WAIT_MS)) / 1000, self._expire)
         if first is not None:
             self._follow(first, last=False)
         return self._done
-
-    def watch(self, partitions: Sequence[WatchedPartition]) -> None:
-        """Wait for these too. The first attempt names them in the turn in which it has looked at them."""
-        if self._waits:
-            self._watched += partitions
-            for partition in partitions:
-                partition.watch(self._wake)
 
     def _wake(self) -> None:
         if not self._due:

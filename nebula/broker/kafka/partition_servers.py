@@ -202,7 +202,7 @@ class FollowerReads:
             replica = self._replicas.groups.get(group)
             if replica is not None and replica.leads and replica.place is not None:
                 self._heard[group] = self._seconds()
-                replica.members.tell_commits_at_once(True)
+                replica.announce_commits(True)
 
     def tick(self) -> None:
         """Called about once a second: forget what is over."""
@@ -211,6 +211,6 @@ class FollowerReads:
             del self._heard[group]
             replica = self._replicas.groups.get(group)
             if replica is not None:
-                replica.members.tell_commits_at_once(False)
+                replica.announce_commits(False)
         for group in [group for group, (_term, since) in self._said.items() if now - since >= LASTS_S]:
             del self._said[group]

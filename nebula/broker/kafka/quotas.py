@@ -33,7 +33,7 @@ WINDOWS = 11
 MAX_THROTTLE_S = 60.0
 """Seconds that a connection is not read at most. Whatever is left then counts for the next request."""
 ADVANCE_S = 0.25
-"""Seconds of its quota that a client gets at a time for lanes."""
+"""Seconds of its quota that a client gets at a time for the fast path."""
 STRICT = {"CreateTopics": 6, "DeleteTopics": 5, "CreatePartitions": 3}
 """Changes of partitions, and the first versions whose clients know the error for too many of them. Older ones are made to wait."""
 PRODUCE = wire.NUMBERS["Produce"]
@@ -139,9 +139,9 @@ class ClientQuotas:
         return self._cluster.state.access.quotas.find(key, user, caller.client_id or "")
 
     def allowance(self, caller: Caller) -> tuple[int, Callable[[int], None]] | None:
-        """Bytes that a lane may take of a client, and what gets those that it has left; None: any number.
+        """Bytes that the fast path may accept from a client, and what gets those that it has left; None: any number.
 
-        They count in advance, so there are some only while half of the quota is unused. Lanes cannot count time.
+        They count in advance, so there are some only while half of the quota is unused. The fast path cannot count time.
         """
         found, now = self._found(PRODUCED, caller), self._clock.seconds()
         if self._found(TIME, caller) is not None:
@@ -152,6 +152,10 @@ class ClientQuotas:
         nbytes = 0 if meter.wait(found[0] / 2, now) else int(min(found[0] * ADVANCE_S, 1 << 60))
         meter.add(nbytes, now)
         return nbytes, partial(meter.give_back, now)
+
+    def limits_fetches(self, caller: Caller) -> bool:
+        """Return whether a quota applies to the client's fetches. The fast path does not count these."""
+        return self._found(FETCHED, caller) is not None or self._found(TIME, caller) is not None
 
     def _count(self, key: str, amount: float, caller: Caller) -> None:
         found = self._found(key, caller)

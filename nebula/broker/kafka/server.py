@@ -28,6 +28,8 @@ from nebula.broker.disk.system import allowed
 from nebula.broker.kafka.client_sockets import ClientSockets, ProduceShortcut, ResponseSlot, Writable
 from nebula.broker.kafka.connection import ANONYMOUS, Caller, ConnectionAuthentication, RefusedBatches
 from nebula.broker.kafka.connection_limits import UNTAKEN_MS, WAITS, ConnectionLimits, RequestMemory, limit_silence
+from nebula.broker.kafka.fetch_handover import FetchHandover
+from nebula.broker.kafka.fetch_sessions import Session
 from nebula.broker.kafka.refusals import NO_HTTP, CloseConnection
 from nebula.broker.network.transport import HIGH_WATER, FramedProtocol
 from nebula.broker.process.clock import Clock
@@ -44,6 +46,7 @@ FIRST_RESPONSE = 256 << 10
 """Bytes of records in a client's first answer, if it asks for so many. Later ones grow with what it takes."""
 PRODUCE = b"\0\0"
 """How a publish begins: with the call's number."""
+FETCH = wire.NUMBERS["Fetch"]
 MAX_PENDING_RESPONSES = 256
 """Answers owed to one connection before reading pauses; librdkafka pipelines far fewer."""
 MAX_PENDING_UNAUTHENTICATED = 8
@@ -70,6 +73,7 @@ class ClientProtocol(FramedProtocol):
         self._singles = SingleBatchReader()
         self.refused = RefusedBatches()
         self.software = ""
+        self.fetch_session: Session | None = None
         self.writable = Writable()
         """What it may publish to, as far as that was asked (`client_sockets.py`)."""
         self.max_responses = MAX_PENDING_RESPONSES
@@ -97,7 +101,7 @@ class ClientProtocol(FramedProtocol):
         self._local: tuple[str, int] | None = None
         self._peer_host = "/"
         """As `Caller` has them."""
-        self.at_close: set[Callable[[], None]] = set()
+        self.at_close: set[Callable[[], object]] = set()
         """Not more than answers are owed."""
         self.made = perf_counter()
         self.asked = 0.0
@@ -134,6 +138,9 @@ class ClientProtocol(FramedProtocol):
         self._server.request_memory.let_go(self)
         for call in list(self.at_close):
             call()
+        session, self.fetch_session = self.fetch_session, None
+        if session is not None and not session.id:
+            session.close()
         if self.login is not None:
             self.login.connection_lost()
 
@@ -144,8 +151,10 @@ class ClientProtocol(FramedProtocol):
 
     @gate.setter
     def gate(self, login: ConnectionAuthentication | None) -> None:
+        if self.take_back is not None:
+            self.detach()
+            self._go_on()  # a fetch that was waiting on the fast path has arrived before the gate
         self._gate = login
-        self.recall()
 
     @property
     def is_quiet(self) -> bool:
@@ -215,7 +224,8 @@ class ClientProtocol(FramedProtocol):
         if self.gate is not None and not self.gate.admits(frame):
             return
         if frame[:2] == PRODUCE:
-            self._server.sockets.published(self)
+            self.writable.is_fetching = False
+            self._server.sockets.offer(self)
             single = None if self.refused.rows else self._singles.read(frame)
             if (
                 single is not None
@@ -253,8 +263,16 @@ class ClientProtocol(FramedProtocol):
         return super().is_attachable and not (self.paused or self.gate is not None or self.refused.rows)
 
     @property
-    def is_free(self) -> bool:
-        return not (self.row or self.pending_bytes) and self.transport.is_free
+    def is_writable(self) -> bool:
+        return not (self.row or self.pending_bytes) and self.transport.is_writable
+
+    def take_up(self, received: bytes) -> None:
+        """Continue behind the fast path. A whole request, such as a fetch that was waiting there, is handled at the end of the turn."""
+        if len(received) < 4 or len(received) < 4 + int.from_bytes(received[:4], "big"):
+            return super().take_up(received)
+        self._hold()
+        self._guarded(self.dataReceived, received)
+        self.flush_soon()
 
     def hand_over(self) -> bytes:
         begun = super().hand_over()
@@ -300,6 +318,9 @@ class ClientProtocol(FramedProtocol):
         if self._unsent > self.high_water:
             self._hold()
         answer.fill(chunks)
+        if request.api_key == FETCH and self.open:
+            self.writable.is_fetching = True
+            self._server.sockets.offer(self)
 
     def _failed(self, failure: Failure, request: wire.Request) -> None:
         """A bug, bytes that do not decode, or acks=0 refused: the connection is closed, never left waiting."""
@@ -355,13 +376,13 @@ class ClientProtocol(FramedProtocol):
         self.end()
 
     def end(self) -> None:
-        self.recall()
+        self.detach()
         self.transport.loseConnection()
 
     def finish(self, looks: bool) -> bool:
         """The node stops: close the connection as soon as the client has all answers; returned is whether it owes one. Unless the node
         still `looks` at requests, those that it has not looked at get none: their clients know that nothing was done."""
-        self.recall()
+        self.detach()
         asks = bool(self._later or self._frames.begun or queued(self.transport, FIONREAD))
         if not looks and not self._leaving:
             self._leaving = True
@@ -450,7 +471,8 @@ class NodeServer(Factory):
         dispatch: Callable[[wire.Request, Caller], Any],
         *,
         everyday: ProduceShortcut | None = None,
-        lanes: FastPath | None = None,
+        fetches: FetchHandover | None = None,
+        fast_path: FastPath | None = None,
         log_in: Callable[[ClientProtocol], ConnectionAuthentication | None] = lambda _connection: None,
         limits: ConnectionLimits | None = None,
     ) -> None:
@@ -461,9 +483,10 @@ class NodeServer(Factory):
         self.request_memory = RequestMemory(reactor)
         self.connections = ConnectionLimits(connections(allowed())) if limits is None else limits
         self.timings: dict[int, Histogram] = {api: Histogram() for api in wire.SERVED}
-        self.sockets = ClientSockets(reactor, everyday, lanes)
-        if lanes is not None and everyday is not None:
-            lanes.timings, lanes.is_auth_required = self.timings[0], everyday.is_auth_required
+        self.sockets = ClientSockets(reactor, everyday, fetches, fast_path)
+        if fast_path is not None:
+            fast_path.produce_times = self.timings[0]
+            fast_path.fetch_times = self.timings[FETCH]
         self.dispatch, self.everyday, self.log_in = dispatch, everyday, log_in
 
     def buildProtocol(self, addr: Any) -> ClientProtocol:

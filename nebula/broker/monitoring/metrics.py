@@ -87,7 +87,12 @@ METRICS: dict[str, MetricInfo] = {
         "gauge", ("state",), "Nodes by what gossip believes of them: alive, suspect, dead, left."
     ),
     "nebula_client_connections": MetricInfo("gauge", (), "Open connections of clients."),
-    "nebula_lane_publishes": MetricInfo("counter", (), "Publishes that the kernel in C has answered without Python."),
+    "nebula_lane_publishes": MetricInfo("counter", (), "Produce requests that the fast path has handled."),
+    "nebula_fast_path_fetches": MetricInfo("counter", (), "Fetch requests that the fast path has handled."),
+    "nebula_fast_path_replicas": MetricInfo("gauge", (), "Replicas that are attached to the fast path."),
+    "nebula_fast_path_attachments": MetricInfo(
+        "counter", (), "Times that a replica was attached to the fast path. It grows whenever Python has to change one."
+    ),
     "nebula_publishes_waiting": MetricInfo(
         "gauge",
         (),

@@ -33,7 +33,7 @@ from nebula.broker.network.tls import TLSFactory, TLSProtocol, why_no_handshake
 from nebula.broker.network.tls_or_plain import TLSOrPlain
 from nebula.broker.network.transport import FramedProtocol, connect_tcp
 from nebula.broker.replicas.environment import Hello
-from nebula.broker.replicas.fast_path import INLET, FastPath
+from nebula.broker.replicas.fast_path import FastPath
 from nebula.broker.trust.node_trust import NodeTrust
 from nebula.broker.trust.stage import SecurityStage
 from nebula.gossip.member import UNSPECIFIED
@@ -130,7 +130,7 @@ class Peers:
         self.sending: list[PeerLink] = []
         """Links that have messages to send at the end of the turn."""
         self._encoder = MessageEncoder()
-        self.lanes: FastPath | None = None
+        self.fast_path: FastPath | None = None
         self.apart: frozenset[NodeName] = frozenset()
         """Nodes that this one has no connections with: in clusters for coding links may be cut on purpose."""
 
@@ -270,11 +270,11 @@ class Peers:
         if link.protocol_now is not None and link.remote is not None and link.remote["incarnation"] == to.incarnation:
             link.queue(*self._encoder.encode(group, message, link.protocol_now.level))
 
-    def attach_to(self, lanes: FastPath) -> None:
-        """Let lanes read the connections that others make."""
-        self.lanes = lanes
+    def attach_to(self, fast_path: FastPath) -> None:
+        """Let the fast path read the connections that other nodes make."""
+        self.fast_path = fast_path
 
-    def outlet(self, to: Voter, bulk: bool) -> PeerProtocol | None:
+    def outbound(self, to: Voter, bulk: bool) -> PeerProtocol | None:
         """The connection by which `send` would reach a voter now."""
         link = self._links[to.node][bulk] if to.node in self._links else None
         if link is None or link.remote is None or link.remote["incarnation"] != to.incarnation:
@@ -443,13 +443,12 @@ class PeerProtocol(FramedProtocol):
                 self._take(frame)
         except DecodeError as error:
             self.frame_error(error)
-        if self.take_back is None and self._step is not None and self.peers.lanes is not None:
-            self.peers.lanes.offer(self, self._lend)
+        if self.take_back is None and self._step is not None and self.peers.fast_path is not None:
+            self.peers.fast_path.offer(self, self._attach)
 
-    def _lend(self) -> None:
-        lanes = self.peers.lanes
-        if lanes is not None and self._sender is not None:
-            lanes.watch(self, INLET, sender=lanes.number(self._sender))
+    def _attach(self) -> None:
+        if self.peers.fast_path is not None and self._sender is not None:
+            self.peers.fast_path.attach_inbound(self, self._sender)
 
     def _take(self, frame: memoryview) -> None:
         kind = frame[0] if len(frame) else 0
@@ -472,7 +471,7 @@ class PeerProtocol(FramedProtocol):
             raise DecodeError(f"unknown peer frame {kind}")
 
     def _hello(self, hello: Hello) -> None:
-        self.recall()
+        self.detach()
         if hello["port"] not in PORTS or hello.get("raft", 1) not in PORTS:
             raise DecodeError("its hello names no port that there is")
         if not self.is_believed(hello["node"]):

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from functools import cache
 from importlib import import_module
 from typing import Any
@@ -12,6 +11,7 @@ from twisted.protocols.tls import TLSMemoryBIOFactory, TLSMemoryBIOProtocol
 from twisted.python.failure import Failure
 
 from nebula import native
+from nebula.native.boundary import Endpoint, TlsFunctions
 
 
 class TLSProtocol(TLSMemoryBIOProtocol):
@@ -24,36 +24,48 @@ class TLSProtocol(TLSMemoryBIOProtocol):
         super().makeConnection(transport)
 
     @property
-    def is_free(self) -> bool:
+    def is_writable(self) -> bool:
         """Has all that was written left?"""
-        return bool(self.transport.is_free and not self._appSendBuffer)
+        return bool(self.transport.is_writable and not self._appSendBuffer)
 
-    def wires(self) -> tuple[int, int, int, int] | None:
-        """The descriptor, and the addresses of OpenSSL's connection and of the buffers into and out of it, so that the kernel can use them
-        while Python waits. None if it cannot."""
-        address, tls = _addresses(), self._tlsConnection
-        parts = [getattr(tls, name, None) for name in ("_ssl", "_into_ssl", "_from_ssl")]
-        if address is None or None in parts or not (self._handshakeDone and hasattr(self.transport, "is_free")):
+    def endpoint(self) -> Endpoint | None:
+        """Return the descriptor and the addresses of OpenSSL's objects, for the fast path; None if it cannot use them."""
+        if not (self._handshakeDone and hasattr(self.transport, "is_writable")) or why_not_on_fast_path():
             return None
-        return self.transport.fileno(), address(parts[0]), address(parts[1]), address(parts[2])
+        connection: Any = self._tlsConnection
+        pointers = connection._ssl, connection._into_ssl, connection._from_ssl
+        return Endpoint(self.transport.fileno(), connection, *map(_address, pointers))
 
     def read_on(self) -> None:
-        """Look at what the kernel has left in OpenSSL: the other side's good-bye, say."""
+        """Handle what the fast path has left in OpenSSL, such as the other side's close_notify."""
         self._flushReceiveBIO()  # type: ignore[no-untyped-call]
 
 
+def _address(pointer: Any) -> int:
+    return int(import_module("OpenSSL._util").ffi.cast("intptr_t", pointer))
+
+
 @cache
-def _addresses() -> Callable[[Any], int] | None:
-    """Give the kernel the functions of pyOpenSSL's own library. Returns what makes an address of a pointer; None if a version of pyOpenSSL
-    has them elsewhere, and then TLS stays in Python."""
+def why_not_on_fast_path() -> str:
+    """Give the fast path the functions of pyOpenSSL's own OpenSSL. Return why it cannot use TLS connections, or nothing if it can."""
     try:
-        util = import_module("OpenSSL._util")
-        names = "SSL_read", "SSL_write", "SSL_get_error", "BIO_read", "BIO_write", "ERR_clear_error"
-        functions = import_module("cryptography.hazmat.bindings._rust")._openssl.lib
-        native.IN_C.use_tls(*(int(util.ffi.cast("intptr_t", util.ffi.addressof(functions, name))) for name in names))
-    except (ImportError, AttributeError, TypeError):
-        return None
-    return lambda pointer: int(util.ffi.cast("intptr_t", pointer))
+        ffi = import_module("OpenSSL._util").ffi
+        library = import_module("cryptography.hazmat.bindings._rust")._openssl.lib
+        functions = TlsFunctions(*(_address(ffi.addressof(library, name)) for name in TlsFunctions._fields))
+        connection: Any = SSL.Connection(SSL.Context(SSL.TLS_METHOD))
+        for pointer in (connection._ssl, connection._into_ssl, connection._from_ssl):
+            _address(pointer)
+        native.EXTENSION.use_tls(functions)
+    except (ImportError, AttributeError, TypeError) as error:
+        return f"the installed pyOpenSSL or cryptography lacks a name that it needs ({error})"
+    return ""
+
+
+def error_reason(code: int) -> str:
+    """Return OpenSSL's text for an error code."""
+    bindings = import_module("OpenSSL._util")
+    reason = bindings.lib.ERR_reason_error_string(code)
+    return bindings.ffi.string(reason).decode(errors="replace") if reason else f"code {code:#x}"
 
 
 class TLSFactory(TLSMemoryBIOFactory):

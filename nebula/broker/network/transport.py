@@ -31,10 +31,11 @@ from zope.interface import implementer
 
 from nebula.addresses import is_address, text_of
 from nebula.broker.network.host_names import NamedConnection
-from nebula.broker.network.tls import TLSProtocol
+from nebula.broker.network.tls import TLSProtocol, error_reason
 from nebula.broker.process.limited_warnings import LimitedWarnings
 from nebula.broker.process.reactor import loosen
 from nebula.model import Buffer, DecodeError
+from nebula.native.boundary import Endpoint
 from nebula.platforms import TCP_KEEPIDLE
 from nebula.wire.frames import BLOCK, FrameReader
 
@@ -83,7 +84,7 @@ class FramedProtocol(Protocol):
     """TCP or TLS, ours or Twisted's: no interface has all that is asked of them."""
 
     take_back: Callable[[], None] | None = None
-    """While the connection is lent to the lanes (`replicas/fast_path.py`): what ends that."""
+    """While the connection is attached to the fast path (`replicas/fast_path.py`): the call that detaches it."""
 
     _frames: FrameReader
     _transport: Any = None
@@ -119,7 +120,7 @@ class FramedProtocol(Protocol):
     def pause(self) -> None:
         """Read no more from the socket. Frames that were read already still arrive: at most a buffer of them."""
         self._reading = False
-        self.recall()
+        self.detach()
         if self._writer is not None:
             self._transport.pauseProducing()
 
@@ -129,10 +130,10 @@ class FramedProtocol(Protocol):
         if self._writer is not None:
             self._transport.resumeProducing()
 
-    # The lanes' side
+    # The fast path's side
 
-    def recall(self) -> None:
-        """Python reads and writes the connection from now on."""
+    def detach(self) -> None:
+        """Let Python read and write the connection from now on."""
         if self.take_back is not None:
             self.take_back()
 
@@ -141,41 +142,47 @@ class FramedProtocol(Protocol):
         return self._writer is not None and self._reading and not self._transport.disconnecting
 
     @property
-    def is_free(self) -> bool:
-        """May somebody else write to the socket? Nothing of ours waits to be sent."""
-        return not self.pending_bytes and self._transport.is_free
+    def is_writable(self) -> bool:
+        """Return whether the fast path may write to the socket, because Python has nothing to send."""
+        return not self.pending_bytes and self._transport.is_writable
 
-    def wires(self) -> tuple[int, int, int, int] | None:
-        """The descriptor and what `TLSProtocol.wires` has, or zeros; None if others cannot use this connection."""
+    def endpoint(self) -> Endpoint | None:
+        """Return what the fast path needs to use this connection; None if it cannot."""
         transport = self._transport
         if isinstance(transport, TLSProtocol):
-            return transport.wires()
-        return (transport.fileno(), 0, 0, 0) if hasattr(transport, "is_free") else None
+            return transport.endpoint()
+        return Endpoint(transport.fileno()) if hasattr(transport, "is_writable") else None
 
     def hand_over(self) -> bytes:
-        """The part of a frame that has come; the lanes read on."""
+        """Return the part of a frame that has arrived. The fast path reads the rest."""
         return self._frames.hand_over()
 
-    def take_up(self, begun: bytes) -> None:
-        """The part of a frame that the lanes have got. Lanes that have failed may have more, and must be stopped all the same."""
-        self._guarded(self._frames.take_up, begun)
+    def take_up(self, received: bytes) -> None:
+        """Continue with the part of a frame that the fast path has received. One that has failed may have more, and must still stop."""
+        self._guarded(self._frames.take_up, received)
 
-    def returned(self, rest: bytes) -> None:
-        """The lanes have stopped in front of these bytes, or at the connection's end."""
-        self._guarded(self.dataReceived, rest)
+    def returned(self, received: bytes) -> None:
+        """Handle the bytes at which the fast path has stopped, and what it has left in OpenSSL."""
+        self._guarded(self.dataReceived, received)
         if isinstance(self._transport, TLSProtocol):
             self._guarded(self._transport.read_on)
 
     def passed_on(self, frame: bytearray) -> None:
-        """A frame that the lanes have read."""
+        """Handle a frame that the fast path has read."""
         self._guarded(self._deliver, [memoryview(frame)])
 
-    def send_rest(self, rest: bytearray, sealed: bool) -> None:
-        """What the socket did not take from the lanes. `sealed`: it has been through TLS."""
-        if sealed:
+    def send_rest(self, rest: bytearray, is_encrypted: bool) -> None:
+        """Send what the socket did not take from the fast path."""
+        if is_encrypted:
             self._transport.transport.write(rest)
         else:
             self.send([rest])
+
+    def tls_failed(self, code: int) -> None:
+        """Close the connection, because OpenSSL has reported a fatal error to the fast path."""
+        text = "The connection of {peer} is closed after a TLS error: {reason}"
+        self.warnings.warn(self.log, "tls", text, peer=self._peer(), reason=error_reason(code))
+        self._abort()
 
     def _guarded(self, call: Callable[..., object], *args: object) -> None:
         """An exception ends this connection alone, as the reactor has it for what it reads."""
@@ -189,9 +196,9 @@ class FramedProtocol(Protocol):
     # Twisted's side
 
     def connectionLost(self, reason: Any = None) -> None:
-        """Lanes forget the descriptor's number, which the next connection may get."""
+        """Make the fast path forget the descriptor, which the next connection may get."""
         self._lost()
-        self.recall()
+        self.detach()
         loosen(self, getattr(self, "_frames", None))
 
     def makeConnection(self, transport: Any) -> None:
@@ -364,7 +371,7 @@ class GatherTransport(tcp.Connection):
         self._queue(chunks, size, sent)
 
     @property
-    def is_free(self) -> bool:
+    def is_writable(self) -> bool:
         """May something be sent that is not in the queue? Nothing waits there, and the connection is not at its end."""
         return bool(self.connected and not (self._chunks_made or self._aborting or self._writeDisconnected))
 

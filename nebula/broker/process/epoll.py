@@ -33,7 +33,7 @@ class WorkingWait(Protocol):
     stopped: bool
 
     def prepare(self) -> None: ...
-    def wait(self, epoll: int, seconds: float) -> list[tuple[int, int]]: ...
+    def wait(self, epoll_fd: int, seconds: float) -> list[tuple[int, int]]: ...
 
 
 class TurnReactor(EPollReactor):
@@ -44,16 +44,16 @@ class TurnReactor(EPollReactor):
 
     def __init__(self) -> None:
         self._turn_end: list[Callable[[], None]] = []
-        self.lanes: WorkingWait | None = None
+        self.fast_path: WorkingWait | None = None
         super().__init__()  # type: ignore[no-untyped-call]
 
     @property
     def supports_fast_path(self) -> bool:
-        """Can the kernel wait in this reactor's place? Of several nodes in one process, it does so for the first."""
-        return hasattr(native.IN_C, "wait_for_python") and (self.lanes is None or self.lanes.stopped)
+        """Return whether the fast path can wait in this reactor's place. Of several nodes in one process, it does so for the first."""
+        return hasattr(native.EXTENSION, "wait") and (self.fast_path is None or self.fast_path.stopped)
 
-    def wait_in(self, lanes: WorkingWait) -> None:
-        self.lanes = lanes
+    def wait_in(self, fast_path: WorkingWait) -> None:
+        self.fast_path = fast_path
 
     def at_turn_end(self, call: Callable[[], None]) -> None:
         """Run `call` once, at the end of this turn; from a timed call, before the reactor waits again."""
@@ -76,15 +76,15 @@ class TurnReactor(EPollReactor):
     doIteration = doPoll
 
     def _poll(self, timeout: float | None) -> list[tuple[int, int]]:
-        lanes = self.lanes
-        if lanes is not None and self._turn_end:
-            self._run_turn_end()  # a partition with work that waits is not lent
-        if lanes is not None and not lanes.stopped:
-            lanes.prepare()
+        fast_path = self.fast_path
+        if fast_path is not None and self._turn_end:
+            self._run_turn_end()  # a partition with work that waits is not attached
+        if fast_path is not None and not fast_path.stopped:
+            fast_path.prepare()
             left = [each for each in (timeout, self.timeout(), MAX_WAIT_S) if each is not None]
-            return lanes.wait(self._poller.fileno(), 0 if self._turn_end else min(left))
+            return fast_path.wait(self._poller.fileno(), 0 if self._turn_end else min(left))
         try:
-            seconds = 0 if self._turn_end else self.timeout() if lanes is not None and timeout else timeout
+            seconds = 0 if self._turn_end else self.timeout() if fast_path is not None and timeout else timeout
             return self._poller.poll(-1 if seconds is None else seconds, EVENTS)
         except OSError as error:
             if error.errno != errno.EINTR:

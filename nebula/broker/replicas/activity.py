@@ -29,7 +29,7 @@ class Activity:
         now = replica.appended_at = self._clock()
         self._latest.pop(replica, None)
         self._latest[replica] = None
-        if replica.raft.lead is not None:
+        if replica.leads:
             self._watched.setdefault(replica, now)
 
     def forget(self, replica: Replica) -> None:

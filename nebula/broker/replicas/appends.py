@@ -12,6 +12,7 @@ from twisted.internet.defer import Deferred
 from nebula.cluster.producers import ProducerState
 from nebula.levels import FinalizedLevel
 from nebula.model import DecodeError, NebulaError, NotLeading, Offset, Position
+from nebula.native.boundary import NEVER
 from nebula.raft import RaftNode
 from nebula.raft.leader import Leader
 from nebula.records.batch import ATTRIBUTES_AT, NO_PRODUCER, PRODUCER_AT, TRANSACTIONAL, read_header
@@ -199,7 +200,7 @@ class ReplicaProducers:
         self.end = entries[-1].end
 
     def followed(self, batches: bytes) -> None:
-        """Include what a follower's lane has written and not noted: `END_SIZE` bytes of each batch, all of a transaction's end."""
+        """Record batches that the fast path has written to a follower's log, given the first `END_SIZE` bytes of each."""
         for at in range(0, len(batches), END_SIZE):
             header = read_header(batches, at)
             ended = read_end(batches[at : at + END_SIZE]) if header.is_control else None
@@ -212,6 +213,14 @@ class ReplicaProducers:
         """
         transactions = self.state.transactions
         return max(transactions.first_unstable(high), min(self._log.log_start, high)) if transactions else high
+
+    def unstable_offsets(self, high: Offset) -> tuple[Offset, Offset]:
+        """Return the limit of the last stable offset while no transaction begins or ends, and the offset after the last aborted one."""
+        transactions = self.state.transactions
+        if not transactions:
+            return NEVER, 0
+        transactions.commit(high)
+        return max(transactions.first_undecided(NEVER), self._log.log_start), transactions.aborted.end
 
     def expire(self, now: float, after: float, high: Offset = 0) -> None:
         """Forget the producers that sent nothing for `after` seconds, and what the high watermark has made certain of transactions.

@@ -57,7 +57,7 @@ class Ballots(Protocol):
 class FastPathHooks(Protocol):
     """Who has to know when Python changes a replica: the node's `FastPath`."""
 
-    def recall(self, replica: Replica) -> None: ...
+    def detach(self, replica: Replica) -> None: ...
     def commit_changed(self, replica: Replica) -> None: ...
     def leadership_lost(self, replica: Replica) -> None: ...
     def stop(self) -> None: ...
@@ -102,7 +102,7 @@ class Drain:
         """Writes of topics with write.caching, which are acknowledged already."""
         self._cached_bytes = 0
         self._cached_due = False
-        self.lanes: FastPathHooks | None = None
+        self.fast_path: FastPathHooks | None = None
         layout = NodeLayout(environment.directory)
         self.journal = NodeJournal(
             environment.disk,
@@ -113,7 +113,7 @@ class Drain:
             level=environment.level,
             clock=environment.clock,
             rng=environment.rng,
-            before_checkpoint=lambda: self.lanes.report_progress() if self.lanes is not None else None,
+            before_checkpoint=lambda: self.fast_path.report_progress() if self.fast_path is not None else None,
             after_syncs=lambda done: self._log_syncs.request((), 0, done),
         )
 
@@ -128,13 +128,13 @@ class Drain:
     def check_later(self, replica: Replica) -> None:
         """Look at the end of this turn whether clients have sent `replica` something, and what is committed (`SteadyState`)."""
         self.dirty[replica.group] = replica
-        self.recall(replica)
+        self.detach(replica)
         self.soon()
 
-    def recall(self, replica: Replica) -> None:
-        """Take `replica` back from the lanes, because it changes. `mark` and `check_later` do that."""
-        if self.lanes is not None:
-            self.lanes.recall(replica)
+    def detach(self, replica: Replica) -> None:
+        """Take `replica` off the fast path, because it changes. `mark` and `check_later` do that."""
+        if self.fast_path is not None:
+            self.fast_path.detach(replica)
 
     def soon(self) -> None:
         """Do the turn's work at the end of this turn."""
@@ -147,8 +147,8 @@ class Drain:
         self.stopped = True
         self.dirty.clear()
         self.journal.stop()
-        if self.lanes is not None:
-            self.lanes.stop()
+        if self.fast_path is not None:
+            self.fast_path.stop()
 
     def tick(self) -> None:
         """Sync the topics with write.caching, and let the journal do its background work. Called about once a second."""
@@ -220,7 +220,7 @@ class Drain:
         self._votes = [row for row in self._votes if row[0] is not replica]
         self._writes.pop(replica, None)
         replica.stopped = True
-        self.recall(replica)
+        self.detach(replica)
         for to, message in replica.raft.resign():
             self.send(to, replica.group, message)
         self._peers.flush()

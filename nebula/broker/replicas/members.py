@@ -14,36 +14,46 @@ from nebula.raft import RaftNode
 class Members:
     """The members of one replica's group, as this replica knows them."""
 
-    __slots__ = ("_raft", "_touch", "_wake")
+    __slots__ = ("_node", "_refresh", "_touch", "_wake")
 
-    def __init__(self, raft: RaftNode, wake: Callable[[], None], touch: Callable[[], None]) -> None:
-        """The replica's `wake` comes before a change, and its `touch` after."""
-        self._raft, self._wake, self._touch = raft, wake, touch
+    def __init__(
+        self, raft: RaftNode, refresh: Callable[[], None], wake: Callable[[], None], touch: Callable[[], None]
+    ) -> None:
+        """The replica's `refresh` comes before its progress is read, its `wake` before a change, and its `touch` after."""
+        self._node = raft
+        self._refresh = refresh
+        self._wake = wake
+        self._touch = touch
+
+    @property
+    def _raft(self) -> RaftNode:
+        self._refresh()
+        return self._node
 
     # ── what is known ───────────────────────────────────────────────────────────────────────────────────────────────
 
     @property
     def voters(self) -> tuple[Voter, ...]:
-        return self._raft.voters
+        return self._node.voters
 
     @property
     def learners(self) -> tuple[Voter, ...]:
-        return self._raft.learners
+        return self._node.learners
 
     @property
     def since(self) -> Position:
         """Where the log says that these are the members."""
-        return self._raft.members.since
+        return self._node.members.since
 
     @property
     def voters_before(self) -> tuple[Voter, ...]:
         """The voters before the last change."""
-        return self._raft.members.before
+        return self._node.members.before
 
     @property
     def role(self) -> str:
         """This replica's own: leader, follower, learner, candidate or precandidate."""
-        return self._raft.role
+        return self._node.role
 
     @property
     def may_stand(self) -> bool:
@@ -73,10 +83,6 @@ class Members:
         """How many offsets each other member is behind this leader's log; empty where this replica does not lead."""
         lead, end = self._raft.lead, self._raft.end().offset
         return {} if lead is None else {v: max(0, end - peer.match.offset) for v, peer in lead.peers.items()}
-
-    def tell_commits_at_once(self, wanted: bool) -> None:
-        """Let followers hear of each commit at once, or with the next records or heartbeat. For clients that read from them."""
-        self._raft.announce_commits = wanted
 
     # ── what is changed ─────────────────────────────────────────────────────────────────────────────────────────────
 

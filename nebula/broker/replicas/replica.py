@@ -18,19 +18,17 @@ from nebula.broker.replicas.appends import (
     CommitCallback,
     CommitWaiters,
     LogStartAgreement,
-    ReplicaProducers,
     StrictWaiters,
-    Traffic,
 )
 from nebula.broker.replicas.drain import Drain
 from nebula.broker.replicas.environment import StateMachine
 from nebula.broker.replicas.members import Members
 from nebula.broker.replicas.repair import CorruptionReports
+from nebula.broker.replicas.replica_state import ReplicaState
 from nebula.cluster.admission import NOTHING_KNOWN, Admission
 from nebula.cluster.topics import INTERNAL
 from nebula.levels import STEADY_GROUPS
 from nebula.model import (
-    Buffer,
     DiskFull,
     GroupID,
     NebulaError,
@@ -45,7 +43,7 @@ from nebula.raft import RaftNode
 from nebula.raft.leader import majority
 from nebula.raft.messages import REPLICATION, Append, AppendReply, HeartbeatReply
 from nebula.records.batch import Header, read_header
-from nebula.records.control import read_end, without_voters
+from nebula.records.control import read_end
 from nebula.records.entries import MARKER, TRANSACTION_END, Entry
 from nebula.storage import NebulaLog
 from nebula.storage.disk import is_full
@@ -83,7 +81,7 @@ class ReplicaListener:
         return None
 
 
-class Replica:
+class Replica(ReplicaState):
     """Clients' calls use `append` (see `Appends`) and `read`; the drain calls `carry_out`."""
 
     def __init__(
@@ -96,20 +94,18 @@ class Replica:
         listener: ReplicaListener | None = None,
         place: TopicPartition | None = None,
     ) -> None:
+        super().__init__(raft, log, drain.level)
         self.group = group
         self.name = name
         self.place = place
         """Which partition of which topic it is; None for the controller."""
-        self.raft = raft
-        """For this wing alone: others use the properties and verbs below, and `members`. A test checks that."""
-        self.log = log
         self._drain = drain
         self._listener = listener or ReplicaListener()
         self._machine: StateMachine | None = None
         self.unusual = True
         """Something else has happened than the events of `SteadyState`, or is waited for: the drain has to look at everything."""
-        self.lane = SteadyState(self, drain)
-        self.members = Members(raft, self.wake, self.touch)
+        self.steady_state = SteadyState(self, drain)
+        self.members = Members(raft, self.refresh, self.wake, self.touch)
         self.appends = Appends(self, drain)
         self.append, self.append_then = self.appends.append, self.appends.append_then
         """The methods themselves, without a call in between: every publish comes this way."""
@@ -119,100 +115,52 @@ class Replica:
         self._watchers: dict[Callable[[], None], None] = {}
         self._rounds: list[tuple[int, Deferred[None]]] = []
         self._led_term = -1
-        self.produced = Traffic()
-        self.fetched = Traffic()
         self._seen_leader: tuple[int, Voter | None] = (0, None)
         self._seen_voters = raft.members.voters
         self.dormant = False
         """The replica is not ticked, by agreement of the group's members (`dormancy.py`)."""
         self.appended_at = -math.inf
         """When records were last appended, by the node's monotonic clock."""
-        self.doubted = False
-        """This replica led, and the group may have another leader by now (`host.py`)."""
+        self._doubted = False
         self.first_choice = False
         """This replica should lead if no other does."""
         self.led_before = False
         """The group has had a leader since this node's start. From then on Raft alone decides about elections."""
-        self.stopped = False
-        """Broken, deleted, or closed with its node: it takes part in nothing any more."""
         self._damage = CorruptionReports(name, log, self._stop)
         self.damaged = self._damage.found
         self.caching = False
         """The topic has write.caching: a batch counts as persisted once it is in a majority's page caches."""
-        self.short = False
-        """Entries wait in memory for room on the disk."""
-        self.producers = ReplicaProducers(log, drain.level)
         self.admission = NOTHING_KNOWN
         """What the topic let in at the latest publish; `admit` reads it anew after a change of configs."""
 
     # ── what clients use ────────────────────────────────────────────────────────────────────────────────────────────
 
     @property
-    def high_watermark(self) -> Offset:
-        """First offset that consumers may not read: it is not committed or, on a full disk, not yet in this replica's log."""
-        return self.raft.commit.offset if not self.short else min(self.raft.commit, self.log.end()).offset
-
-    @property
-    def records_end(self) -> Offset:
-        """Where the last record ends that consumers may read. Membership changes may follow, and nobody waits for those."""
-        end = self.high_watermark
-        for place, _voters, _learners in reversed(self.log.outline.configs[1:]):
-            end -= place.offset == end
-        return end
-
-    @property
-    def log_start(self) -> Offset:
-        """First offset that consumers may read: where the furthest of all replicas' logs is known to begin."""
-        return max(self.log.outline.log_start, min(self.raft.start_goal, self.high_watermark))
-
-    @property
-    def commit(self) -> Position:
-        return self.raft.commit
-
-    @property
-    def end(self) -> Position:
-        """Where the log ends, with what is not yet written or committed."""
-        return self.raft.end()
-
-    @property
-    def term(self) -> Term:
-        return self.raft.term
-
-    @property
-    def leader(self) -> Voter | None:
-        """Who leads the group in this term, as far as this replica knows."""
-        return self.raft.leader
-
-    @property
-    def leads(self) -> bool:
-        return self.raft.lead is not None and not self.stopped
-
-    @property
     def deposed(self) -> bool:
         """This replica led, does not lead any more, and nobody was told yet."""
-        return self._led_term >= 0 and self.raft.lead is None
-
-    @property
-    def elected(self) -> bool:
-        """This replica leads, and its own marker is committed and applied."""
-        return self.raft.serving and not self.stopped
+        return self._led_term >= 0 and self._raft.lead is None
 
     @property
     def serving(self) -> bool:
         """This replica may answer reads (durability rule 6): it was elected, and there is no reason to doubt that it leads still."""
-        return self.raft.serving and not self.stopped and not self.doubted
+        return self._raft.serving and not self.stopped and not self._doubted
 
-    def read(self, offset: Offset, max_bytes: int, below: Offset | None = None) -> list[Buffer]:
-        """Read whole batches for clients, from the one that holds `offset` up to `below`, or else the high watermark.
+    @property
+    def doubted(self) -> bool:
+        """This replica led, and the group may have another leader by now (`host.py`)."""
+        return self._doubted
 
-        :raises DamagedLog, OSError: they cannot be read. Pass the error to `damaged`.
-        """
-        chunks = self.log.read_records_at(offset, max_bytes, self.high_watermark if below is None else below)
-        if chunks:
-            self.fetched.add(self.log.read_to - offset, sum(map(len, chunks)))
-            if self.log.outline.configs[-1][0].offset > offset:  # members have changed behind `offset`, which is rare
-                return [part for chunk in chunks for part in without_voters(chunk)]
-        return chunks
+    @doubted.setter
+    def doubted(self, doubted: bool) -> None:
+        if doubted != self._doubted:
+            self._doubted = doubted
+            self._reads_changed()
+
+    def _reads_changed(self) -> None:
+        """Report that consumers may get something else now, although the high watermark has not moved."""
+        if self._drain.fast_path is not None:
+            self._drain.fast_path.commit_changed(self)
+        self._wake()
 
     def confirmed(self) -> Deferred[None]:
         """Fires when a heartbeat round begun now has shown that this node still leads; fails with NotLeading."""
@@ -243,9 +191,10 @@ class Replica:
 
     def watch(self, wake: Callable[[], None]) -> None:
         """Call `wake` whenever the high watermark moves or leadership changes."""
+        self.refresh()  # a commit before this call is no reason to wake
         self._watchers[wake] = None
-        if self._drain.lanes is not None:
-            self._drain.lanes.commit_changed(self)
+        if self._drain.fast_path is not None:
+            self._drain.fast_path.commit_changed(self)
 
     @property
     def awaited(self) -> float:
@@ -265,6 +214,11 @@ class Replica:
         if changed and (self.steady or not self.dormant):
             self._drain.mark(self)
 
+    def announce_commits(self, wanted: bool) -> None:
+        """Let followers hear of each commit at once, because clients read from them; or only with the next records or heartbeat."""
+        self.raft.announce_commits = wanted
+        self._reads_changed()
+
     def prefer(self, first: bool) -> None:
         """Is this replica the one that should lead, if nobody does?"""
         self.first_choice = first
@@ -279,7 +233,7 @@ class Replica:
     def drive(self, machine: StateMachine) -> None:
         """Let `machine` follow what is committed. Its followers hear of each commit at once: they answer from what they applied."""
         self._machine, self.unusual = machine, True
-        self._drain.recall(self)
+        self._drain.detach(self)
         self.raft.announce_commits = True
         self.raft.announce_to_stragglers = True
 
@@ -301,7 +255,10 @@ class Replica:
 
     def follow_start(self, start: Offset) -> None:
         """Let the group's logs begin at `start` for consumers; this replica leads."""
+        goal = self.raft.start_goal
         self.raft.follow_start(start)
+        if self.raft.start_goal != goal:
+            self._reads_changed()
 
     @property
     def compacted(self) -> Offset:
@@ -319,13 +276,13 @@ class Replica:
     @property
     def steady(self) -> bool:
         """The replica is dormant, and stays so while records flow (`steady.py`)."""
-        return self.dormant and self._drain.level.now >= STEADY_GROUPS and self.raft.leader is not None
+        return self.dormant and self._drain.level.now >= STEADY_GROUPS and self._raft.leader is not None
 
     def rest(self) -> None:
         """Make the replica dormant."""
         if not self.dormant:
             self.dormant = True
-            self._drain.recall(self)
+            self._drain.detach(self)
             self._listener.rested(self)
 
     def wake(self) -> None:
@@ -346,17 +303,17 @@ class Replica:
         return self.min_durable > 1 and self.min_durable > majority(len(self.raft.voters))
 
     def step(self, sender: Voter, message: Any) -> None:
-        self._drain.recall(self)
+        self._drain.detach(self)
         if self.dormant and not (self.steady and type(message) in REPLICATION and message.term == self.raft.term):
             if type(message) is HeartbeatReply:  # of the last heartbeat before all agreed to rest
                 return self.raft.step(sender, message)
             self.wake()
         if type(message) is AppendReply:
-            return self.lane.acknowledged(sender, message)
+            return self.steady_state.acknowledged(sender, message)
         if type(message) is Append and message.run.size:
             if self._drain.shut(self):
                 return  # it would wait for room in memory, some MiB for each of thousands of partitions; the leader sends it again
-            if self.lane.follow(sender, message):
+            if self.steady_state.follow(sender, message):
                 return
         self.raft.step(sender, message)
         self._drain.mark(self)
@@ -398,9 +355,9 @@ class Replica:
 
     def cached(self, end: Position) -> None:
         """The log is in the page cache up to `end`, which is enough for a topic with write.caching."""
-        self._drain.recall(self)
+        self._drain.detach(self)
         self.raft.persisted(end)
-        self.lane.counted()
+        self.steady_state.counted()
 
     def ballot_persisted(self, ballot: Any) -> None:
         self.raft.ballot_persisted(ballot)
@@ -436,7 +393,7 @@ class Replica:
         """
         if self.raft.end() != self.log.end():
             return False
-        self._drain.recall(self)
+        self._drain.detach(self)
         try:
             self._drain.with_room(self.log.roll)
         except OSError as error:
@@ -449,7 +406,7 @@ class Replica:
 
     def carry_out(self, drain: Drain) -> None:
         """Carry out what Raft asks for, in the order of its contract (see `drain.py`)."""
-        if not self.unusual and self.lane.carry_out():
+        if not self.unusual and self.steady_state.carry_out():
             return
         self.unusual = False
         # What a leader takes counts for its producers at once. Deposed in the same turn, it may lose it before it is written,
@@ -525,8 +482,8 @@ class Replica:
 
     def _fail_waiting(self) -> None:
         """Fail all calls that wait for a commit or a confirmation: their clients ask the next leader."""
-        if self._drain.lanes is not None:
-            self._drain.lanes.leadership_lost(self)
+        if self._drain.fast_path is not None:
+            self._drain.fast_path.leadership_lost(self)
         self.appends.fail()
         self.start_agreement.fail()
         rounds, self._rounds = self._rounds, []
@@ -539,8 +496,8 @@ class Replica:
         elif commit != self.raft.applied_end:
             self.raft.applied_end = commit  # the log is all the state there is
         self.appends.advance(commit)
-        if self._drain.lanes is not None:
-            self._drain.lanes.commit_changed(self)
+        if self._drain.fast_path is not None:
+            self._drain.fast_path.commit_changed(self)
         if self.raft.start_goal and self.log.log_start < self.raft.start_goal <= self.raft.commit.offset:
             self._listener.start_lags(self)
         if self.start_agreement.waited_for:
@@ -586,7 +543,7 @@ class Replica:
 
     def let_go(self) -> None:
         """Let the memory of a closed replica be freed when nobody holds it any more."""
-        loosen(self, self.lane, self.members, self.appends, self._damage)
+        loosen(self, self.steady_state, self.members, self.appends, self._damage)
         loosen(self.raft, self.raft.following, self.raft.lead, self.raft.elector)
         loosen(self.log, self.log.chain)
 
@@ -684,7 +641,6 @@ class Appends:
 
     def __init__(self, replica: Replica, drain: Drain) -> None:
         self._replica = replica
-        self._raft = replica.raft
         self._drain = drain
         self._waiters = CommitWaiters()
         self.strict = StrictWaiters()
@@ -709,7 +665,7 @@ class Appends:
 
     def append_then(self, batch: bytearray | memoryview, header: Header, done: CommitCallback) -> None:
         """Append one checked batch; `done` (see `CommitWaiters`) may be called before this returns. Raises what `append` does."""
-        replica, raft, waiters = self._replica, self._raft, self._waiters
+        replica, raft, waiters = self._replica, self._replica.raft, self._waiters
         lead = raft.lead
         if lead is None or lead.target is not None or replica.stopped:  # before sequence numbers
             raise NotLeading(f"{replica.name} is not led by this node")
@@ -748,7 +704,7 @@ class Appends:
         It waits for no more than a majority, and needs no room in the pipeline: others wait for it.
         :raises NotLeading, DiskFull, InvalidProducerEpoch, CoordinatorFenced: nothing was appended.
         """
-        replica, raft, producers = self._replica, self._raft, self._replica.producers
+        replica, raft, producers = self._replica, self._replica.raft, self._replica.producers
         if raft.lead is None or raft.lead.target is not None or replica.stopped:
             raise NotLeading(f"{replica.name} is not led by this node")
         if not replica.steady:
@@ -766,16 +722,16 @@ class Appends:
     @property
     def full(self) -> bool:
         """This leader accepts no more until a majority has written some of what waits."""
-        return self._raft.lead is not None and self._raft.lead.full
+        return self._replica.raft.lead is not None and self._replica.raft.lead.full
 
     def reserve(self, reserved: bool) -> None:
         """Keep the room that the next commit makes for the publishes in the backlog, or open it to all."""
-        if self._raft.lead is not None:
-            self._raft.lead.reserve(reserved)
-            self._drain.recall(self._replica)
+        if self._replica.raft.lead is not None:
+            self._replica.raft.lead.reserve(reserved)
+            self._drain.detach(self._replica)
 
     def wait(self, end: Position, done: CommitCallback) -> None:
-        """Call `done` when a batch that a lane has appended is committed."""
+        """Call `done` when a batch that the fast path has appended is committed."""
         self._waiters.wait(end, -1, done)
 
     @property
@@ -792,5 +748,5 @@ class Appends:
         """Answer the publishes before `commit`."""
         if self._waiters.row:
             self._waiters.advance(commit)
-        if self.strict.row and self._raft.lead is not None:
-            self.strict.advance_durable(self._raft.lead, self._replica.min_durable, commit)
+        if self.strict.row and self._replica.raft.lead is not None:
+            self.strict.advance_durable(self._replica.raft.lead, self._replica.min_durable, commit)

@@ -270,7 +270,7 @@ class Replicas(ReplicaListener):
             self.active.pop(group, None)
             self._unname(replica)
             replica.stopped = True
-            self._drain.recall(replica)
+            self._drain.detach(replica)
         self._removal.add(group, replica)
         if replica is not None and (at_once or not replica.dormant or (replica.leads and replica.commit < replica.end)):
             self._removal.close(group)

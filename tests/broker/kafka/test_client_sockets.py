@@ -94,19 +94,16 @@ class ClientSocketsTests(SynchronousTestCase):
         self.leader.server.connections.most_each = 1000
         self.reactor = TurnReactor()
         self.addCleanup(self.close)
-        self.patch(native, "IN_C", compiled_extension())
+        self.patch(native, "EXTENSION", compiled_extension())
         self.patch(Replicas, "paused_after", 1e12)  # the node's clock is the test's, and the kernel's is the machine's
-        vars(self.leader)["outlet"] = lambda _to, _bulk: None  # Python feeds the followers
+        vars(self.leader)["outbound"] = lambda _to, _bulk: None  # Python feeds the followers
         syncs, server, links = GroupCommit(self.reactor), self.leader.server, cast(Any, self.leader)
         self.addCleanup(syncs.stop)
-        self.lanes = self.reactor.lanes = FastPath(
-            self.leader.replicas, self.leader.drain, links, syncs, self.leader.wall_ms
+        self.fast_path = self.reactor.fast_path = FastPath(
+            self.leader.replicas, self.leader.drain, links, syncs, self.leader.clock.seconds, self.leader.wall_ms
         )
-        self.lanes.timings, self.lanes.is_auth_required = (
-            server.timings[0],
-            self.leader.broker.everyday.is_auth_required,
-        )
-        server.sockets = ClientSockets(self.leader.clock, server.everyday, self.lanes)
+        self.fast_path.produce_times = server.timings[0]
+        server.sockets = ClientSockets(self.leader.clock, server.everyday, self.leader.broker.fetches, self.fast_path)
         self.port = listen_tcp(self.reactor, "127.0.0.1", 0, self.leader.server)
         self.clients: list[Client] = []
 
@@ -139,18 +136,18 @@ class ClientSocketsTests(SynchronousTestCase):
         for client in new:
             self.assertEqual(client.answers(), client.asked)
             client.asked, client.offsets, client.codes = [], [], []
-        self.assertGreaterEqual(len(self.lanes.clients), count)
+        self.assertGreaterEqual(len(self.fast_path.clients), count)
         self.leader.generic = 0
         return new
 
     def publish(self, client: Client, **asked: Any) -> tuple[int, bool]:
         """The error code of one publish, and whether a lane has answered it."""
-        before = self.lanes.answered
+        before = self.fast_path.produces
         client.socket.send(client.request(**asked))
         self.turn()
         self.commit()
         self.assertEqual(client.answers(), client.asked[-1:])
-        return client.codes[-1], self.lanes.answered > before
+        return client.codes[-1], self.fast_path.produces > before
 
     def commit(self) -> None:
         """All that was read is written, and the followers have it."""
@@ -175,7 +172,7 @@ class ClientSocketsTests(SynchronousTestCase):
         offsets = [offset for client in clients for offset in client.offsets]
         self.assertEqual(sorted(offsets), list(range(min(offsets), min(offsets) + len(offsets))))
         self.assertEqual(
-            (self.lanes.answered, sum(self.leader.server.timings[0].counts)), (len(offsets), len(offsets) + 60)
+            (self.fast_path.produces, sum(self.leader.server.timings[0].counts)), (len(offsets), len(offsets) + 60)
         )
 
     def test_the_next_client_with_its_descriptor(self) -> None:
@@ -241,7 +238,7 @@ class ClientSocketsTests(SynchronousTestCase):
         """If this failed, publishes that a lane has read and not taken would overtake each other, or count as memory for ever."""
         (client,) = self.connect(1)
         (connection,) = self.leader.server.connections
-        connection.recall()
+        connection.detach()
         connection.returned(b"".join(client.request(17_000) for _ in range(10)))
         self.commit()
         self.assertEqual((client.answers(), client.offsets), (client.asked, sorted(client.offsets)))
@@ -270,7 +267,7 @@ class ClientSocketsTests(SynchronousTestCase):
             for client in clients:
                 client.socket.send(client.request(topics=(TOPIC, "alone")))
             self.turn()
-            next(iter(self.leader.server.connections)).recall()  # Python owes this one its answer
+            next(iter(self.leader.server.connections)).detach()  # Python owes this one its answer
             self.leader.run()
             self.assertEqual([client.come() for client in clients], [b""] * 3)
             if lost:
@@ -299,12 +296,12 @@ class ClientSocketsTests(SynchronousTestCase):
         (client,) = self.connect(1)
         for end, option in ((self.reactor_side(client).socket, socket.SO_SNDBUF), (client.socket, socket.SO_RCVBUF)):
             end.setsockopt(socket.SOL_SOCKET, option, 4096)
-        while self.reactor_side(client).is_free:
+        while self.reactor_side(client).is_writable:
             client.socket.send(b"".join(client.request() for _ in range(100)))
             self.turn(3)
             self.commit()
         come, size = b"", 60 * len(client.asked)
-        self.assertFalse(self.lanes.clients)
+        self.assertFalse(self.fast_path.clients)
         client.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1 << 20)
         deadline = time.monotonic() + 30
         while time.monotonic() < deadline and (not come or len(come) < size):
@@ -323,7 +320,7 @@ class ClientSocketsTests(SynchronousTestCase):
             self.turn(2)
             self.leader.run()
         self.turn()
-        self.assertEqual((client.come(), self.lanes.publishes(*self.lanes.clients)), (b"", 1))
+        self.assertEqual((client.come(), self.fast_path.request_count(*self.fast_path.clients)), (b"", 1))
         self.commit()
         self.assertEqual(client.answers(), client.asked)
 
@@ -332,18 +329,18 @@ class ClientSocketsTests(SynchronousTestCase):
         (client,) = self.connect(1)
         (connection,) = self.leader.server.connections
         for taken_back in (False, True):
-            request, before = client.request(300_000), self.lanes.answered
+            request, before = client.request(300_000), self.fast_path.produces
             for at in range(0, len(request), 20_000):
                 client.socket.sendall(request[at : at + 20_000])
                 self.turn(4)
                 if taken_back:
-                    connection.recall()
+                    connection.detach()
                     self.assertEqual(self.leader.server.request_memory.bytes > 0, at + 20_000 < len(request))
-                    self.leader.server.sockets.published(connection)
-                    connection.writable.passed = 0
+                    self.leader.server.sockets.offer(connection)
+                    connection.writable.skipped = 0
             self.commit()
             self.assertEqual((client.answers(), client.codes[-1]), (client.asked[-1:], 0))
-            self.assertTrue(taken_back or self.lanes.answered > before)
+            self.assertTrue(taken_back or self.fast_path.produces > before)
         self.assertEqual(self.leader.server.request_memory.bytes, 0)
 
     def test_rights_and_quotas(self) -> None:
@@ -355,15 +352,15 @@ class ClientSocketsTests(SynchronousTestCase):
         self.leader.broker.quotas.tick()
         self.assertEqual([self.publish(client) for _ in range(5)][-1], (0, True), "the quota is another client's")
         self.leader.submit(AlterQuotas((("client-id", "c"),), ((TIME, 1e9),)))
-        (other,) = self.lanes.clients
+        (other,) = self.fast_path.clients
         self.turn()
-        self.assertNotIn(other, self.lanes.clients)
+        self.assertNotIn(other, self.fast_path.clients)
         self.assertEqual({self.publish(client) for _ in range(5)}, {(0, False)})
         self.leader.submit(AlterQuotas((("client-id", "c"),), ((TIME, None),)))
         self.assertEqual([self.publish(client) for _ in range(70)][-1], (0, True))
         connection.gate = cast(Any, object())
         self.turn()
-        self.assertFalse(self.lanes.clients)
+        self.assertFalse(self.fast_path.clients)
         connection.gate = None
         self.patch(type(self.leader.broker.authorizer), "enabled", True)
         self.assertEqual({self.publish(client) for _ in range(5)}, {(errors.TOPIC_AUTHORIZATION_FAILED, False)})
@@ -379,7 +376,7 @@ class ClientSocketsTests(SynchronousTestCase):
             self.publish(client)
             published += 1
         self.assertEqual(published, 10_000 // len(batch(bytes(10))) + 1)
-        self.assertGreater(self.lanes.answered, published // 4)
+        self.assertGreater(self.fast_path.produces, published // 4)
 
     def test_configs(self) -> None:
         """If this failed, a lane would take what its topic refuses, or compacted topics would go the slow way."""
@@ -436,10 +433,10 @@ class ClientSocketsTests(SynchronousTestCase):
         self.turn(4)
         ended: list[BaseException] = []
         self.patch(self.leader.drain, "_failed", ended.append)
-        self.patch(self.lanes, "_note", lambda *_: 1 / 0)
+        self.patch(self.fast_path, "_take_report", lambda *_: 1 / 0)
         client.socket.sendall(client.request(17_000, transaction="x") + client.request())
         self.turn()
-        self.assertEqual(([type(error) for error in ended], self.lanes.clients), ([ZeroDivisionError], {}))
+        self.assertEqual(([type(error) for error in ended], self.fast_path.clients), ([ZeroDivisionError], {}))
         self.flushLoggedErrors(ZeroDivisionError, ValueError)
 
     def test_nobody_starves(self) -> None:

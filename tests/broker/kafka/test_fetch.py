@@ -71,9 +71,9 @@ class FakePartition:
         self.log.read_to = offset + 1
         return Records([BATCH])
 
-    def publish(self, wake: bool = True) -> None:
+    def publish(self) -> None:
         self.high += 1
-        for watcher in list(self.watchers) if wake else ():
+        for watcher in list(self.watchers):
             watcher()
 
 
@@ -108,7 +108,7 @@ class SlicedTests(FetchTestCase):
 
     def setUp(self) -> None:
         super().setUp()
-        self.patch(fetch, "SLICE", 1)
+        self.patch(fetch, "SLICE_US", 1)
 
     def turns(self, count: int) -> list[int]:
         """How many partitions are read in each of the next turns, in which no time passes."""
@@ -146,7 +146,7 @@ class SlicedTests(FetchTestCase):
                 self.parts[number].publish()
                 self.assertLessEqual(max(self.turns(12)), 2)
                 self.assertEqual(self.records(outcome), [int(n == number) for n in range(4)])
-                self.assertEqual([part.watchers for part in self.parts], [[]] * 4)
+                self.assertEqual([len(part.watchers) for part in self.parts], [1] * 4)
 
     def test_the_time_is_over_meanwhile(self) -> None:
         """If this failed, a request whose time ends in the middle of an attempt would never be answered."""
@@ -203,7 +203,7 @@ class PollTests(FetchTestCase):
         self.clock.advance(0.5)
         self.node.run()
         self.assertEqual([len(row["records"]) for row in self.rows(waiting).values()], [1, 1, 1, 1])
-        self.assertEqual([p.watchers for p in self.parts], [[]] * 4)
+        self.assertEqual([len(p.watchers) for p in self.parts], [1] * 4)
 
     def test_more_than_fits_is_given_at_once(self) -> None:
         """If this failed, a consumer that catches up with a high fetch.min.bytes would wait half a second a fetch (gotcha 42)."""
@@ -277,8 +277,25 @@ class PollTests(FetchTestCase):
         self.parts[2].publish()
         self.node.run()
         self.assertEqual(list(self.rows(waiting)), [2])
-        self.parts[3].publish(wake=False)
+        self.parts[3].publish()
         self.assertEqual(list(self.rows(self.ask({2: 1}, max_wait_ms=0, session_epoch=3, **known))), [3])
+
+    def test_only_changed_partitions_are_examined(self) -> None:
+        """If this failed, each fetch without a session, as librdkafka sends them, would examine all partitions of its consumer."""
+        offsets = dict.fromkeys(range(4), 0)
+        self.ask(offsets, max_wait_ms=0)
+        for number in (2, 0, 2):
+            before = [part.reads for part in self.parts]
+            waiting = self.ask(offsets)
+            self.parts[number].publish()
+            self.node.run()
+            rows = self.rows(waiting)
+            self.assertEqual([len(row["records"]) for row in rows.values()], [int(n == number) for n in range(4)])
+            self.assertEqual([row["high_watermark"] for row in rows.values()], [part.high for part in self.parts])
+            self.assertEqual([part.reads for part in self.parts[1::2]], before[1::2])
+            offsets[number] += 1
+        self.ask({1: 0}, max_wait_ms=0)
+        self.assertEqual([len(part.watchers) for part in self.parts], [0, 1, 0, 0])
 
     def test_an_error_is_told_until_it_is_over(self) -> None:
         """Broken: a consumer never hears that a partition it was told an error of is well again."""

@@ -9,7 +9,7 @@ from typing import Any
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.kafka.apis.fetch import EVICTION_S, SessionError, Sessions
+from nebula.broker.kafka.fetch_sessions import EVICTION_S, SessionError, Sessions
 from nebula.wire import errors
 from nebula.wire.bodies.core import FetchRequest, FetchRequestForgottenTopicsData, FetchRequestTopics
 

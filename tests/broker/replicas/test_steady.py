@@ -96,7 +96,7 @@ class TrafficTests(SteadyCase):
 
     def test_commits_at_once(self) -> None:
         """If this failed, consumers that read from a follower would wait for commits, or keep the group awake."""
-        self.leader.members.tell_commits_at_once(True)
+        self.leader.announce_commits(True)
         self.publish()
         self.assert_steady_at(1)
         self.assertEqual(self.woken, [])

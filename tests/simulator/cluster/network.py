@@ -189,7 +189,7 @@ class End:
         """Bytes have arrived here."""
         self._unread.extend(arrived)
         while self._unread and self._reading and not self.dead:
-            if self.process.reactor.leaves_to_lanes(self):
+            if self.process.reactor.leaves_to_fast_path(self):
                 return
             data = self._unread.popleft()
             if data == CLOSED:
@@ -204,7 +204,7 @@ class End:
         return bool(self._unread and self._unread[0] != CLOSED and self._reading and not self.dead)
 
     def read(self, most: int) -> bytes:
-        """Some of what has arrived, for lanes."""
+        """Some of what has arrived, for the fast path."""
         data = b""
         while self.has_bytes and len(data) < most:
             data += self._unread.popleft()
@@ -216,7 +216,7 @@ class End:
         return self.number
 
     @property
-    def is_free(self) -> bool:
+    def is_writable(self) -> bool:
         return not self._held
 
     def _pending(self) -> int:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import random
 from collections.abc import Callable, Iterator
 from itertools import count
@@ -23,10 +24,10 @@ if TYPE_CHECKING:
 
 TURN_S = 0.0002
 """How much a reactor reads before it ends its turn, in seconds, about."""
-WITH_LANES = 0.8
-"""The part of all processes that has lanes."""
+WITH_FAST_PATH = 0.8
+"""The share of processes that have the fast path."""
 UNREST = (0.0, 0.05, 0.3)
-"""How often something is taken back from the lanes, or a socket takes only a part; each process has one of these."""
+"""How often something is taken off the fast path, or a socket takes only a part; each process has one of these."""
 
 
 class SimulatedReactor:
@@ -40,10 +41,11 @@ class SimulatedReactor:
         """The end of the present turn is due."""
         self.nameResolver = Resolver()
         self.sockets: dict[int, End] = {}
-        self.lanes: FastPath | None = None
+        self.fast_path: FastPath | None = None
+        self._deadline = math.inf
         self._readable: dict[End, None] = {}
         self._rng = random.Random(str(process.rng.getstate()[1][:4]))
-        self.supports_fast_path = native.IN_C is not None and self._rng.random() < WITH_LANES
+        self.supports_fast_path = native.EXTENSION is not None and self._rng.random() < WITH_FAST_PATH
         self.unrest = self._rng.choice(UNREST)
 
     # ── time ────────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -83,17 +85,17 @@ class SimulatedReactor:
         """End the process, as twistd does it: the services stop first."""
         self._process.later(0.0, lambda: self._process.stop().addBoth(lambda _over: self._process.end()))
 
-    # ── lanes: this is their wait, and their hands ──────────────────────────────────────────────────────────────────
+    # ── the fast path: its wait, and its I/O ────────────────────────────────────────────────────────────────────────
 
-    def wait_in(self, lanes: FastPath) -> None:
-        self.lanes = lanes
+    def wait_in(self, fast_path: FastPath) -> None:
+        self.fast_path = fast_path
 
-    def leaves_to_lanes(self, end: End) -> bool:
-        """Something has arrived. Is it for the lanes? They read it a moment later, with what comes until then."""
-        if self.lanes is None or not self.lanes.reads(end.number):
+    def leaves_to_fast_path(self, end: End) -> bool:
+        """Return whether the fast path reads what has arrived. It does so a moment later, together with what arrives until then."""
+        if self.fast_path is None or not self.fast_path.reads(end.number):
             return False
         if not end.has_bytes:
-            end.protocol.recall()
+            end.protocol.detach()
             return False
         if not self._readable:
             self._process.later(self._rng.expovariate(2 / TURN_S), self._play)
@@ -101,34 +103,47 @@ class SimulatedReactor:
         return True
 
     def _play(self) -> None:
-        lanes, node = self.lanes, self._process
-        if lanes is not None and not lanes.stopped and node.alive:
-            self._disturb(lanes)
-            lanes.prepare()
-            self._disturb(lanes)
-            for replica in (loan.replica for loan in lanes.loans.values()):
-                assert replica.raft.tail.idle and replica.raft.leader and not (replica.unusual or replica.stopped), (
-                    replica.name
-                )
-            lanes.play(self, self._turns(lanes))
+        fast_path = self.fast_path
+        if fast_path is not None and not fast_path.stopped and self._process.alive:
+            self._disturb(fast_path)
+            fast_path.prepare()
+            self._disturb(fast_path)
+            for replica, _file, _followers in fast_path.partitions.attached.values():
+                assert replica.leader and not (replica.unusual or replica.stopped), replica.name
+                assert replica.take_progress or replica.raft.tail.idle, replica.name  # a check must not refresh it
+            fast_path.simulate(self, self._turns(fast_path))
+            self._wake_at(fast_path.next_deadline)
         readable, self._readable = self._readable, {}
         for end in readable:
             end.take([])
 
-    def _disturb(self, lanes: FastPath) -> None:
-        """Python may take back whatever it likes, at any time."""
-        if lanes.loans and self._rng.random() < self.unrest:
-            lanes.recall(self._rng.choice(list(lanes.loans.values())).replica)
-        if self.sockets and self._rng.random() < self.unrest:
-            getattr(self._rng.choice(list(self.sockets.values())).protocol, "recall", lambda: None)()
+    def _wake_at(self, deadline: float) -> None:
+        """Run the fast path again when a fetch that waits there expires."""
+        if deadline != self._deadline and deadline < math.inf:
+            self._deadline = deadline
+            self._process.later(max(0.0, deadline - self.seconds()) + 0.001, self._play)
 
-    def _turns(self, lanes: FastPath) -> Iterator[dict[int, bytes]]:
-        """What has arrived, cut at any byte."""
-        while ready := [end for end in self._readable if end.has_bytes and lanes.reads(end.number)]:
+    def _disturb(self, fast_path: FastPath) -> None:
+        """Python may take back whatever it likes, at any time."""
+        attached = fast_path.partitions.attached
+        if attached and self._rng.random() < self.unrest:
+            fast_path.detach(self._rng.choice(list(attached.values())).replica)
+        if self.sockets and self._rng.random() < self.unrest:
+            getattr(self._rng.choice(list(self.sockets.values())).protocol, "detach", lambda: None)()
+
+    def _turns(self, fast_path: FastPath) -> Iterator[dict[int, bytes]]:
+        """Yield what has arrived, cut at any byte."""
+        while ready := [end for end in self._readable if end.has_bytes and fast_path.reads(end.number)]:
             chosen = self._rng.sample(ready, self._rng.randint(1, len(ready)))
             yield {
                 end.number: end.read(self._rng.choice((1 << 20, 1 << 20, self._rng.randint(1, 300)))) for end in chosen
             }
+
+    def read(self, file: int, size: int, at: int) -> bytes:
+        try:
+            return self._process.files.pread(file, size, at)
+        except OSError:
+            return b""
 
     def write(self, file: int, data: bytes, at: int) -> int:
         try:

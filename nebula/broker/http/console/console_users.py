@@ -36,6 +36,7 @@ class NoConnection:
     def __init__(self) -> None:
         self.refused = RefusedBatches()
         self.software = ""
+        self.fetch_session = None
         self.at_close: set[object] = set()
 
     def pause_requests(self, leave: object) -> None:

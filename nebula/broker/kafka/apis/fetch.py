@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-import random
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import NamedTuple
 
 from twisted.internet.defer import Deferred
+from twisted.python.failure import Failure
 
 from nebula.broker.control.view import ClusterView
 from nebula.broker.kafka.auth.authorizer import Authorizer
 from nebula.broker.kafka.connection import Caller, requests_paused
+from nebula.broker.kafka.fetch_sessions import FetchedPartition, FetchedTopic, Session, Sessions
 from nebula.broker.kafka.long_poll import LongPoll
 from nebula.broker.kafka.partition_servers import NOBODY, FollowerReads, PartitionServers, confirm_leadership, epoch_end
 from nebula.broker.kafka.quotas import ClientQuotas
@@ -22,7 +22,7 @@ from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas
 from nebula.cluster.access.acls import Operation, Resource
 from nebula.cluster.topics import Topic
-from nebula.model import Buffer, Offset, Term
+from nebula.model import Buffer
 from nebula.storage import DamagedLog
 from nebula.wire import bodies, errors
 
@@ -33,8 +33,10 @@ READ_COMMITTED = 1
 ENDPOINTS = 16
 """First version whose answers name the nodes that lead instead."""
 MOVED = (errors.NOT_LEADER_OR_FOLLOWER, errors.FENCED_LEADER_EPOCH)
-SLICE, QUIET, LOOK, READ = 10_000, 1, 10, 40
-"""Microseconds of an attempt in one turn, about. Of these a partition takes: with no news in its session; else; and more with records."""
+SLICE_US, QUIET_US, EXAMINE_US, READ_US = 10_000, 1, 10, 40
+"""The approximate budget of an attempt in one turn, and what a partition takes of it: a quiet one, another, and reading its records."""
+MAX_KEPT_PARTITIONS = 5000
+"""A connection keeps the partitions of its latest request without a session up to this number: a few megabytes."""
 NONE: bodies.FetchAnswerPartitions = {
     "partition_index": 0, "error_code": 0, "high_watermark": -1, "last_stable_offset": -1, "log_start_offset": -1,
     "aborted_transactions": None, "preferred_read_replica": -1, "records": b"",
@@ -45,17 +47,8 @@ AttemptResult = tuple["bodies.FetchAnswer", bool]
 """The answer as of now, and whether it may be given at once."""
 
 
-class RememberedRow(NamedTuple):
-    """A row of the answer, to be remembered in its session once the answer is given."""
-
-    key: TopicKey
-    part: FetchedPartition
-    row: bodies.FetchAnswerPartitions
-    replica: Replica | None
-
-
 class FetchAttempts:
-    """One Fetch request: what it is answered as of now, until that is enough or its time is over."""
+    """One Fetch request: its response as of now, until that is enough or the request's time is over."""
 
     def __init__(
         self,
@@ -63,7 +56,7 @@ class FetchAttempts:
         body: bodies.FetchRequest,
         version: int,
         caller: Caller,
-        session: Session | None,
+        session: Session,
         incremental: bool,
     ) -> None:
         self._api = api
@@ -71,54 +64,47 @@ class FetchAttempts:
         self._version = version
         self._caller = caller
         self._session = session
-        self._incremental = incremental and session is not None
-        self._watched: list[Replica] = []
-        """The replicas that the latest attempt has looked at."""
+        self._incremental = incremental
+        self._is_finished = False
         self._expired = False
         """This is the last attempt."""
         self._rack = body.get("rack_id", "")
-        """Where the consumer stands, if it has said so."""
-        self._wants = max(0, body["min_bytes"])
+        """The consumer's rack, if it has named one."""
+        self._min_bytes = max(0, body["min_bytes"])
         self._more = False
-        """More lies there than the answer takes. Then it is given at once, for whole batches seldom fill the limits exactly."""
-        self._told: list[RememberedRow] = []
+        """More is there than the response takes. Then it is sent at once, because whole batches seldom fill the limits exactly."""
+        self._reported: list[tuple[FetchedPartition, bodies.FetchAnswerPartitions]] = []
+        """Rows that the session remembers once the response is sent."""
         self._bad_news: list[tuple[Replica, bodies.FetchAnswerPartitions]] = []
-        """Rows that would make a consumer leave its place."""
-        self._most = int(min(MAX_RESPONSE_BYTES, api.quotas.fetch_bytes(caller)))
+        """Rows that would make a consumer reset its offset."""
+        self._max_bytes = int(min(MAX_RESPONSE_BYTES, api.quotas.fetch_bytes(caller)))
 
     def start(self) -> bodies.FetchAnswer | Deferred[bodies.FetchAnswer]:
-        steps, wait_ms = self._attempt(), self._body["max_wait_ms"]
+        self._session.requests += 1
+        self._caller.connection.at_close.add(self._abandon)
+        steps = self._attempt()
         outcome = next(steps)
         if outcome is not None and outcome[1]:
             return self._checked(outcome[0])
         poll = LongPoll(self._api.turns, self._caller.connection, self._again, self._checked)
-        if outcome is not None:
-            return poll.wait(self._watched, wait_ms)
-        return poll.wait(self._watched, wait_ms, Deferred.fromCoroutine(self._first_in_turns(steps, poll)))
+        first = None if outcome is not None else Deferred.fromCoroutine(self._first_in_turns(steps))
+        return poll.wait([self._session], self._body["max_wait_ms"], first).addErrback(self._abandon)
 
-    async def _first_in_turns(
-        self, steps: Iterator[AttemptResult | None], poll: LongPoll[bodies.FetchAnswer]
-    ) -> AttemptResult:
-        """The rest of a long first attempt. Requests behind it wait: what is read for an answer counts only once that is given."""
+    async def _first_in_turns(self, steps: Iterator[AttemptResult | None]) -> AttemptResult:
+        """Finish a long first attempt. Later requests wait, because what is read for a response counts only once that is sent."""
         with requests_paused(self._caller.connection):
-            return await self._in_turns(steps, poll)
+            return await self._in_turns(steps)
 
     def _again(self, last: bool) -> AttemptResult | Deferred[AttemptResult]:
         self._expired = last
         steps = self._attempt()
         return next(steps) or Deferred.fromCoroutine(self._in_turns(steps))
 
-    async def _in_turns(
-        self, steps: Iterator[AttemptResult | None], poll: LongPoll[bodies.FetchAnswer] | None = None
-    ) -> AttemptResult:
-        """The rest of a long attempt. `poll` is told to watch each partition that is looked at."""
+    async def _in_turns(self, steps: Iterator[AttemptResult | None]) -> AttemptResult:
         outcome = None
         while outcome is None:
-            watched = len(self._watched)
             await self._api.turns.next()
             outcome = next(steps)
-            if poll is not None:
-                poll.watch(self._watched[watched:])
         return outcome
 
     def _checked(self, answer: bodies.FetchAnswer) -> bodies.FetchAnswer | Deferred[bodies.FetchAnswer]:
@@ -130,78 +116,95 @@ class FetchAttempts:
         return self._remember(answer)
 
     def _remember(self, answer: bodies.FetchAnswer) -> bodies.FetchAnswer:
-        """The answer is given: what it tells need not be told again in this session."""
+        """Record the response in the session, which need not report the same again."""
         session = self._session
-        if session is not None:
-            answer["session_id"] = session.id
-            told, self._told = self._told, []  # or the answer's records would live as long as this object
-            for key, part, row, replica in told:
-                if row["error_code"]:
-                    part.sent, part.quiet = None, None
-                    continue
-                part.sent = (row["high_watermark"], row["log_start_offset"])
-                if row["records"]:
-                    session.rotate(key, row["partition_index"])
-                if replica is not None and not row["records"]:
-                    part.quiet = (replica, replica.term)
+        answer["session_id"] = session.id
+        reported, self._reported = self._reported, []  # or the records would live as long as this object
+        for part, row in reported:
+            part.sent = None if row["error_code"] else (row["high_watermark"], row["log_start_offset"])
+            if row["records"]:
+                session.rotate(part)
+            _set_quiet_if_idle(part, row)
+        self._finish()
         return answer
 
-    def _topics(self) -> Iterable[tuple[TopicKey, str, bytes, Iterable[FetchedPartition]]]:
-        """(key in the session, name, id, partitions) of all that is asked for."""
-        if self._session is None:
-            for wanted in self._body["topics"]:
-                parts = map(FetchedPartition, wanted["partitions"])
-                yield "", wanted.get("topic", ""), wanted.get("topic_id", b""), parts
-        else:
-            for key, topic in [*self._session.topics.items()]:  # the next request may change them between two turns
-                yield key, topic.name, topic.topic_id, [*topic.partitions.values()]
+    def _finish(self) -> None:
+        """Leave the session."""
+        if not self._is_finished:
+            self._is_finished = True
+            self._caller.connection.at_close.discard(self._abandon)
+            self._session.requests -= 1
+            if self._session.is_over:
+                self._session.close()
+
+    def _abandon(self, failure: Failure | None = None) -> Failure | None:
+        """Stop watching the partitions, because the connection ends."""
+        self._session.unwatch_replicas()
+        self._finish()
+        return failure
 
     def _attempt(self) -> Iterator[AttemptResult | None]:
-        """Look at all partitions. Yields None whenever it is the others' turn, and then the outcome."""
-        self._bad_news, self._watched = [], []
-        left, self._more = min(self._body["max_bytes"], self._most, self._caller.connection.answer_limit()), False
-        total, urgent, moved, watched, work, long = 0, False, False, self._watched, 0, False
+        """Examine the partitions that are not quiet. Yields None whenever other work should have a turn, and then the outcome."""
+        self._bad_news = []
+        self._more = False
+        session = self._session
+        left = min(self._body["max_bytes"], self._max_bytes, self._caller.connection.answer_limit())
+        total = work = 0
+        is_long = False
+        reported = []
         responses: list[bodies.FetchAnswerResponses] = []
-        told, session, incremental, guarded = [], self._session, self._incremental, self._api.authorizer.enabled
-        for key, name, topic_id, parts in self._topics():
-            topic = self._api.cluster.topic(name, topic_id)
+        for fetched in list(session.topics.values()):  # the next request may change the session between two turns
+            topic, is_refused = self._resolve(fetched)
             rows: list[bodies.FetchAnswerPartitions] = []
-            refused = guarded and not self._readable(topic.name if topic is not None else name)
-            for part in parts:
-                if work >= SLICE:
+            for part in list((fetched.changed if self._incremental else fetched.partitions).values()):
+                if work >= SLICE_US:
                     yield None
-                    topic, work, long = self._api.cluster.topic(name, topic_id), 0, True
-                work += QUIET
-                if incremental and not refused:
-                    quiet = self._quiet(part)
-                    if quiet is not None:
-                        watched.append(quiet)
-                        continue
-                if refused:
-                    row, size, replica = _refusal(part), 0, None
-                else:
-                    row, size, replica = self._partition(topic, part.asked, left - total, total == 0)
+                    topic, is_refused = self._resolve(fetched)
+                    work = 0
+                    is_long = True
+                if part.quiet_row is not None and not self._incremental:
+                    rows.append(part.quiet_row)
+                    work += QUIET_US
+                    continue
+                row, size = (_refusal(part), 0) if is_refused else self._examine(topic, part, left - total, total == 0)
                 total += size
-                work += LOOK + READ if size else LOOK
-                if row["error_code"]:
-                    urgent, moved = True, moved or row["error_code"] in MOVED
-                elif "diverging_epoch" in row:
-                    urgent = True
-                if replica is not None:
-                    watched.append(replica)
-                if not incremental or _is_news(part, row):
+                work += EXAMINE_US + READ_US if size else EXAMINE_US
+                if not self._incremental or _is_news(part, row):
                     rows.append(row)
-                    if session is not None:
-                        told.append(RememberedRow(key, part, row, replica))
-            if rows or not incremental:
-                responses.append({"topic": name, "topic_id": topic_id, "partitions": rows})
-        self._told = told
+                    reported.append((part, row))
+            if rows or not self._incremental:
+                responses.append({"topic": fetched.name, "topic_id": fetched.topic_id, "partitions": rows})
+        self._reported = reported if session.id else []
         answer: bodies.FetchAnswer = {"throttle_time_ms": 0, "error_code": 0, "session_id": 0, "responses": responses}
-        if moved and self._version >= ENDPOINTS:
+        failed = [row["error_code"] for _part, row in reported if row["error_code"] or "diverging_epoch" in row]
+        if self._version >= ENDPOINTS and any(code in MOVED for code in failed):
             answer["node_endpoints"] = self._api.partitions.brokers(self._caller)
-        if long:  # to remember and encode it takes a turn too
+        if is_long:  # remembering and encoding it takes a turn too
             yield None
-        yield answer, urgent or self._more or total >= self._wants or self._body["max_wait_ms"] <= 0 or not watched
+        is_enough = self._more or total >= self._min_bytes or self._body["max_wait_ms"] <= 0
+        yield answer, bool(failed) or is_enough or not session.size
+
+    def _resolve(self, fetched: FetchedTopic) -> tuple[Topic | None, bool]:
+        """Return the cluster's topic, and whether the client may not read it."""
+        topic = self._api.cluster.topic(fetched.name, fetched.topic_id)
+        is_refused = self._api.authorizer.enabled and not self._readable(
+            topic.name if topic is not None else fetched.name
+        )
+        fetched.resolve(None if is_refused else topic)
+        return topic, is_refused
+
+    def _examine(
+        self, topic: Topic | None, part: FetchedPartition, left: int, first: bool
+    ) -> tuple[bodies.FetchAnswerPartitions, int]:
+        """Return a partition's row and the size of its records, and watch the partition."""
+        row, size, replica = self._partition(topic, part.asked, left, first)
+        if replica is None or self._is_finished or part.topic.partitions.get(part.key) is not part:
+            return row, size
+        part.watch(replica)
+        part.next_offset = replica.log.read_to if size else part.asked["fetch_offset"]
+        if not self._session.id or not _is_news(part, row):
+            _set_quiet_if_idle(part, row)
+        return row, size
 
     def _readable(self, name: str) -> bool:
         """May the caller read the topic now? Asked each time: the right may be taken away while a session lasts or a request waits.
@@ -212,19 +215,6 @@ class FetchAttempts:
             return True
         self._api.authorizer.denied(self._caller, Operation.READ, Resource.TOPIC, name)
         return False
-
-    def _quiet(self, part: FetchedPartition) -> Replica | None:
-        """The partition, if nothing has changed since it was last told of and nothing is there to read.
-
-        An idle consumer of a thousand partitions asks twice a second: this is what each of them costs then.
-        """
-        if part.quiet is None or part.sent is None:
-            return None
-        replica, term = part.quiet
-        same = (replica.commit.offset, replica.log_start) == part.sent and replica.term == term
-        if not same or part.asked["fetch_offset"] != part.sent[0] or not replica.serving:
-            return None
-        return replica if self._api.replicas.groups.get(replica.group) is replica else None
 
     def _partition(
         self, topic: Topic | None, part: bodies.FetchRequestPartitions, left: int, first: bool
@@ -370,6 +360,15 @@ class FetchApi:
                 "session_id": session.id if session is not None and incremental else 0,
                 "responses": [],
             }
+        connection = caller.connection
+        previous = connection.fetch_session
+        if session is None:
+            session = Session.of_request(body, version, previous)
+            session.is_over = session.size > MAX_KEPT_PARTITIONS
+            incremental = False
+        connection.fetch_session = None if session.is_over else session
+        if previous is not None and not previous.id:
+            previous.close()
         return FetchAttempts(self, body, version, caller, session, incremental).start()
 
 
@@ -379,207 +378,19 @@ def _refusal(part: FetchedPartition) -> bodies.FetchAnswerPartitions:
     return {**NONE, "partition_index": index, "error_code": errors.TOPIC_AUTHORIZATION_FAILED}
 
 
-def _is_news(part: FetchedPartition, row: bodies.FetchAnswerPartitions) -> bool:
-    """Is there anything in this row that the session's client was not told?"""
+def _has_content(row: bodies.FetchAnswerPartitions) -> bool:
     return bool(
-        row["records"]
-        or row["error_code"]
-        or "diverging_epoch" in row
-        or (row["high_watermark"], row["log_start_offset"]) != part.sent
-        or row["preferred_read_replica"] != NOBODY
+        row["records"] or row["error_code"] or "diverging_epoch" in row or row["preferred_read_replica"] != NOBODY
     )
 
 
-# Fetch sessions (KIP-227): what a consumer wants is kept here, so that it names only changes, and is told only changes.
-#
-# Rules:
-#
-# 1. A session is begun by a request of epoch 0 and goes on with epochs 1, 2, 3 …; any other epoch is refused, so a lost or
-#    repeated request never goes unnoticed. Epoch -1 ends it.
-# 2. A partition is answered when there is something new: records, an error, another high watermark or log start. One that
-#    had an error is answered again once it has none.
-# 3. A session belongs to the principal that began it. Its number alone gives nobody else its records.
-# 4. The cache is bounded twice, in sessions and in partitions. A new session takes the place of one that was not used for
-#    two minutes, or that is older than that and smaller. Where there is no place, it gets id 0: a full request each time.
-
-SLOTS = 1000
-"""max.incremental.fetch.session.cache.slots of Kafka: a consumer has one session at each node."""
-MAX_PARTITIONS = 100_000
-"""Of all sessions together: each costs about 600 bytes."""
-EVICTION_S = 120.0
-"""min.incremental.fetch.session.eviction.ms of Kafka."""
-MAX_EPOCH = 2**31 - 1
-BY_ID = 13
-"""First version of Fetch that names topics by id."""
-TopicKey = str | bytes
+def _set_quiet_if_idle(part: FetchedPartition, row: bodies.FetchAnswerPartitions) -> None:
+    """Make a partition quiet if its consumer is at the high watermark, and its leader has not changed since `row` was made."""
+    if part.replica is not None and part.replica.serving and not _has_content(row):
+        if part.asked["fetch_offset"] == row["high_watermark"]:
+            part.set_quiet(row)
 
 
-class SessionError(CallRefused):
-    """A request that does not fit its session."""
-
-
-class FetchedPartition:
-    """One partition that a client fetches, and what it was told of it last."""
-
-    __slots__ = ("asked", "quiet", "sent")
-
-    def __init__(self, asked: bodies.FetchRequestPartitions, sent: tuple[Offset, Offset] | None = None) -> None:
-        self.asked = asked
-        """As the request has it."""
-        self.sent = sent
-        """High watermark and log start; None while the client knows neither, or was told of an error."""
-        self.quiet: tuple[Replica, Term] | None = None
-        """Who answered last and in which term, if there was nothing to read."""
-
-
-class FetchedTopic:
-    __slots__ = ("name", "partitions", "topic_id")
-
-    def __init__(self, name: str, topic_id: bytes) -> None:
-        self.name = name
-        self.topic_id = topic_id
-        self.partitions: dict[int, FetchedPartition] = {}
-        """By number, in the order in which they are read."""
-
-
-class Session:
-    def __init__(self, session_id: int, by_id: bool, now: float, owner: str) -> None:
-        self.id = session_id
-        self.owner = owner
-        self.by_id = by_id
-        self.epoch = 1
-        """Of the next request."""
-        self.topics: dict[TopicKey, FetchedTopic] = {}
-        """By name or id, in the order in which they are read."""
-        self.size = 0
-        """Partitions in it."""
-        self.begun = self.used = now
-
-    def update(
-        self, topics: Iterable[bodies.FetchRequestTopics], forgotten: Iterable[bodies.FetchRequestForgottenTopicsData]
-    ) -> None:
-        """Add and change, then forget. What is not known is forgotten already (franz-go sends zero ids, gotcha 19)."""
-        for asked in topics:
-            key: TopicKey = asked["topic_id"] if self.by_id else asked["topic"]
-            known = self.topics.get(key)
-            if known is None:
-                known = self.topics[key] = FetchedTopic(asked.get("topic", ""), asked.get("topic_id", b""))
-            for part in asked["partitions"]:
-                old = known.partitions.get(part["partition"])
-                known.partitions[part["partition"]] = FetchedPartition(part, old.sent if old is not None else None)
-                self.size += old is None
-        for gone in forgotten:
-            self._forget(gone["topic_id"] if self.by_id else gone["topic"], gone["partitions"])
-
-    def _forget(self, key: TopicKey, numbers: Iterable[int]) -> None:
-        known = self.topics.get(key)
-        if known is None:
-            return
-        for number in numbers:
-            self.size -= known.partitions.pop(number, None) is not None
-        if not known.partitions:
-            del self.topics[key]
-
-    def rotate(self, key: TopicKey, number: int) -> None:
-        """The partition has just got records: the others come first next time (gotcha 11)."""
-        known = self.topics.pop(key, None)
-        if known is not None:
-            self.topics[key] = known
-            part = known.partitions.pop(number, None)
-            if part is not None:
-                known.partitions[number] = part
-
-
-class Sessions:
-    """The cache of one node."""
-
-    def __init__(
-        self, rng: random.Random, clock: Callable[[], float], slots: int = SLOTS, partitions: int = MAX_PARTITIONS
-    ) -> None:
-        self._rng = rng
-        self._clock = clock
-        self._slots = slots
-        self._partitions = partitions
-        self._sessions: dict[int, Session] = {}
-        """In order of use, the longest unused first."""
-        self.size = 0
-        """Partitions in all of them."""
-        self.evicted = 0
-
-    def __len__(self) -> int:
-        return len(self._sessions)
-
-    def of(self, body: bodies.FetchRequest, version: int, owner: str = "") -> tuple[Session | None, bool]:
-        """The session of a request, and whether the answer tells only what changed. `owner`: the principal that asks.
-
-        :raises SessionError: no such session, another epoch, or ids where the session has names.
-        """
-        session_id, epoch = body.get("session_id", 0), body.get("session_epoch", -1)
-        session = self._sessions.get(session_id)
-        if session is not None and session.owner != owner:
-            session = None
-        if epoch in (0, -1):
-            if session is not None:
-                self.end(session_id)
-            return (self._begin(body, version, owner) if epoch == 0 else None), False
-        if session is None:
-            raise SessionError(errors.FETCH_SESSION_ID_NOT_FOUND, f"no fetch session {session_id}")
-        if session.epoch != epoch:
-            raise SessionError(
-                errors.INVALID_FETCH_SESSION_EPOCH,
-                f"epoch {epoch} of fetch session {session_id} is not {session.epoch}",
-            )
-        if session.by_id != (version >= BY_ID):
-            raise SessionError(
-                errors.FETCH_SESSION_TOPIC_ID_ERROR, f"fetch session {session_id} names its topics the other way"
-            )
-        return self._go_on(session, body), True
-
-    def _begin(self, body: bodies.FetchRequest, version: int, owner: str) -> Session | None:
-        now = self._clock()
-        wanted = sum(len(topic["partitions"]) for topic in body["topics"])
-        if not self._room(wanted, now):
-            return None
-        session_id = self._rng.randrange(1, MAX_EPOCH)
-        while session_id in self._sessions:
-            session_id = self._rng.randrange(1, MAX_EPOCH)
-        session = self._sessions[session_id] = Session(session_id, version >= BY_ID, now, owner)
-        session.update(body["topics"], ())
-        self.size += session.size
-        return session
-
-    def _room(self, wanted: int, now: float) -> bool:
-        """Is there a place for a session of `wanted` partitions? One other may go for it (Kafka's rules)."""
-        if wanted > self._partitions:
-            return False
-        if len(self._sessions) < self._slots and self.size + wanted <= self._partitions:
-            return True
-        oldest = next(iter(self._sessions.values()))
-        if now - oldest.used <= EVICTION_S:
-            grown = [s for s in self._sessions.values() if now - s.begun > EVICTION_S]
-            oldest = min(grown, key=lambda s: (s.size, s.id), default=oldest)
-            if not grown or wanted <= oldest.size:
-                return False
-        self.end(oldest.id)
-        self.evicted += 1
-        return len(self._sessions) < self._slots and self.size + wanted <= self._partitions
-
-    def _go_on(self, session: Session, body: bodies.FetchRequest) -> Session | None:
-        before = session.size
-        session.update(body["topics"], body.get("forgotten_topics_data") or ())
-        self.size += session.size - before
-        if not session.size or self.size > self._partitions:
-            self.end(session.id)  # an empty one is of no use; one that grew too far starts over, and may find no place
-            if session.size:
-                raise SessionError(errors.FETCH_SESSION_ID_NOT_FOUND, "the fetch sessions have too many partitions")
-            return None
-        session.epoch = session.epoch + 1 if session.epoch < MAX_EPOCH else 1
-        session.used = self._clock()
-        self._sessions[session.id] = self._sessions.pop(session.id)
-        return session
-
-    def end(self, session_id: int) -> None:
-        """Forget a session, if it is there."""
-        session = self._sessions.pop(session_id, None)
-        if session is not None:
-            self.size -= session.size
+def _is_news(part: FetchedPartition, row: bodies.FetchAnswerPartitions) -> bool:
+    """Return whether the row has anything that the session has not reported."""
+    return _has_content(row) or (row["high_watermark"], row["log_start_offset"]) != part.sent

@@ -1,0 +1,496 @@
+"""The replicas that the fast path serves: attaching and detaching them, and taking over their progress.
+
+A replica in steady state is *attached*: the C extension appends to its log, replicates and commits. A leader is also *readable* once a
+consumer on the fast path fetches from it, and stays so while it is detached.
+
+Progress is taken lazily. After a wait the replicas that have changed are only marked as stale, and each is refreshed when Python next
+uses it (`ReplicaState`). So the cost in Python depends on how often Python needs a replica, and not on the number of records.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
+from functools import partial
+from itertools import islice, takewhile
+from typing import Any, NamedTuple, Protocol
+
+from twisted.logger import Logger
+
+from nebula.broker.disk.files import RealFile
+from nebula.broker.replicas.drain import Drain
+from nebula.broker.replicas.replica import Replica
+from nebula.broker.replicas.replicas import Replicas
+from nebula.cluster.admission import PLAIN
+from nebula.cluster.configs import effective
+from nebula.cluster.topics import INTERNAL, Topic
+from nebula.model import GroupID, InvariantBroken, Offset, Position, Term, Voter
+from nebula.native.boundary import (
+    NEVER,
+    ActiveSegment,
+    Attachment,
+    BatchLimits,
+    PartitionProgress,
+    PeerState,
+    ReadableLog,
+)
+from nebula.raft.leader import Leader, Progress
+from nebula.raft.runs import entries_of
+from nebula.records.batch import walk
+from nebula.records.entries import Run
+from nebula.storage.disk import is_full
+from nebula.storage.segment import LastBatch
+
+SUPPORTED_CONFIGS = ("cleanup.policy", "min.insync.replicas")
+"""Of the configs that keep a topic off Python's shortcut, the fast path supports these with any value."""
+MAX_ATTACHED_AT_ONCE = 256
+"""Replicas that are attached before one wait: a few milliseconds. After a node's failure there may be thousands."""
+REFRESH_INTERVAL_S, REFRESHED_PER_INTERVAL, MAX_STALE_S = 0.1, 8, 5.0
+"""Stale replicas that nobody uses are refreshed too, oldest first: a few in each interval, and all that have reached the maximum age.
+That keeps their sync marks, metrics and activity current."""
+
+
+class PeerConnections(Protocol):
+    """How the fast path reaches other nodes."""
+
+    def sender_number(self, voter: Voter) -> int: ...
+    def outbound(self, to: Voter, bulk: bool) -> int: ...
+    def is_unusable(self, to: Voter) -> bool: ...
+
+
+class FastPathTopic(NamedTuple):
+    """What the fast path needs to know of a topic."""
+
+    topic_id: str = ""
+    configs: Mapping[str, str] | None = None
+    groups: tuple[GroupID, ...] = ()
+    accepts_produce: bool = False
+
+    @classmethod
+    def of(cls, topic: Topic | None) -> FastPathTopic:
+        if topic is None:
+            return cls()
+        is_plain = all(
+            key in SUPPORTED_CONFIGS or effective(topic.configs, key) == value for key, value in PLAIN.items()
+        )
+        groups = tuple(each.group for each in topic.partitions)
+        return cls(topic.topic_id, topic.configs, groups, is_plain and topic.name not in INTERNAL)
+
+    def describes(self, topic: Topic | None) -> bool:
+        """Return whether this is still true of the topic."""
+        if topic is None:
+            return self.configs is None
+        same_size = len(topic.partitions) == len(self.groups)
+        return topic.configs is self.configs and topic.topic_id == self.topic_id and same_size
+
+
+class AttachedReplica(NamedTuple):
+    replica: Replica
+    file: RealFile
+    followers: dict[int, Progress]
+    """The followers that the fast path sends to, by their sender numbers."""
+
+
+class AttachedReplicas:
+    """Python's side of the partitions on the fast path."""
+
+    log = Logger()
+
+    def __init__(self, extension: Any, handle: Any, replicas: Replicas, drain: Drain, peers: PeerConnections) -> None:
+        self._extension = extension
+        self._handle = handle
+        self._replicas = replicas
+        self._drain = drain
+        self._peers = peers
+        self.find_topic: Callable[[str], Topic | None] = lambda _name: None
+        """Set by the Kafka server, which knows the cluster's state."""
+        self._topics: dict[str, FastPathTopic] = {}
+        self.attached: dict[GroupID, AttachedReplica] = {}
+        self.led: dict[GroupID, Replica] = {}
+        """Leaders for which responses may wait in the fast path, attached or not."""
+        self._readable: set[GroupID] = set()
+        self._detached: dict[GroupID, Replica] = {}
+        """Replicas that Python has changed, the latest last. One that cannot be attached is tried again after its next change."""
+        self._commit_changed: dict[GroupID, Replica] = {}
+        """Replicas whose commit, commit waiters or readable segment the fast path has to hear of."""
+        self._stale: dict[Replica, float] = {}
+        """Since when each has had progress that Python has not taken, oldest first."""
+        self._follow_ups: list[tuple[AttachedReplica, PartitionProgress]] = []
+        self._next_refresh = 0.0
+        self.attachments = 0
+        self.refreshes = 0
+
+    # ── topics ──────────────────────────────────────────────────────────────────────────────────────────────────────
+
+    def topic(self, name: str) -> FastPathTopic:
+        known = self._topics.get(name)
+        if known is None:
+            known = self._topics[name] = FastPathTopic.of(self.find_topic(name))
+        return known
+
+    def check_topics(self) -> None:
+        """Detach the leaders of the topics that the controller's latest commands have changed."""
+        for name, known in list(self._topics.items()):
+            topic = self.find_topic(name)
+            if known.describes(topic):
+                continue
+            del self._topics[name]
+            for group in {*known.groups, *(each.group for each in (topic.partitions if topic is not None else ()))}:
+                replica = self._replicas.groups.get(group)
+                if replica is not None and replica.leads:
+                    self.detach(replica)
+
+    # ── Python changes a replica ────────────────────────────────────────────────────────────────────────────────────
+
+    def detach(self, replica: Replica) -> None:
+        """Take a replica off the fast path, because Python changes it (invariant 3). It is attached again before the next wait."""
+        group = replica.group
+        self._detached.pop(group, None)
+        self._detached[group] = replica
+        if group in self.attached or group in self._readable:
+            replica.refresh()
+            self.attached.pop(group, None)
+            self._extension.detach(self._handle, group)
+            if group in self._readable:
+                self._commit_changed[group] = replica
+
+    def detach_all(self) -> None:
+        for each in list(self.attached.values()):
+            self.detach(each.replica)
+
+    def commit_changed(self, replica: Replica) -> None:
+        """Record that a replica's commit has moved, that somebody waits for it, or that consumers may see something else now."""
+        if replica.group in self.attached or replica.group in self.led:
+            self._commit_changed[replica.group] = replica
+
+    def make_readable(self, replica: Replica) -> None:
+        """Let the fast path serve fetches of a leader."""
+        self._readable.add(replica.group)
+        self.led[replica.group] = replica
+        self._report_commit(replica)
+
+    def forget_leader(self, replica: Replica) -> None:
+        """Forget a detached replica that leads no more. No client may be attached."""
+        del self.led[replica.group]
+        self._commit_changed.pop(replica.group, None)
+        self._readable.discard(replica.group)
+        self._extension.set_unreadable(self._handle, replica.group)
+
+    # ── before a wait ───────────────────────────────────────────────────────────────────────────────────────────────
+
+    @property
+    def has_backlog(self) -> bool:
+        """Return whether replicas are still waiting to be attached."""
+        return bool(self._detached)
+
+    def attach_detached(self, now: float) -> None:
+        """Attach what can be attached."""
+        if self._stale and now >= self._next_refresh:
+            self._refresh_oldest(now)
+        self.follow_up()
+        if self._drain.space.full:
+            self.detach_all()
+            self._detached.clear()
+        limit = self.attachments + MAX_ATTACHED_AT_ONCE
+        while self._detached and self.attachments < limit:
+            replica = self._detached.popitem()[1]
+            if not (replica.unusual or replica.stopped) and self._replicas.activity.expects_records(replica):
+                self._attach(replica)
+
+    def report_commits(self) -> None:
+        while self._commit_changed:
+            self._report_commit(self._commit_changed.popitem()[1])
+
+    def _report_commit(self, replica: Replica) -> None:
+        applied = replica.applied
+        if replica.group in self._readable:
+            self._report_readable(replica)
+        self._extension.set_commit(self._handle, replica.group, *applied, min(replica.awaited, NEVER))
+
+    def _report_readable(self, replica: Replica) -> None:
+        file = replica.log.chain.active.file
+        if not replica.serving or not isinstance(file, RealFile):
+            self._extension.set_unreadable(self._handle, replica.group)
+            return
+        high = replica.high_watermark
+        first_unstable, aborted_until = replica.producers.unstable_offsets(high)
+        log = ReadableLog(self._segment(replica, file), high, first_unstable, aborted_until)
+        self._extension.set_readable(self._handle, log)
+
+    def _segment(self, replica: Replica, file: RealFile) -> ActiveSegment:
+        """Describe the active segment, and have the replica detached before its descriptor is closed (invariant 6)."""
+        if file.detach is None:
+            file.detach = partial(self._file_closing, replica, file)
+        chain = replica.log.chain
+        row = chain.rows[-1]
+        return ActiveSegment(
+            group=replica.group,
+            term=replica.term,
+            fd=file.descriptor,
+            generation=chain.files.generation,
+            base_term=row.base.term,
+            base_offset=row.base.offset,
+            end_offset=row.end.offset,
+            size=row.size,
+            log_start=replica.log_start,
+        )
+
+    def _file_closing(self, replica: Replica, file: RealFile) -> None:
+        file.detach = None
+        if file is replica.log.chain.active.file and self._replicas.groups.get(replica.group, replica) is replica:
+            self.detach(replica)
+
+    def _attach(self, replica: Replica) -> None:
+        """Attach a replica, if nothing unusual is going on there."""
+        raft = replica.raft
+        chain = replica.log.chain
+        file, index = chain.active
+        if replica.group in self._drain.dirty or raft.quarantine is not None:
+            return
+        if not (raft.tail.idle and raft.is_settled(raft.term) and raft.tail.base.term == raft.term):
+            return
+        if not isinstance(file, RealFile) or file.descriptor < 0:
+            return
+        if not (replica.caching or self._drain.is_sync_assured(replica)):
+            return  # a sync of this one file would not cover all that is written
+        lead = raft.lead
+        capacity = chain.segment_bytes - chain.rows[-1].size
+        followers: dict[int, Progress] = {}
+        limits = None
+        if lead is None:
+            peers = self._leader_of(replica)
+        else:
+            limits = self._batch_limits(replica, lead)
+            peers = self._followers_of(replica, lead, followers) if limits is not None else None
+            capacity = min(capacity, lead.most - lead.uncommitted)
+        if peers is None:
+            return
+        attachment = Attachment(
+            segment=self._segment(replica, file),
+            admission=limits,
+            capacity=capacity,
+            newest_ms=chain.rows[-1].newest_ms,
+            last_mark=index.marks[-1].at,
+            persisted=_offset(raft.persisted_end, raft.term),
+            write_caching=replica.caching,
+            round=lead.round if lead is not None else 0,
+            producers=replica.producers.state.rows,
+            peers=peers,
+        )
+        if self._extension.attach(self._handle, attachment):
+            self.attachments += 1
+            self.attached[replica.group] = AttachedReplica(replica, file, followers)
+            self._commit_changed[replica.group] = replica
+            if lead is not None:
+                self.led[replica.group] = replica
+
+    def _batch_limits(self, replica: Replica, lead: Leader) -> BatchLimits | None:
+        """Return what a leader accepts from clients on the fast path; None if it is to accept nothing."""
+        raft = replica.raft
+        topic = self.topic(replica.place.topic) if replica.place is not None else FastPathTopic()
+        if topic.configs is None or not topic.accepts_produce or replica.is_strict:
+            return None
+        if (
+            lead.target is not None
+            or not raft.serving
+            or raft.members.since > raft.commit
+            or raft.me not in raft.voters
+        ):
+            return None
+        admission = replica.admission if replica.admission.configs is topic.configs else replica.admit(topic.configs)
+        return BatchLimits(admission.max_bytes, admission.before_ms, admission.after_ms, admission.compacted)
+
+    def _followers_of(self, replica: Replica, lead: Leader, followers: dict[int, Progress]) -> list[PeerState] | None:
+        """Return a leader's peers. Those that were sent everything are added to `followers`; Python sends to the others."""
+        raft = replica.raft
+        peers = []
+        for voter, progress in lead.peers.items():
+            keeps_up = not progress.probing and progress.next == raft.tail.base and progress.room() > 0
+            sender = self._peers.sender_number(voter)
+            outbound = self._peers.outbound(voter, True) if keeps_up else -1
+            if outbound >= 0:
+                followers[sender] = progress
+            elif keeps_up and self._peers.is_unusable(voter):
+                return None  # it would get its batches only with Python's next check
+            match = _offset(progress.match, raft.term)
+            peers.append(PeerState(sender, outbound, voter in raft.voters, match, progress.round))
+        return peers
+
+    def _leader_of(self, replica: Replica) -> list[PeerState] | None:
+        """Return a follower's only peer; None if its log is not known to equal the leader's."""
+        following = replica.raft.following
+        if following is None or following.leader is None or following.verified != replica.raft.tail.base:
+            return None
+        outbound = self._peers.outbound(following.leader, False)
+        return [PeerState(self._peers.sender_number(following.leader), outbound)] if outbound >= 0 else None
+
+    # ── after a wait ────────────────────────────────────────────────────────────────────────────────────────────────
+
+    def mark_stale(self, changed: Iterable[GroupID], appended: Iterable[GroupID], now: float) -> None:
+        """Record which partitions have changed during a wait (invariant 1). This calls nobody."""
+        refresh = self._refresh
+        for group in changed:
+            replica = self._replica_of(group)
+            replica.take_progress = refresh
+            self._stale[replica] = now
+        for group in appended:
+            replica, file, _followers = self.attached[group]
+            file.used = True
+            file.clean = False
+            replica.appended()
+
+    def refresh_urgent(self, groups: Iterable[GroupID]) -> None:
+        for group in groups:
+            self._replica_of(group).refresh()
+
+    def _replica_of(self, group: GroupID) -> Replica:
+        attached = self.attached.get(group)
+        return attached.replica if attached is not None else self.led[group]
+
+    def _refresh_oldest(self, now: float) -> None:
+        self._next_refresh = now + REFRESH_INTERVAL_S
+        overdue = sum(1 for _ in takewhile(lambda since: since <= now - MAX_STALE_S, self._stale.values()))
+        for replica in list(islice(self._stale, max(overdue, REFRESHED_PER_INTERVAL))):
+            replica.refresh()
+
+    def track_unreported(self) -> None:
+        """Add the segments of stale replicas to the journal's next checkpoint: frames may have entries for them."""
+        for replica in self._stale:
+            if replica.group in self.attached:
+                replica.track_active_segment()
+
+    def _refresh(self, replica: Replica) -> None:
+        """Bring a stale replica up to date. This calls nobody, because it runs wherever the replica is used."""
+        del self._stale[replica]
+        self.refreshes += 1
+        try:
+            progress = PartitionProgress._make(self._extension.take_progress(self._handle, replica.group))
+            if progress.fetches:
+                replica.fetched.add(progress.fetched_records, progress.fetched_bytes, progress.fetches)
+            attached = self.attached.get(replica.group)
+            if attached is not None:
+                self._apply(attached, progress)
+        except Exception as error:  # nobody knows what the replica has now, and the log on disk will say
+            self.log.failure("the progress of the fast path could not be applied to {name}", name=replica.name)
+            self._drain.disk_failed(error)
+
+    def _apply(self, attached: AttachedReplica, progress: PartitionProgress) -> None:
+        replica = attached.replica
+        raft = replica.raft
+        term = raft.term
+        lead = raft.lead
+        if progress.producers_grown:
+            replica.producers.state.grow(progress.producers_grown)
+        if progress.unrecorded:
+            replica.producers.followed(progress.unrecorded)
+        if progress.nbytes:
+            self._apply_appends(attached, progress)
+        for sender, match, heartbeat_round in progress.replies:
+            follower = attached.followers[sender]
+            follower.heard = raft.now
+            follower.round = max(follower.round, heartbeat_round)
+            follower.acknowledged(Position(term, match), raft.now)
+        has_synced = progress.persisted > _offset(raft.persisted_end, term)
+        if has_synced:
+            raft.persisted_end = Position(term, progress.persisted)
+        if lead is not None:
+            lead.count()
+        elif progress.commit > max(0, _offset(raft.commit, term)):
+            raft.set_commit(Position(term, progress.commit))
+        if progress.commit > raft.commit.offset:
+            raise InvariantBroken(f"the fast path has committed {progress.commit}, and Raft only {raft.commit}")
+        if has_synced and not replica.caching:
+            replica.log.synced(raft.persisted_end, raft.commit)
+        if progress.write_errno:
+            self._take_back_failed_write(attached, progress.unwritten)
+        if self._needs_follow_up(attached, progress):
+            self._follow_ups.append((attached, progress))
+        else:
+            raft.applied_end = raft.commit
+
+    def _apply_appends(self, attached: AttachedReplica, progress: PartitionProgress) -> None:
+        replica = attached.replica
+        raft = replica.raft
+        chain = replica.log.chain
+        end = Position(raft.term, progress.end_offset)
+        records = end.offset - raft.tail.base.offset
+        is_durable = progress.persisted == end.offset and not replica.caching
+        last = LastBatch(progress.last_position, progress.last_crc)
+        chain.grew(end, progress.nbytes, progress.newest_ms, last, progress.marks, is_durable)
+        if progress.journaled_size:
+            chain.journaled(progress.journaled_size)
+        replica.producers.end = end
+        raft.tail.wrote(end)
+        replica.appended()
+        if not (is_durable or replica.caching):
+            self._drain.written(replica, end, progress.nbytes)
+            self._drain.soon()
+        if raft.lead is not None:
+            raft.lead.placed(end, progress.nbytes)
+            replica.produced.add(records, progress.nbytes, progress.batches)
+            for follower in attached.followers.values():
+                follower.sent(end, progress.nbytes, raft.now)
+        elif raft.following is not None:
+            raft.following.verified = end
+            raft.elector.heard()
+
+    def _take_back_failed_write(self, attached: AttachedReplica, unwritten: bytearray | None) -> None:
+        """Leave nothing behind the log's end. A leader's batches wait in memory, like Raft's entries that find no disk space."""
+        replica = attached.replica
+        raft = replica.raft
+        with suppress(OSError):
+            attached.file.truncate(replica.log.chain.rows[-1].size)
+        if unwritten and raft.lead is not None:
+            end = Position(raft.term, max(header.end_offset for _at, header in walk(unwritten)))
+            replica.producers.end = end
+            for entry in entries_of(Run((unwritten,), end, len(unwritten)), raft.end()):
+                raft.lead.append_run(raft.end(), entry)
+            for follower in attached.followers.values():
+                follower.sent(end, len(unwritten), raft.now)
+            replica.short = True
+        self._drain.mark(replica)
+
+    def _needs_follow_up(self, attached: AttachedReplica, progress: PartitionProgress) -> bool:
+        replica = attached.replica
+        raft = replica.raft
+        if progress.write_errno or replica.caching or replica.awaited <= raft.commit.offset:
+            return True
+        if raft.start_goal and raft.start_goal > replica.log.log_start:
+            return True
+        return raft.lead is not None and (raft.lead.beat_now or _has_full_window(attached))
+
+    def follow_up(self) -> None:
+        """Make the calls that refreshes have caused."""
+        while self._follow_ups:
+            attached, progress = self._follow_ups.pop()
+            try:
+                self._drain.guard(attached.replica, self._follow_up, attached, progress)
+            except Exception:
+                self.log.failure("a callback that waited for a commit has failed")
+
+    def _follow_up(self, attached: AttachedReplica, progress: PartitionProgress) -> None:
+        replica = attached.replica
+        raft = replica.raft
+        if progress.nbytes and replica.caching:
+            self._drain.cached(replica, replica.log.end(), progress.nbytes)
+        if progress.write_errno:
+            error = OSError(progress.write_errno, os.strerror(progress.write_errno), attached.file.path)
+            if not is_full(error):
+                raise error
+            self._drain.space.ran_out(error)
+        elif replica.unusual or replica.short or (raft.lead is not None and raft.lead.beat_now):
+            self._drain.mark(replica)
+        elif raft.commit is not raft.applied_end:
+            replica.advance(raft.commit)
+        if _has_full_window(attached):
+            self.detach(replica)  # Python sends to a follower whose window is full
+
+
+def _has_full_window(attached: AttachedReplica) -> bool:
+    return any(follower.room() <= 0 for follower in attached.followers.values())
+
+
+def _offset(position: Position, term: Term) -> Offset:
+    """Return a position as the fast path has it in `term`: one of an earlier term is before all of its own."""
+    return position.offset if position.term == term else -1

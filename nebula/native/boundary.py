@@ -1,0 +1,304 @@
+"""The named tuples that cross between Python and the fast path in C. `src/boundary.h` has a struct for each.
+
+The C extension returns plain tuples, of which `_make` gives these types. `FastPath` checks that the names of all fields agree.
+Offsets are positions in the partition's term; a position of an earlier term is -1.
+"""
+
+from __future__ import annotations
+
+from typing import Any, NamedTuple
+
+from nebula.model import GroupID, Offset, Term
+
+NEVER = (1 << 63) - 1
+"""An offset that is never reached, and an allowance without a limit."""
+CLIENT, INBOUND_PEER, OUTBOUND_PEER = range(3)
+"""Kinds of connections. The fast path reads from a peer's inbound connection, and writes to an outbound one."""
+LEFTOVER_CONNECTION, LEFTOVER_UNSENT, LEFTOVER_ENCRYPTED, LEFTOVER_FRAME, LEFTOVER_TLS_ERROR = range(5)
+"""Kinds of work that the fast path leaves to Python: a whole connection, bytes to send, bytes to send that TLS has encrypted already, a
+peer's frame, and OpenSSL's code of a fatal error."""
+
+
+# ── partitions ──────────────────────────────────────────────────────────────────────────────────────────────────────
+
+
+class PeerState(NamedTuple):
+    """A follower or learner of a partition that is led here, or the leader of one that is followed here."""
+
+    sender: int
+    """The number of the peer's node, as its inbound connections have it."""
+    outbound: int
+    """The descriptor of the connection to it; -1 if Python sends to it."""
+    is_voter: bool = False
+    match: Offset = 0
+    round: int = 0
+
+
+class ActiveSegment(NamedTuple):
+    """The last segment of a replica's log."""
+
+    group: GroupID
+    term: Term
+    """The replica's current term."""
+    fd: int
+    """Negative while the file has no descriptor."""
+    generation: int
+    base_term: Term
+    base_offset: Offset
+    end_offset: Offset
+    size: int
+    log_start: Offset
+
+
+class BatchLimits(NamedTuple):
+    """The topic configs that a leader checks each batch against."""
+
+    max_batch_bytes: int
+    max_age_ms: int
+    max_ahead_ms: int
+    requires_keys: bool
+
+
+class Attachment(NamedTuple):
+    """A replica whose appends the fast path takes over."""
+
+    segment: ActiveSegment
+    admission: BatchLimits | None
+    """None for a follower."""
+    capacity: int
+    """Bytes that may be appended."""
+    newest_ms: int
+    last_mark: int
+    """The file position of the last entry in the segment's index."""
+    persisted: Offset
+    write_caching: bool
+    round: int
+    producers: dict[int, bytes]
+    """The replica's own producer state, which the fast path changes in place."""
+    peers: list[PeerState]
+
+
+class ReadableLog(NamedTuple):
+    """A leader whose fetches the fast path may serve."""
+
+    segment: ActiveSegment
+    commit: Offset
+    first_unstable: Offset
+    """The first offset of a transaction without a committed end, or `NEVER`."""
+    aborted_until: Offset
+    """No record from this offset on belongs to an aborted transaction."""
+
+
+class PartitionProgress(NamedTuple):
+    """How far the fast path has come with a partition. The counts are those since the last report."""
+
+    end_offset: Offset
+    nbytes: int
+    batches: int
+    newest_ms: int
+    last_position: int
+    last_crc: int
+    """The file position and the checksum of the last batch."""
+    journaled_size: int
+    """Frames of the journal hold the segment up to this size; 0 if none was written."""
+    marks: list[tuple[int, Offset, int]]
+    """New entries of the segment's index: file position, offset, and the largest timestamp before it."""
+    producers_grown: int
+    unrecorded: bytes
+    """See `ReplicaProducers.followed`."""
+    persisted: Offset
+    commit: Offset
+    replies: list[tuple[int, Offset, int]]
+    """Sender, how far it has the log on disk, and its heartbeat round."""
+    write_errno: int
+    unwritten: bytearray | None
+    """The batches that a leader has accepted and replicated, and could not write."""
+    fetches: int
+    fetched_records: int
+    fetched_bytes: int
+
+
+# ── connections ─────────────────────────────────────────────────────────────────────────────────────────────────────
+
+
+class Endpoint(NamedTuple):
+    """A socket and, with TLS, the addresses of OpenSSL's connection and memory buffers. `tls_owner` keeps these alive."""
+
+    fd: int
+    tls_owner: object = None
+    ssl: int = 0
+    bio_in: int = 0
+    bio_out: int = 0
+
+
+class TopicGrant(NamedTuple):
+    """A topic that a client may use on the fast path."""
+
+    name: bytes
+    """The name or the id, as the client's requests have it."""
+    groups: tuple[GroupID, ...]
+    """The Raft group of each partition."""
+
+    @staticmethod
+    def key(name: str, topic_id: bytes) -> bytes:
+        """Return the topic's key in `Grants`: its name, or a zero byte and its id."""
+        return name.encode() or b"\0" + topic_id
+
+
+Grants = dict[bytes, TopicGrant]
+"""It must not change while the fast path has it."""
+
+
+class FetchPosition(NamedTuple):
+    """One partition of a fetch session, or of the latest fetch without one."""
+
+    topic: bytes
+    partition: int
+    leader_epoch: int
+    last_fetched_epoch: int
+    offset: Offset
+    max_bytes: int
+    sent_high_watermark: Offset
+    sent_log_start: Offset
+    """What the session has last reported; the first is -1 if it has not."""
+    hint_offset: Offset
+    hint_position: int
+    """A boundary between batches of the active segment, from which the next fetch offset is near."""
+
+
+class FetcherSetup(NamedTuple):
+    """A consumer whose next fetches the fast path may serve."""
+
+    client_id: bytes
+    rack: bytes
+    """The node's own."""
+    grants: Grants
+    session_id: int
+    session_epoch: int
+    """The epoch of the next request. Without a session the id is 0 and the epoch -1."""
+    by_id: bool
+    response_limit: int
+    """Bytes of records in the next response. It grows with what the client takes."""
+    positions: list[FetchPosition]
+
+
+class ConnectionSetup(NamedTuple):
+    """A connection that the fast path takes over."""
+
+    endpoint: Endpoint
+    kind: int
+    sender: int = 0
+    """The number of an inbound peer's node."""
+    received: bytes = b""
+    """The beginning of a frame."""
+    grants: Grants = {}
+    identity: bytes = b""
+    """Produce requests must have these bytes from their client id to their transactional id."""
+    allowance: int = NEVER
+    """Bytes of batches that the client may produce."""
+    fetcher: FetcherSetup | None = None
+
+
+class PendingAck(NamedTuple):
+    """A batch whose commit a client waits for."""
+
+    group: GroupID
+    term: Term
+    end_offset: Offset
+    is_committed: bool
+    header: bytes
+    version: int
+    response: bytes
+    """Empty unless this is the last batch of its request."""
+
+
+class Released(NamedTuple):
+    """The state of a connection that returns to Python."""
+
+    received: bytes
+    """Bytes that have arrived and were not consumed. A fetch that was waiting is among them."""
+    pending_acks: list[Any]
+    """The fields of a `PendingAck` for each batch."""
+    produces: int
+    fetches: int
+    """The requests that the fast path has handled."""
+    allowance: int
+    ungranted_identity: bytes | None
+    """The identity of the first request in `received`, if that is a produce request without a grant."""
+    session_epoch: int
+    positions: list[Any] | None
+    """The fields of a `FetchPosition` for each partition of the fetch session; None if that is unchanged."""
+
+
+# ── waits ───────────────────────────────────────────────────────────────────────────────────────────────────────────
+
+
+class JournalLease(NamedTuple):
+    """All that the fast path needs to append frames to the node's journal. It is valid until Python next uses the journal."""
+
+    fd: int
+    position: int
+    """Where the next frame begins in the file."""
+    room: int
+    """Bytes that may be written from there on, padding included."""
+    number: int
+    """The number of the next frame."""
+    salt: int
+    repeated: bytes
+    """The entry table of the previous frame, which the next one must repeat."""
+    bypass_bytes: int
+    bypass_bytes_per_log: int
+
+
+class WaitLimits(NamedTuple):
+    """The wall clock at the beginning of a wait, and what may be synced during it (`GroupCommit.in_place`)."""
+
+    wall_ms: int
+    max_sync_files: int
+    max_sync_bytes: int
+    max_sync_us: int
+    journal: JournalLease | None = None
+
+
+class WaitReport(NamedTuple):
+    """The result of a wait."""
+
+    changed: list[GroupID]
+    """Partitions that have progress to report, and had none before the wait."""
+    appended: list[GroupID]
+    """Partitions that have new batches to report, and had none before the wait."""
+    urgent: list[GroupID]
+    """Partitions whose progress Python has to take now."""
+    leftovers: list[tuple[int, int, Any]]
+    """Kind, descriptor and payload."""
+    heard: list[tuple[int, float]]
+    """Senders, and when their last frames arrived."""
+    produce_times: list[tuple[float, int]]
+    fetch_times: list[tuple[float, int]]
+    sync_times: list[tuple[float, int]]
+    """Mean seconds and count for each bucket of a histogram, the slowest last."""
+    journal_bytes: int
+    journal_frames: int
+    journal_table: bytes
+    """See `NodeJournal.appended`."""
+    fatal_errno: int
+    next_deadline: float
+    """No waiting fetch expires before this time."""
+
+
+class TlsFunctions(NamedTuple):
+    """The addresses of functions in the OpenSSL that pyOpenSSL uses."""
+
+    SSL_read: int
+    SSL_write: int
+    SSL_get_error: int
+    BIO_read: int
+    BIO_write: int
+    ERR_clear_error: int
+    ERR_get_error: int
+
+
+def mismatches(declared: str) -> list[str]:
+    """Return the names of the types that the C extension declares differently. `declared` is its `boundary_fields()`."""
+    rows = map(str.split, declared.splitlines())
+    return [name for name, *fields in rows if list(getattr(globals().get(name), "_fields", ())) != fields]

@@ -1,0 +1,204 @@
+/* The named tuples that cross between Python and the fast path. `nebula/native/boundary.py` has the same types and says
+   what their fields mean; the fast path does not start if a name or the order differs. */
+#pragma once
+#include "python_api.h"
+
+#define PeerState_FIELDS(X) \
+    X(int64_t, sender)      \
+    X(int64_t, outbound)    \
+    X(int64_t, is_voter)    \
+    X(int64_t, match)       \
+    X(int64_t, round)
+
+#define ActiveSegment_FIELDS(X) \
+    X(int64_t, group)           \
+    X(int64_t, term)            \
+    X(int64_t, fd)              \
+    X(int64_t, generation)      \
+    X(int64_t, base_term)       \
+    X(int64_t, base_offset)     \
+    X(int64_t, end_offset)      \
+    X(int64_t, size)            \
+    X(int64_t, log_start)
+
+#define BatchLimits_FIELDS(X)   \
+    X(int64_t, max_batch_bytes) \
+    X(int64_t, max_age_ms)      \
+    X(int64_t, max_ahead_ms)    \
+    X(int64_t, requires_keys)
+
+#define Attachment_FIELDS(X)  \
+    X(PyObject *, segment)    \
+    X(PyObject *, admission)  \
+    X(int64_t, capacity)      \
+    X(int64_t, newest_ms)     \
+    X(int64_t, last_mark)     \
+    X(int64_t, persisted)     \
+    X(int64_t, write_caching) \
+    X(int64_t, round)         \
+    X(PyObject *, producers)  \
+    X(PyObject *, peers)
+
+#define ReadableLog_FIELDS(X)  \
+    X(PyObject *, segment)     \
+    X(int64_t, commit)         \
+    X(int64_t, first_unstable) \
+    X(int64_t, aborted_until)
+
+#define PartitionProgress_FIELDS(X) \
+    X(int64_t, end_offset)          \
+    X(int64_t, nbytes)              \
+    X(int64_t, batches)             \
+    X(int64_t, newest_ms)           \
+    X(int64_t, last_position)       \
+    X(int64_t, last_crc)            \
+    X(int64_t, journaled_size)      \
+    X(PyObject *, marks)            \
+    X(int64_t, producers_grown)     \
+    X(PyObject *, unrecorded)       \
+    X(int64_t, persisted)           \
+    X(int64_t, commit)              \
+    X(PyObject *, replies)          \
+    X(int64_t, write_errno)         \
+    X(PyObject *, unwritten)        \
+    X(int64_t, fetches)             \
+    X(int64_t, fetched_records)     \
+    X(int64_t, fetched_bytes)
+
+#define Endpoint_FIELDS(X)   \
+    X(int64_t, fd)           \
+    X(PyObject *, tls_owner) \
+    X(int64_t, ssl)          \
+    X(int64_t, bio_in)       \
+    X(int64_t, bio_out)
+
+#define ConnectionSetup_FIELDS(X) \
+    X(PyObject *, endpoint)       \
+    X(int64_t, kind)              \
+    X(int64_t, sender)            \
+    X(PyObject *, received)       \
+    X(PyObject *, grants)         \
+    X(PyObject *, identity)       \
+    X(int64_t, allowance)         \
+    X(PyObject *, fetcher)
+
+#define TopicGrant_FIELDS(X) \
+    X(PyObject *, name)      \
+    X(PyObject *, groups)
+
+#define FetchPosition_FIELDS(X)     \
+    X(PyObject *, topic)            \
+    X(int64_t, partition)           \
+    X(int64_t, leader_epoch)        \
+    X(int64_t, last_fetched_epoch)  \
+    X(int64_t, offset)              \
+    X(int64_t, max_bytes)           \
+    X(int64_t, sent_high_watermark) \
+    X(int64_t, sent_log_start)      \
+    X(int64_t, hint_offset)         \
+    X(int64_t, hint_position)
+
+#define FetcherSetup_FIELDS(X) \
+    X(PyObject *, client_id)   \
+    X(PyObject *, rack)        \
+    X(PyObject *, grants)      \
+    X(int64_t, session_id)     \
+    X(int64_t, session_epoch)  \
+    X(int64_t, by_id)          \
+    X(int64_t, response_limit) \
+    X(PyObject *, positions)
+
+#define PendingAck_FIELDS(X) \
+    X(int64_t, group)        \
+    X(int64_t, term)         \
+    X(int64_t, end_offset)   \
+    X(int64_t, is_committed) \
+    X(PyObject *, header)    \
+    X(int64_t, version)      \
+    X(PyObject *, response)
+
+#define Released_FIELDS(X)            \
+    X(PyObject *, received)           \
+    X(PyObject *, pending_acks)       \
+    X(int64_t, produces)              \
+    X(int64_t, fetches)               \
+    X(int64_t, allowance)             \
+    X(PyObject *, ungranted_identity) \
+    X(int64_t, session_epoch)         \
+    X(PyObject *, positions)
+
+#define JournalLease_FIELDS(X) \
+    X(int64_t, fd)             \
+    X(int64_t, position)       \
+    X(int64_t, room)           \
+    X(int64_t, number)         \
+    X(int64_t, salt)           \
+    X(PyObject *, repeated)    \
+    X(int64_t, bypass_bytes)   \
+    X(int64_t, bypass_bytes_per_log)
+
+#define WaitLimits_FIELDS(X)   \
+    X(int64_t, wall_ms)        \
+    X(int64_t, max_sync_files) \
+    X(int64_t, max_sync_bytes) \
+    X(int64_t, max_sync_us)    \
+    X(PyObject *, journal)
+
+#define WaitReport_FIELDS(X)     \
+    X(PyObject *, changed)       \
+    X(PyObject *, appended)      \
+    X(PyObject *, urgent)        \
+    X(PyObject *, leftovers)     \
+    X(PyObject *, heard)         \
+    X(PyObject *, produce_times) \
+    X(PyObject *, fetch_times)   \
+    X(PyObject *, sync_times)    \
+    X(int64_t, journal_bytes)    \
+    X(int64_t, journal_frames)   \
+    X(PyObject *, journal_table) \
+    X(int64_t, fatal_errno)      \
+    X(double, next_deadline)
+
+#define TlsFunctions_FIELDS(X)  \
+    X(int64_t, SSL_read)        \
+    X(int64_t, SSL_write)       \
+    X(int64_t, SSL_get_error)   \
+    X(int64_t, BIO_read)        \
+    X(int64_t, BIO_write)       \
+    X(int64_t, ERR_clear_error) \
+    X(int64_t, ERR_get_error)
+
+#define BOUNDARY_TYPES(X) \
+    X(PeerState)          \
+    X(ActiveSegment)      \
+    X(BatchLimits)        \
+    X(Attachment)         \
+    X(ReadableLog)        \
+    X(PartitionProgress)  \
+    X(Endpoint)           \
+    X(ConnectionSetup)    \
+    X(TopicGrant)         \
+    X(FetchPosition)      \
+    X(FetcherSetup)       \
+    X(PendingAck)         \
+    X(Released)           \
+    X(JournalLease)       \
+    X(WaitLimits)         \
+    X(WaitReport)         \
+    X(TlsFunctions)
+
+/* Declares the struct and two functions for each type.
+
+   unpack_Type fills the struct from a tuple and borrows its objects. It returns false with an exception.
+   pack_Type returns a tuple and takes over the struct's objects. It returns NULL if an exception is set. */
+#define DECLARE_MEMBER(type, name) type name;
+#define DECLARE_TYPE(Type)                          \
+    typedef struct {                                \
+        Type##_FIELDS(DECLARE_MEMBER)               \
+    } Type;                                         \
+    bool unpack_##Type(PyObject *tuple, Type *out); \
+    PyObject *pack_##Type(Type value);
+
+BOUNDARY_TYPES(DECLARE_TYPE)
+
+PYTHON_FUNCTION(boundary_fields);

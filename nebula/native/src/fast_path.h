@@ -1,0 +1,388 @@
+/* The fast path: produce requests, replication and fetches of partitions in steady state, served while Python waits for
+   events. `nebula/broker/replicas/fast_path.py` is the other half.
+
+   Python attaches partitions and connections. One *turn* takes what has arrived on the connections, sends new batches
+   to the followers, writes and syncs them, and responds. All I/O goes through `IoOps`, so the simulator can replace it.
+
+       turn.c        the order of a turn                  partition.c       partitions, commits, progress
+       connection.c  buffers, frames and sending          replication.c     Raft's appends and their replies
+       produce.c     Produce requests                     sync.c            the journal, and syncs of segments
+       fetch.c       Fetch requests and sessions          fetch_response.c  when and what a fetch gets
+       fetch_read.c  reading a segment for a fetch        bindings.c        the functions that Python calls
+       linux_io.c    system calls and the event loop      simulated_io.c    the same for the simulator
+
+   Invariants:
+
+   1. Python's state of a replica is current whenever Python uses it. Each return names the partitions that have
+   changed, and Python takes a partition's progress before it touches the replica.
+   2. The fast path only accepts. It never refuses, truncates, elects or begins a segment: whatever it does not handle
+      goes to Python as it arrived.
+   3. Python detaches a partition before it changes the replica. A detached partition takes no batches.
+   4. Nothing is acknowledged beyond what a sync has covered that began after the write (durability rule 1). Nothing is
+      synced here while Python has a sync in flight, because a failure is reported to only one of two threads that sync
+      a file. After a failed sync nothing is sent (durability rule 3).
+   5. A client's responses leave in the order of its requests. They wait here while Python has earlier ones to send. At
+      a request that is not handled here, the connection returns to Python with all pending responses.
+   6. A descriptor is forgotten before Python waits again after closing it.
+   7. A fetch returns only committed batches, from a leader that Python has declared readable. The request stays in the
+      buffer until its response is sent, so Python can take it over at any time. */
+#pragma once
+#include "batch.h"
+#include "boundary.h"
+
+enum {
+    MAX_PEERS = 8,
+    MAX_PENDING_REQUESTS = 256, /* of one client; MAX_PENDING_RESPONSES in kafka/server.py */
+    MAX_CLIENT_FRAME = 4 << 20, /* Python reads larger requests, and accounts for their memory */
+    MAX_PEER_FRAME = 16 << 20,
+    MAX_CLIENT_MEMORY = 128 << 20, /* in the receive buffers of all clients */
+    MAX_TURN_BYTES = 2 << 20,      /* of batches; no further client is read in the turn */
+    FRAME_LENGTH_SIZE = 4,
+    TOPIC_ID_SIZE = 16,
+    PARTITION_SLOTS = 4096,
+    HISTOGRAM_BUCKETS = 27, /* powers of two microseconds */
+    RAFT_HEADER_CAPACITY = 80,
+};
+
+/* Kafka's API keys. */
+enum {
+    API_PRODUCE = 0,
+    API_FETCH = 1
+};
+
+typedef struct FastPath FastPath;
+typedef struct Connection Connection;
+typedef struct Fetcher Fetcher;
+typedef struct FetchRow FetchRow;
+
+/* A follower or learner of a partition that is led here, or the leader of one that is followed here. */
+typedef struct {
+    PeerState state;
+    bool has_replied;     /* since the last progress report */
+    uint64_t deferred_in; /* the wait in which one of its messages went to Python; later ones must not overtake it */
+} Peer;
+
+/* A boundary between two batches of a segment. */
+typedef struct {
+    int64_t offset;
+    int64_t position;
+    uint64_t segment; /* the partition's `segment_number` at that time; 0 if the cursor is not set */
+} Cursor;
+
+/* An entry of the segment's sparse index. */
+typedef struct {
+    int64_t position;
+    int64_t offset;
+    int64_t newest_ms;
+} IndexMark;
+
+/* What has happened to a partition since Python last took its progress. */
+typedef struct {
+    int64_t nbytes;
+    int64_t batches;
+    int64_t journaled_size; /* frames of the journal hold the segment up to here; 0 if none was written */
+    int64_t producers_grown;
+    VECTOR(IndexMark) marks;
+    Buffer unrecorded; /* TRANSACTION_MARKER_SIZE bytes of each batch whose producer Python has to record */
+    int write_errno;
+    PyObject *unwritten;
+    int64_t fetches;
+    int64_t fetched_records;
+    int64_t fetched_bytes;
+} Unreported;
+
+/* All offsets are positions in the partition's term. */
+typedef struct Partition {
+    struct Partition *next; /* in the same slot */
+    ActiveSegment segment;  /* its end and size are those of what is written */
+    uint64_t segment_number;
+    int64_t commit;
+    int64_t wake_at; /* Python waits for this commit */
+    int pending_acks;
+
+    /* While it is attached. */
+    bool is_attached;
+    bool is_leader;
+    bool write_caching;
+    BatchLimits admission;
+    PyObject *producers;
+    int64_t next_offset; /* includes the batches accepted in this turn */
+    int64_t capacity;    /* bytes that may still be accepted */
+    int64_t newest_ms;
+    int64_t last_mark;
+    int64_t last_position;
+    int64_t last_crc;
+    int64_t persisted;
+    int64_t round;
+    int peer_count;
+    Peer peers[MAX_PEERS];
+
+    /* While it is readable, attached or not. */
+    bool is_readable;
+    int64_t first_unstable;
+    int64_t aborted_until;
+    Cursor latest_read;
+    VECTOR(FetchRow *) readers;
+
+    bool is_changed; /* `unreported` has something, and Python was told or will be */
+    bool is_urgent;
+    Unreported unreported;
+
+    /* During a turn. */
+    bool is_in_turn;
+    bool is_synced;
+    uint64_t request_number; /* of the last produce request that named it */
+    Parts batches;           /* still in their receive buffers */
+    int64_t turn_offset;     /* where the log ended before the turn */
+    size_t turn_bytes;
+    uint8_t raft_header[RAFT_HEADER_CAPACITY];
+} Partition;
+
+/* A batch whose commit a client waits for. */
+typedef struct {
+    Partition *partition;
+    int64_t end_offset;
+    double received_at;
+    size_t response_size; /* nonzero for the last batch of a request */
+    int version;
+    uint8_t header[BATCH_HEADER_SIZE];
+} WaitingBatch;
+
+/* The values of ConnectionKind and LeftoverKind are repeated in boundary.py. */
+typedef enum {
+    CLIENT,
+    INBOUND_PEER,
+    OUTBOUND_PEER
+} ConnectionKind;
+
+typedef enum {
+    LEFTOVER_CONNECTION, /* Python continues with the connection */
+    LEFTOVER_UNSENT,     /* bytes that the socket did not take */
+    LEFTOVER_ENCRYPTED,  /* the same, after TLS */
+    LEFTOVER_FRAME,      /* messages of a peer */
+    LEFTOVER_TLS_ERROR,  /* OpenSSL's code of a fatal error */
+} LeftoverKind;
+
+struct Connection {
+    Endpoint endpoint;
+    ConnectionKind kind;
+    int64_t sender;
+    bool is_writable; /* Python has nothing to send on it */
+    bool is_returned;
+    bool filled_buffer; /* the last read did */
+    double heard_at;    /* since the last report; otherwise 0 */
+
+    /* Bytes that have arrived and are not consumed lie between `start` and `end`. */
+    uint8_t *buffer;
+    size_t start;
+    size_t end;
+    size_t capacity;
+
+    /* A client may produce to the topics in `grants` with requests that carry `identity`. */
+    PyObject *grants;
+    PyObject *identity;
+    PyObject *ungranted_identity;
+    int64_t allowance; /* bytes left of the advance on its quota */
+    int64_t produces;
+    int pending_requests;
+    VECTOR(WaitingBatch) waiting;
+    Buffer responses;
+
+    Fetcher *fetcher; /* NULL unless the client may fetch */
+    int64_t fetches;
+
+    Parts outgoing; /* to a peer, in this turn */
+    uint8_t frame_header[FRAME_LENGTH_SIZE + 1];
+};
+
+typedef struct {
+    int64_t counts[HISTOGRAM_BUCKETS];
+    double seconds[HISTOGRAM_BUCKETS];
+} Histogram;
+
+typedef struct {
+    /* These return 0 or an errno. `read` fails unless it gets all bytes. */
+    int (*write)(FastPath *, int fd, const struct iovec *parts, size_t count, int64_t position);
+    int (*read)(FastPath *, int fd, uint8_t *to, size_t size, int64_t position);
+    int (*sync)(FastPath *, int fd);
+    /* Lets the disk begin, and promises nothing. */
+    void (*start_writeback)(int fd);
+    /* Returns how many bytes the socket took. */
+    size_t (*send)(FastPath *, Connection *, const struct iovec *parts, size_t count);
+    /* Seconds of a monotonic clock. */
+    double (*now)(FastPath *);
+} IoOps;
+
+/* A produce request while it is parsed. */
+typedef struct {
+    Partition *partition;
+    int32_t index;
+    uint8_t *batch;
+    size_t size;
+} ProduceBatch;
+
+typedef struct {
+    struct iovec name;
+    int64_t batch_count;
+} ProduceTopic;
+
+/* Appends frames to the node's journal while Python waits. */
+typedef struct {
+    bool has_lease;
+    JournalLease lease; /* as at the beginning of the wait */
+    int64_t nbytes;     /* written since then, with padding */
+    int64_t frames;
+    Buffer table; /* the entry table of the previous frame */
+    Buffer head;  /* the header and the two tables of the frame that is being written */
+    Parts parts;
+} JournalWriter;
+
+typedef VECTOR(Partition *) Partitions;
+typedef VECTOR(Connection *) Connections;
+
+struct FastPath {
+    Partition *slots[PARTITION_SLOTS];
+    Connections connections; /* by descriptor; NULL where there is none */
+    size_t client_memory;
+    int fatal_errno; /* once it is set, the fast path does nothing any more */
+    Connections with_pending_acks;
+    bool acks_may_be_due;
+    Connections waiting_fetchers;
+    Connections woken_fetchers;
+    double next_deadline; /* no waiting fetch expires before it */
+    uint64_t request_number;
+
+    /* During a wait. */
+    uint64_t wait_number;
+    const IoOps *io;
+    PyObject *simulator;
+    WaitLimits limits;
+    double started_at;
+    double now;
+    bool needs_python;
+    PyObject *leftovers;
+    Partitions changed;
+    Partitions appended;
+    Partitions urgent;
+    Connections heard;
+    Histogram produce_times;
+    Histogram fetch_times;
+    Histogram sync_times;
+    JournalWriter journal;
+
+    /* During a turn. */
+    size_t turn_number;
+    size_t turn_bytes;
+    Partitions in_turn;
+    Partitions to_sync;
+    Connections sending;
+    VECTOR(ProduceTopic) produce_topics;
+    VECTOR(ProduceBatch) produce_batches;
+    Parts deferred_messages;
+    Buffer gathered;
+    Buffer fetch_response;
+    Buffer tls_buffer;
+};
+
+static inline bool has_failed(const FastPath *fp) {
+    return fp->fatal_errno || PyErr_Occurred();
+}
+
+static inline bool was_written(const Partition *partition) {
+    return partition->turn_bytes && !partition->unreported.write_errno;
+}
+
+/* partition.c */
+
+Partition *partition_find(FastPath *fp, int64_t group);
+/* The partition of the segment's group with this as its active segment. NULL if one of another term is still in use. */
+Partition *partition_with_segment(FastPath *fp, const ActiveSegment *segment);
+void partition_free_if_unused(FastPath *fp, Partition *partition);
+void partitions_free(FastPath *fp);
+void partition_mark_changed(FastPath *fp, Partition *partition);
+/* Python has to take the progress as soon as it runs. */
+void partition_mark_urgent(FastPath *fp, Partition *partition);
+void partition_join_turn(FastPath *fp, Partition *partition);
+/* Appends whole batches to the segment. On a full disk the partition is detached; any other error is fatal. */
+bool partition_write(FastPath *fp, Partition *partition, const struct iovec *parts, size_t count);
+/* Advances the commit, and wakes the clients that wait for it. */
+void partition_set_commit(FastPath *fp, Partition *partition, int64_t commit);
+/* The same for a commit that Python does not know yet. */
+void partition_commit(FastPath *fp, Partition *partition, int64_t commit);
+/* Commits what a majority of the voters has on disk. */
+void partition_commit_quorum(FastPath *fp, Partition *partition);
+PyObject *partition_take_progress(Partition *partition);
+/* Looks up a topic by the name or id in a request. Returns false if it is not granted, or with an exception. */
+bool find_grant(PyObject *grants, struct iovec name, bool by_id, TopicGrant *grant);
+/* The group of a granted topic's partition; -1 if there is none. */
+int64_t granted_group(const TopicGrant *grant, int64_t index);
+
+/* connection.c */
+
+Connection *connection_find(FastPath *fp, int64_t fd);
+Connection *connection_add(FastPath *fp, const ConnectionSetup *setup, const Endpoint *endpoint);
+void connection_free(FastPath *fp, Connection *connection);
+/* Makes space for `size` more bytes. It moves bytes, so it is not called between `connection_take_frames` and the end
+   of that turn. */
+void connection_reserve(FastPath *fp, Connection *connection, size_t size);
+void connection_feed(FastPath *fp, Connection *connection, struct iovec data);
+void connection_take_frames(FastPath *fp, Connection *connection);
+/* Python keeps what the socket does not take, and the connection is not writable until Python has sent that. */
+void connection_send(FastPath *fp, Connection *connection, const struct iovec *parts, size_t count);
+/* Takes over `payload`. */
+void leave_to_python(FastPath *fp, LeftoverKind kind, const Connection *connection, PyObject *payload);
+void connection_return(FastPath *fp, Connection *connection);
+
+/* produce.c */
+
+/* Accepts a request whole, or returns false and changes nothing. */
+bool produce_take_request(FastPath *fp, Connection *connection, Reader request);
+void produce_send_responses(FastPath *fp);
+/* Returns a list of PendingAck and forgets them. */
+PyObject *produce_release(FastPath *fp, Connection *connection);
+
+/* replication.c */
+
+void replication_take_frame(FastPath *fp, Connection *connection, const uint8_t *frame, size_t size);
+void replication_queue_append(FastPath *fp, Partition *partition);
+void replication_queue_reply(FastPath *fp, Partition *partition);
+/* Sends each peer one frame with its queued messages. */
+void replication_flush(FastPath *fp);
+
+/* sync.c */
+
+/* Returns false with an exception. */
+bool sync_begin_wait(FastPath *fp);
+/* Makes the turn's writes durable if that is expected to be quick, and sets `is_synced` where it has. */
+void sync_turn(FastPath *fp);
+
+/* turn.c */
+
+void histogram_observe(Histogram *histogram, double seconds);
+/* Returns false with an exception. */
+bool wait_begin(FastPath *fp, const IoOps *io, PyObject *limits);
+void turn_end(FastPath *fp);
+/* Returns a WaitReport. After an exception nobody knows what was done, and the fast path has failed. */
+PyObject *wait_end(FastPath *fp);
+
+/* bindings.c. Checks the number of arguments, and returns the fast path in the first; NULL with an exception. */
+FastPath *fast_path_argument(const char *function, PyObject *const *args, Py_ssize_t nargs, Py_ssize_t expected);
+
+PYTHON_FUNCTION(new_fast_path);
+PYTHON_FUNCTION(attach);
+PYTHON_FUNCTION(detach);
+PYTHON_FUNCTION(set_commit);
+PYTHON_FUNCTION(set_readable);
+PYTHON_FUNCTION(set_unreadable);
+PYTHON_FUNCTION(take_progress);
+PYTHON_FUNCTION(add_connection);
+PYTHON_FUNCTION(set_writable);
+PYTHON_FUNCTION(request_count);
+PYTHON_FUNCTION(release);
+PYTHON_FUNCTION(simulate);
+
+#if defined(__linux__) && defined(__LP64__)
+#define HAS_LINUX_IO
+PYTHON_FUNCTION(wait);
+PYTHON_FUNCTION(use_tls);
+#endif

@@ -1,0 +1,41 @@
+/* The module `nebula.native._native`. SOURCE is the checksum of these files, which the builder defines. */
+#include "columns.h"
+#include "crc32c.h"
+#include "fast_path.h"
+#include "producers.h"
+
+#define METHOD(name) {#name, (PyCFunction)(void *)py_##name, METH_FASTCALL, NULL}
+
+static PyMethodDef methods[] = {
+    METHOD(follow),         METHOD(remember),        METHOD(columns),
+    METHOD(json_lines),     METHOD(boundary_fields), METHOD(new_fast_path),
+    METHOD(attach),         METHOD(detach),          METHOD(set_commit),
+    METHOD(set_readable),   METHOD(set_unreadable),  METHOD(take_progress),
+    METHOD(add_connection), METHOD(set_writable),    METHOD(request_count),
+    METHOD(release),        METHOD(simulate),
+#ifdef HAS_LINUX_IO
+    METHOD(wait),           METHOD(use_tls),
+#endif
+    {NULL, NULL, 0, NULL},
+};
+
+static int initialize(PyObject *module) {
+    crc32c_initialize();
+    return PyModule_AddIntConstant(module, "SOURCE", SOURCE);
+}
+
+static PyModuleDef_Slot slots[] = {
+    {Py_mod_exec, (void *)initialize},
+    {0, NULL},
+};
+
+static PyModuleDef definition = {
+    .m_base = PyModuleDef_HEAD_INIT,
+    .m_name = "_native",
+    .m_methods = methods,
+    .m_slots = slots,
+};
+
+PyMODINIT_FUNC PyInit__native(void) {
+    return PyModuleDef_Init(&definition);
+}

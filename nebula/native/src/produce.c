@@ -1,0 +1,315 @@
+/* Produce requests whose batches are all valid and for attached leaders, and the responses that wait for commits. */
+#include "fast_path.h"
+
+#include "producers.h"
+
+enum {
+    MIN_VERSION = 7, /* the first that allows every compression codec */
+    RECORD_ERRORS_VERSION = 8,
+    FLEXIBLE_VERSION = 9,
+    TOPIC_ID_VERSION = 13,
+    MAX_VERSION = 13,
+    MAX_RECORDS = 1 << 17, /* of a batch; these two limits are those of records/batch.py */
+    MAX_RECORDS_PER_BYTE = 4,
+};
+
+typedef struct {
+    Reader reader;
+    int version;
+    bool flexible;
+    int32_t correlation_id;
+    struct iovec identity; /* the bytes from the client id to the transactional id */
+    bool is_transactional;
+    int64_t allowance;
+    bool lacks_grant;
+} ProduceRequest;
+
+/* Reads up to the topics. Returns false unless it is a produce request that expects a response. */
+static bool read_request_header(ProduceRequest *request) {
+    Reader *reader = &request->reader;
+    int16_t api_key = read_i16(reader);
+    request->version = read_i16(reader);
+    if (api_key != API_PRODUCE || request->version < MIN_VERSION || request->version > MAX_VERSION) {
+        return false;
+    }
+    request->flexible = request->version >= FLEXIBLE_VERSION;
+    request->correlation_id = read_i32(reader);
+    const uint8_t *identity = reader->at;
+    int16_t client_id_size = read_i16(reader);
+    read_bytes(reader, MAX_OF(client_id_size, 0));
+    read_no_tags(reader, request->flexible);
+    const uint8_t *transactional_id = reader->at;
+    int64_t size = read_string_length(reader, request->flexible);
+    bool is_overlong_null = request->flexible && size < 0 && reader->at - transactional_id != 1;
+    if (size < -1 || is_overlong_null) {
+        return false;
+    }
+    read_bytes(reader, MAX_OF(size, 0));
+    request->is_transactional = size > 0;
+    request->identity = part_of(identity, (size_t)(reader->at - identity));
+    int16_t acks = read_i16(reader);
+    read_i32(reader); /* timeout */
+    return !reader->failed && (acks == 1 || acks == -1);
+}
+
+static bool has_ordinary_header(const uint8_t *batch, int64_t size) {
+    int64_t count = batch_offset_count(batch);
+    return batch_base_offset(batch) == 0 && batch_size(batch) == size && batch[BATCH_MAGIC] == CURRENT_MAGIC
+           && (uint16_t)(batch_attributes(batch) & ~ATTRIBUTE_TRANSACTIONAL) <= LAST_COMPRESSION_CODEC && count > 0
+           && count <= MAX_RECORDS && count <= MAX_RECORDS_PER_BYTE * size && batch_record_count(batch) == count;
+}
+
+/* The first batch of a transaction is left to Python, which asks the coordinator. */
+static bool continues_producer(const ProduceRequest *request, PyObject *producers, const uint8_t *batch) {
+    if (batch_is_transactional(batch) && !(request->is_transactional && producers_in_transaction(producers, batch))) {
+        return false;
+    }
+    return batch_producer_id(batch) < 0 || (batch_base_sequence(batch) >= 0 && producers_is_next(producers, batch));
+}
+
+static bool is_admitted(const FastPath *fp, const BatchLimits *admission, const uint8_t *batch) {
+    int64_t now_ms = fp->limits.wall_ms + (int64_t)((fp->now - fp->started_at) * 1000);
+    int64_t oldest_ms = now_ms - admission->max_age_ms;
+    int64_t base_ms = batch_base_timestamp(batch);
+    int64_t max_ms = batch_max_timestamp(batch);
+    return batch_size(batch) <= admission->max_batch_bytes && max_ms >= 0 && oldest_ms <= base_ms && base_ms <= max_ms
+           && max_ms - now_ms <= admission->max_ahead_ms && batch_has_valid_crc(batch)
+           && (!admission->requires_keys || batch_has_keys(batch, oldest_ms));
+}
+
+static bool read_partition(FastPath *fp, ProduceRequest *request, const TopicGrant *grant) {
+    Reader *reader = &request->reader;
+    int32_t index = read_i32(reader);
+    int64_t size = read_length(reader, request->flexible);
+    const uint8_t *batch = read_bytes(reader, size);
+    read_no_tags(reader, request->flexible);
+    Partition *partition = reader->failed ? NULL : partition_find(fp, granted_group(grant, index));
+    if (!partition || !partition->is_attached || !partition->is_leader
+        || partition->request_number == fp->request_number) {
+        return false;
+    }
+    partition->request_number = fp->request_number;
+    request->allowance -= size;
+    if (size < BATCH_HEADER_SIZE || size > partition->capacity || request->allowance < 0
+        || !has_ordinary_header(batch, size) || !continues_producer(request, partition->producers, batch)
+        || !is_admitted(fp, &partition->admission, batch)) {
+        return false;
+    }
+    VECTOR_PUSH(fp->produce_batches, (ProduceBatch){partition, index, (uint8_t *)batch, (size_t)size});
+    return true;
+}
+
+static bool read_topic(FastPath *fp, ProduceRequest *request, PyObject *grants) {
+    Reader *reader = &request->reader;
+    bool by_id = request->version >= TOPIC_ID_VERSION;
+    int64_t name_size = by_id ? TOPIC_ID_SIZE : read_string_length(reader, request->flexible);
+    ProduceTopic topic = {.name = part_of(read_bytes(reader, name_size), (size_t)name_size)};
+    topic.batch_count = read_length(reader, request->flexible);
+    if (reader->failed || name_size < 1 || topic.batch_count < 1) {
+        return false;
+    }
+    TopicGrant grant;
+    if (!find_grant(grants, topic.name, by_id, &grant)) {
+        request->lacks_grant = true;
+        return false;
+    }
+    for (int64_t i = 0; i < topic.batch_count; i++) {
+        if (!read_partition(fp, request, &grant)) {
+            return false;
+        }
+    }
+    read_no_tags(reader, request->flexible);
+    VECTOR_PUSH(fp->produce_topics, topic);
+    return true;
+}
+
+/* Fills `produce_topics` and `produce_batches`. Returns false unless every batch can be accepted. */
+static bool read_topics(FastPath *fp, ProduceRequest *request, PyObject *grants) {
+    fp->request_number++;
+    fp->produce_topics.count = 0;
+    fp->produce_batches.count = 0;
+    int64_t count = read_length(&request->reader, request->flexible);
+    for (int64_t i = 0; i < count; i++) {
+        if (!read_topic(fp, request, grants)) {
+            return false;
+        }
+    }
+    read_no_tags(&request->reader, request->flexible);
+    return count > 0 && is_read_completely(&request->reader) && !PyErr_Occurred();
+}
+
+/* Gives the batch its offsets where it lies in the receive buffer. */
+static void accept_batch(FastPath *fp, Connection *connection, const ProduceBatch *accepted, int version) {
+    Partition *partition = accepted->partition;
+    uint8_t *batch = accepted->batch;
+    store_i64(batch + BATCH_BASE_OFFSET, partition->next_offset);
+    store_i32(batch + BATCH_LEADER_EPOCH, partition->segment.term);
+    if (batch_producer_id(batch) >= 0) {
+        partition->unreported.producers_grown +=
+            producers_record(partition->producers, batch, batch_is_transactional(batch));
+    }
+    partition_join_turn(fp, partition);
+    VECTOR_PUSH(partition->batches, part_of(batch, accepted->size));
+    partition->next_offset = batch_end_offset(batch);
+    partition->capacity -= (int64_t)accepted->size;
+    partition->turn_bytes += accepted->size;
+    partition->pending_acks++;
+    fp->turn_bytes += accepted->size;
+
+    WaitingBatch waiting = {
+        .partition = partition,
+        .end_offset = partition->next_offset,
+        .received_at = fp->now,
+        .version = version,
+    };
+    memcpy(waiting.header, batch, BATCH_HEADER_SIZE);
+    VECTOR_PUSH(connection->waiting, waiting);
+}
+
+static void write_partition_response(Buffer *out, const ProduceRequest *request, const ProduceBatch *accepted) {
+    write_i32(out, accepted->index);
+    write_i16(out, 0); /* error code */
+    write_i64(out, batch_base_offset(accepted->batch));
+    write_i64(out, -1); /* log append time */
+    write_i64(out, accepted->partition->segment.log_start);
+    if (request->version >= RECORD_ERRORS_VERSION) {
+        write_length(out, 0, request->flexible);         /* record errors */
+        write_string_length(out, -1, request->flexible); /* error message */
+    }
+    write_no_tags(out, request->flexible);
+}
+
+/* Returns the size of the response, with its length. */
+static size_t write_response(Buffer *out, const FastPath *fp, const ProduceRequest *request) {
+    size_t start = out->size;
+    buffer_extend(out, FRAME_LENGTH_SIZE);
+    write_i32(out, request->correlation_id);
+    write_no_tags(out, request->flexible);
+    write_length(out, (int64_t)fp->produce_topics.count, request->flexible);
+    const ProduceBatch *accepted = fp->produce_batches.items;
+    for (size_t i = 0; i < fp->produce_topics.count; i++) {
+        ProduceTopic topic = fp->produce_topics.items[i];
+        if (request->version < TOPIC_ID_VERSION) {
+            write_string_length(out, (int64_t)topic.name.iov_len, request->flexible);
+        }
+        write_bytes(out, topic.name.iov_base, topic.name.iov_len);
+        write_length(out, topic.batch_count, request->flexible);
+        for (int64_t left = topic.batch_count; left; left--) {
+            write_partition_response(out, request, accepted++);
+        }
+        write_no_tags(out, request->flexible);
+    }
+    write_i32(out, 0); /* throttle time */
+    write_no_tags(out, request->flexible);
+    store_i32(out->data + start, (int64_t)(out->size - start - FRAME_LENGTH_SIZE));
+    return out->size - start;
+}
+
+bool produce_take_request(FastPath *fp, Connection *connection, Reader reader) {
+    ProduceRequest request = {.reader = reader, .allowance = connection->allowance};
+    if (connection->pending_requests >= MAX_PENDING_REQUESTS || !read_request_header(&request)) {
+        return false;
+    }
+    request.lacks_grant = !bytes_equal(connection->identity, request.identity.iov_base, request.identity.iov_len);
+    if (request.lacks_grant || !read_topics(fp, &request, connection->grants)) {
+        if (request.lacks_grant) {
+            assert(!connection->ungranted_identity);
+            connection->ungranted_identity = new_bytes(request.identity.iov_base, request.identity.iov_len);
+        }
+        return false;
+    }
+    if (!connection->waiting.count) {
+        VECTOR_PUSH(fp->with_pending_acks, connection);
+    }
+    for (size_t i = 0; i < fp->produce_batches.count; i++) {
+        accept_batch(fp, connection, &fp->produce_batches.items[i], request.version);
+    }
+    size_t response_size = write_response(&connection->responses, fp, &request);
+    connection->waiting.items[connection->waiting.count - 1].response_size = response_size;
+    connection->allowance = request.allowance;
+    connection->pending_requests++;
+    connection->produces++;
+    return true;
+}
+
+static bool is_committed(const WaitingBatch *waiting) {
+    return waiting->partition->commit >= waiting->end_offset;
+}
+
+static void forget_batch(FastPath *fp, const WaitingBatch *waiting) {
+    assert(waiting->partition->pending_acks > 0);
+    waiting->partition->pending_acks--;
+    partition_free_if_unused(fp, waiting->partition);
+}
+
+/* Sends the responses whose batches are all committed, from the oldest request on (invariant 5). */
+static void send_due_responses(FastPath *fp, Connection *connection) {
+    WaitingBatch *waiting = connection->waiting.items;
+    size_t due_batches = 0;
+    size_t due_bytes = 0;
+    for (size_t i = 0; i < connection->waiting.count && is_committed(&waiting[i]); i++) {
+        if (waiting[i].response_size) {
+            due_batches = i + 1;
+            due_bytes += waiting[i].response_size;
+        }
+    }
+    if (!due_batches) {
+        return;
+    }
+    struct iovec responses = part_of(connection->responses.data, due_bytes);
+    connection_send(fp, connection, &responses, 1);
+    for (size_t i = 0; i < due_batches; i++) {
+        if (waiting[i].response_size) {
+            connection->pending_requests--;
+            histogram_observe(&fp->produce_times, fp->now - waiting[i].received_at);
+        }
+        forget_batch(fp, &waiting[i]);
+    }
+    connection->waiting.count -= due_batches;
+    memmove(waiting, waiting + due_batches, connection->waiting.count * sizeof *waiting);
+    buffer_drop_front(&connection->responses, due_bytes);
+    if (!connection->is_writable) {
+        connection_return(fp, connection); /* Python stops reading from a client that does not read */
+    }
+}
+
+void produce_send_responses(FastPath *fp) {
+    if (!fp->acks_may_be_due) {
+        return;
+    }
+    fp->acks_may_be_due = false;
+    size_t kept = 0;
+    for (size_t i = 0; i < fp->with_pending_acks.count; i++) {
+        Connection *connection = fp->with_pending_acks.items[i];
+        if (connection->is_writable && !has_failed(fp)) {
+            send_due_responses(fp, connection);
+        }
+        if (connection->waiting.count) {
+            fp->with_pending_acks.items[kept++] = connection;
+        }
+    }
+    fp->with_pending_acks.count = kept;
+}
+
+PyObject *produce_release(FastPath *fp, Connection *connection) {
+    PyObject *pending = PyList_New(0);
+    const uint8_t *response = connection->responses.data;
+    for (size_t i = 0; i < connection->waiting.count; i++) {
+        const WaitingBatch *waiting = &connection->waiting.items[i];
+        PendingAck ack = {
+            .group = waiting->partition->segment.group,
+            .term = waiting->partition->segment.term,
+            .end_offset = waiting->end_offset,
+            .is_committed = is_committed(waiting),
+            .header = new_bytes(waiting->header, BATCH_HEADER_SIZE),
+            .version = waiting->version,
+            .response = new_bytes(response, waiting->response_size),
+        };
+        append_new(pending, pack_PendingAck(ack));
+        response += waiting->response_size;
+        forget_batch(fp, waiting);
+    }
+    connection->waiting.count = 0;
+    VECTOR_REMOVE(fp->with_pending_acks, connection);
+    return pending;
+}

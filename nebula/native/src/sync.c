@@ -1,0 +1,176 @@
+/* Makes a turn's writes durable: by one frame of the node's journal, or by syncing the segments. The rules are those of
+   `nebula/storage/journal.py`, and `journal_format.py` has the format. Whatever is not synced here, Python syncs. */
+#include "fast_path.h"
+
+#include "crc32c.h"
+
+#include <errno.h>
+
+enum {
+    BLOCK_SIZE = 4096,
+    FRAME_HEADER_SIZE = 32,
+    FRAME_CRC_SIZE = 4,
+    ENTRY_SIZE = 56,
+};
+
+bool sync_begin_wait(FastPath *fp) {
+    JournalWriter *journal = &fp->journal;
+    journal->nbytes = 0;
+    journal->frames = 0;
+    journal->has_lease = fp->limits.journal != Py_None;
+    if (!journal->has_lease) {
+        return true;
+    }
+    struct iovec repeated;
+    if (!unpack_JournalLease(fp->limits.journal, &journal->lease) || !as_bytes(journal->lease.repeated, &repeated)) {
+        return false;
+    }
+    journal->table.size = 0;
+    write_bytes(&journal->table, repeated.iov_base, repeated.iov_len);
+    return true;
+}
+
+/* No later turn of this wait syncs either, because earlier bytes of its partitions may be unsynced now. */
+static void leave_syncs_to_python(FastPath *fp) {
+    /* While Python has a sync in flight, the end of that wakes it anyway. */
+    fp->needs_python |= fp->limits.max_sync_files >= 0;
+    fp->limits.max_sync_files = MIN_OF(fp->limits.max_sync_files, 0);
+}
+
+static void write_entry(Buffer *out, const Partition *partition) {
+    const ActiveSegment *segment = &partition->segment;
+    write_i64(out, segment->group);
+    write_i32(out, segment->generation);
+    write_i32(out, (int64_t)partition->turn_bytes);
+    write_i64(out, segment->base_term);
+    write_i64(out, segment->base_offset);
+    write_i64(out, segment->size - (int64_t)partition->turn_bytes);
+    write_i64(out, segment->term);
+    write_i64(out, segment->end_offset);
+}
+
+/* Fills `journal->parts` with a frame of `length` bytes, and its padding. */
+static void encode_frame(JournalWriter *journal, const Partitions *written, size_t length, size_t padding) {
+    static const uint8_t zeros[BLOCK_SIZE];
+    Buffer *head = &journal->head;
+    head->size = 0;
+    buffer_extend(head, FRAME_CRC_SIZE);
+    write_i32(head, (int64_t)length);
+    write_i64(head, journal->lease.salt);
+    write_i64(head, journal->lease.number + journal->frames);
+    write_i32(head, (int64_t)written->count);
+    write_i32(head, (int64_t)(journal->table.size / ENTRY_SIZE));
+    for (size_t i = 0; i < written->count; i++) {
+        write_entry(head, written->items[i]);
+    }
+    write_bytes(head, journal->table.data, journal->table.size); /* journal rule 5 */
+    uint32_t crc = crc32c(0, head->data + FRAME_CRC_SIZE, head->size - FRAME_CRC_SIZE);
+    journal->parts.count = 0;
+    VECTOR_PUSH(journal->parts, part_of(head->data, head->size));
+    for (size_t i = 0; i < written->count; i++) {
+        const Parts *batches = &written->items[i]->batches;
+        for (size_t j = 0; j < batches->count; j++) {
+            crc = crc32c(crc, batches->items[j].iov_base, batches->items[j].iov_len);
+            VECTOR_PUSH(journal->parts, batches->items[j]);
+        }
+    }
+    store_i32(head->data, crc);
+    assert(total_size(journal->parts.items, journal->parts.count) == length);
+    if (padding) {
+        VECTOR_PUSH(journal->parts, part_of(zeros, padding)); /* journal rule 4 */
+    }
+}
+
+/* A frame holds only this turn's bytes, so all earlier ones must be durable (rule 1 of the journal). */
+static bool are_earlier_bytes_durable(const Partitions *written) {
+    for (size_t i = 0; i < written->count; i++) {
+        if (written->items[i]->persisted != written->items[i]->turn_offset) {
+            return false;
+        }
+    }
+    return true;
+}
+
+/* These two return false if nothing was synced, or with a fatal error. */
+
+static bool sync_by_journal(FastPath *fp, const Partitions *written, size_t size) {
+    JournalWriter *journal = &fp->journal;
+    size_t table_size = written->count * ENTRY_SIZE;
+    size_t length = FRAME_HEADER_SIZE + table_size + journal->table.size + size;
+    size_t padding = -length % BLOCK_SIZE;
+    if ((int64_t)(length + padding) > journal->lease.room - journal->nbytes || !are_earlier_bytes_durable(written)) {
+        return false;
+    }
+    encode_frame(journal, written, length, padding);
+    int fd = (int)journal->lease.fd;
+    int64_t position = journal->lease.position + journal->nbytes;
+    int error = fp->io->write(fp, fd, journal->parts.items, journal->parts.count, position);
+    if (error == ENOSPC || error == EDQUOT) {
+        return false; /* a copy-on-write file system needs space even to overwrite */
+    }
+    fp->fatal_errno = error ? error : fp->io->sync(fp, fd);
+    if (fp->fatal_errno) {
+        return false;
+    }
+    journal->nbytes += (int64_t)(length + padding);
+    journal->frames++;
+    journal->table.size = 0;
+    write_bytes(&journal->table, journal->head.data + FRAME_HEADER_SIZE, table_size);
+    for (size_t i = 0; i < written->count; i++) {
+        written->items[i]->unreported.journaled_size = written->items[i]->segment.size;
+    }
+    return true;
+}
+
+static bool sync_by_segments(FastPath *fp, const Partitions *written) {
+    if ((int64_t)written->count > fp->limits.max_sync_files) {
+        return false;
+    }
+    for (size_t i = 0; written->count > 1 && i < written->count; i++) {
+        fp->io->start_writeback((int)written->items[i]->segment.fd);
+    }
+    for (size_t i = 0; i < written->count && !fp->fatal_errno; i++) {
+        fp->fatal_errno = fp->io->sync(fp, (int)written->items[i]->segment.fd);
+    }
+    return !fp->fatal_errno;
+}
+
+static bool bypasses_journal(const JournalWriter *journal, int64_t size, int64_t logs) {
+    return !journal->has_lease
+           || (size >= journal->lease.bypass_bytes && size >= logs * journal->lease.bypass_bytes_per_log);
+}
+
+void sync_turn(FastPath *fp) {
+    Partitions *written = &fp->to_sync;
+    size_t size = 0;
+    written->count = 0;
+    for (size_t i = 0; i < fp->in_turn.count; i++) {
+        Partition *partition = fp->in_turn.items[i];
+        if (was_written(partition) && !partition->write_caching) {
+            VECTOR_PUSH(*written, partition);
+            size += partition->turn_bytes;
+        }
+    }
+    if (!size || has_failed(fp)) {
+        return;
+    }
+    double started_at = fp->io->now(fp);
+    bool is_synced = fp->limits.max_sync_files > 0 && (int64_t)size < fp->limits.max_sync_bytes; /* invariant 4 */
+    if (is_synced && bypasses_journal(&fp->journal, (int64_t)size, (int64_t)written->count)) {
+        is_synced = sync_by_segments(fp, written);
+    } else if (is_synced) {
+        is_synced = sync_by_journal(fp, written, size);
+    }
+    if (!is_synced) {
+        leave_syncs_to_python(fp);
+        return;
+    }
+    for (size_t i = 0; i < written->count; i++) {
+        written->items[i]->is_synced = true;
+    }
+    fp->now = fp->io->now(fp);
+    histogram_observe(&fp->sync_times, fp->now - started_at);
+    if (fp->now - started_at >= (double)fp->limits.max_sync_us / 1e6) {
+        leave_syncs_to_python(fp); /* the disk may be slow, and Python decides whether a thread should wait for it */
+    }
+}
