@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from nebula.broker.control.replica_mover import ReplicaMover
 from nebula.broker.replicas.dormancy import Dormancy, ElectionQueue
 from nebula.broker.replicas.drain import Drain
 from nebula.broker.replicas.replica import Replica
@@ -87,6 +88,9 @@ STEADY = (
     Mutant("a leader that needs all replicas becomes steady under traffic",
            Dormancy.propose_sleep, "idle or not replica.is_strict", "True",
            _by("FollowerFaultTests.test_a_strict_topic")),
+    Mutant("a leader in doubt does not take back a silent second voter",
+           ReplicaMover._due, "replica.elected", "replica.serving",
+           _by("FollowerFaultTests.test_a_move_whose_second_voter_hangs")),
     Mutant("a changed config wakes a steady group",
            Drain.mark, " and not replica.steady", "",
            _by("TrafficTests.test_rolls_and_configs_wake_nobody")),

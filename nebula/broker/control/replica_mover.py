@@ -90,6 +90,10 @@ class ReplicaMover:
             if group in unsettled and self._take_back(replica):
                 self._busy.add(group)
                 continue
+            if not replica.serving:  # its leadership is in doubt, perhaps because the second voter is silent
+                if group in unsettled:
+                    self._busy.add(group)
+                continue
             if self._step(replica, goal, followers if group == CONTROLLER else frozenset()):
                 self._busy.add(group)
                 continue
@@ -117,7 +121,7 @@ class ReplicaMover:
             self._rest_at = now + REST_S
             due.update(replica.group for replica in self._rounds.some())
         found = (self._replicas.groups.get(group) for group in sorted(due))
-        return [replica for replica in found if replica is not None and replica.serving]
+        return [replica for replica in found if replica is not None and replica.elected]
 
     def _step(self, replica: Replica, goal: tuple[Voter, ...], followers: frozenset[Voter]) -> bool:
         """One step, if the members are not those wanted. True if they are not."""

@@ -264,9 +264,7 @@ class Dormancy:
                 replica = self._replicas.groups.get(group)
                 if replica is not None and group not in disagree:
                     voter = next((voter for voter in replica.raft.voters if voter.node == name), self._replicas.me)
-                    replica.raft.step(voter, AppendReply(term, Position(*end), 0))
-                    if replica.steady:
-                        replica.recheck()  # the fast path may feed this follower now
+                    _acknowledge(replica, voter, AppendReply(term, Position(*end), 0))
 
         def failed(_gone: Any) -> None:
             self._greeting.discard(name)
@@ -303,6 +301,16 @@ class Dormancy:
             return False
         replica.rest()
         return True
+
+
+def _acknowledge(replica: Replica, voter: Voter, reply: AppendReply) -> None:
+    """Count a greeted follower's agreement as its acknowledgement, without waking the leader."""
+    lead = replica.raft.lead
+    progress = lead.peers.get(voter) if lead is not None and reply.term == replica.term else None
+    if not replica.steady:
+        replica.raft.step(voter, reply)
+    elif progress is not None and (progress.probing or progress.match < reply.match):
+        replica.step(voter, reply)  # this detaches it: the fast path may feed that follower now
 
 
 def sleep_question(replica: Replica) -> SleepQuestion:
@@ -346,7 +354,7 @@ class ElectionQueue:
     2. The line decides who is woken when, nothing else: what is woken asks for pre-votes like any other group (`raft/election.py`).
     3. Groups that are awake are not sent here: they have their elections before the line moves. Only where hundreds of them have been
        without a leader for a while their own timers are not enough, and they stand in line too.
-    4. Steady groups with traffic come first, in the order of their latest append.
+    4. Steady groups with traffic come first, in the order of their latest append (see `Activity.appended`).
     """
 
     def __init__(
@@ -422,7 +430,7 @@ class ElectionQueue:
 
         def enter(lot: list[Replica], due: float) -> None:
             for replica in lot:
-                leader = replica.raft.leader
+                leader = replica.leader
                 if replica.dormant and leader is not None and leader.node == node and not self._presence.lives(leader):
                     self._enter(replica, due)
 

@@ -216,7 +216,11 @@ class Replica(ReplicaState):
 
     def announce_commits(self, wanted: bool) -> None:
         """Let followers hear of each commit at once, because clients read from them; or only with the next records or heartbeat."""
-        self.raft.announce_commits = wanted
+        raft = self.raft
+        if wanted and not raft.announce_commits and raft.lead is not None and self.steady:
+            raft.lead.beat_now = True  # the present commit may be seconds late
+            self.recheck()
+        raft.announce_commits = wanted
         self._reads_changed()
 
     def prefer(self, first: bool) -> None:

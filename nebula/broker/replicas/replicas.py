@@ -150,8 +150,9 @@ class Replicas(ReplicaListener):
         :param term: the first leader of a new group gets a higher one, so that clients follow it from a deleted topic of the name.
         """
         if group in self.groups:
-            self.groups[group].log.segment_bytes = segment_bytes
-            return self.groups[group]
+            replica = self.groups[group]
+            replica.configure(segment_bytes=segment_bytes, min_durable=replica.min_durable, caching=replica.caching)
+            return replica
         self._removal.finish(group)
         log = self._files.open(group, name, voters, segment_bytes)
         term, voted_for = self._ballots.ballots.get(group, (term, None))

@@ -46,9 +46,11 @@ GroupTerm = tuple[GroupID, Term]
 
 MAX_ROWS = 500
 """Groups in one call: about 20 kB, and a few milliseconds on either side."""
-FEW_GROUPS = 32
-"""Up to this many leaders with traffic are checked every heartbeat interval. More are checked once per election timeout: by then the
-next append has usually carried the commit."""
+CHECKS_PER_S = 80
+"""A check takes a leader's progress from the fast path, which costs tens of microseconds. The more leaders have traffic, the longer each
+waits for its check, to keep to this rate. By then the next append has usually carried the commit."""
+MAX_CHECK_DELAY = 2.0
+"""Election timeouts that a leader waits for its check at most."""
 LONELY = 0.45
 """Election timeouts of silence after which an awake follower asks its leader: more than the longest heartbeat interval of a crowded node,
 and early enough for a reply before the election timeout."""
@@ -100,7 +102,7 @@ class SteadyGroups(ReplicaListener):
     def tick(self) -> None:
         """Do the periodic work. Its cost depends on the groups that are awake or have traffic, apart from a slice of the audit."""
         now = self._clock()
-        delay = self._heartbeat if self._activity.watched <= FEW_GROUPS else self._timeout
+        delay = min(max(self._heartbeat, self._activity.watched / CHECKS_PER_S), MAX_CHECK_DELAY * self._timeout)
         due = self._activity.take_watched(now - delay)
         if not self._replicas.allows_steady:
             return

@@ -6,16 +6,17 @@ from collections.abc import Callable
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from nebula.broker.control.replica_mover import ReplicaMover
 from nebula.broker.replicas import dormancy, steady
 from nebula.broker.replicas.activity import RECENT_S
 from nebula.broker.replicas.appends import ReplicasUnreachable
 from nebula.broker.replicas.replica import Replica
-from nebula.broker.replicas.steady import AUDIT_S, FEW_GROUPS, SteadyGroups
+from nebula.broker.replicas.steady import AUDIT_S, CHECKS_PER_S, SteadyGroups
 from nebula.levels import FOURTH, STEADY_GROUPS
 from nebula.model import DecodeError, NotLeading, Position
 from nebula.raft import messages as m
 from nebula.storage import NebulaLog
-from tests.broker.replicas.test_dormancy import HEARTBEAT, TICK, TIMEOUT, Node, World
+from tests.broker.replicas.test_dormancy import HEARTBEAT, TICK, TIMEOUT, VOTERS, Node, World
 
 
 def led_by_n1(groups: int, level: int = STEADY_GROUPS) -> World:
@@ -96,9 +97,13 @@ class TrafficTests(SteadyCase):
 
     def test_commits_at_once(self) -> None:
         """If this failed, consumers that read from a follower would wait for commits, or keep the group awake."""
-        self.leader.announce_commits(True)
         self.publish()
+        self.leader.announce_commits(True)
+        self.n1.run()
+        self.world.deliver()
         self.assert_steady_at(1)
+        self.publish()
+        self.assert_steady_at(2)
         self.assertEqual(self.woken, [])
 
     def test_compaction_progress(self) -> None:
@@ -191,6 +196,24 @@ class FollowerFaultTests(SteadyCase):
         self.world.run(3)
         self.assertEqual(self.world.delivered.count(1), 0)
         self.assert_steady_at(0)
+
+    def test_a_move_whose_second_voter_hangs(self) -> None:
+        """If this failed, a partition that grows from one replica would be unavailable for as long as its new voter is gone."""
+        self.world.cut.add("n3")
+        for voters in (VOTERS[:2], VOTERS[:1]):
+            self.leader.members.change(set(voters), set())
+            self.world.run(0.5)
+        mover = ReplicaMover(self.n1.replicas, self.n1.connected, lambda _group, _goal: None)
+
+        def has_voters(count: int) -> bool:
+            mover.tick(self.world.now, {1: VOTERS}, {1})
+            return len(self.leader.members.voters) == count
+
+        self.seconds_until(lambda: has_voters(2) and self.leader.steady)
+        self.world.blocked |= {("n1", "n2"), ("n2", "n1")}
+        done = self.world.publish(1)
+        self.seconds_until(lambda: has_voters(1) and self.leader.serving)
+        self.successResultOf(done)
 
     def test_a_strict_topic(self) -> None:
         """If this failed, a topic that needs all replicas would store records while one of them is gone."""
@@ -302,19 +325,19 @@ class ManyGroupsTests(SynchronousTestCase):
 
     def test_work_depends_on_traffic(self) -> None:
         """If this failed, a node's work per second would grow with its partitions, or each record would cost a call."""
-        world = led_by_n1(2 * FEW_GROUPS)
+        world = led_by_n1(60)
         checked: list[Replica] = []
         check = SteadyGroups._check_followers
         self.patch(SteadyGroups, "_check_followers", lambda *args: (checked.append(args[1]), check(*args)))
-        busy = range(1, FEW_GROUPS + 9)
+        busy = range(1, 41)
         for _ in range(20):
             for group in busy:
                 self.successResultOf(world.publish(group))
             world.run(0.2)
         self.assertEqual({replica.group for replica in checked}, set(busy))
-        self.assertLessEqual(len(checked), 4 * len(busy))
+        self.assertLessEqual(len(checked), 4 * CHECKS_PER_S)
         self.assertEqual(world.calls, {})
-        world.run(2.1 * TIMEOUT)
+        world.run(1.1)
         self.assertEqual({replica.high_watermark for group in busy for replica in world.of(group)}, {20})
         self.assertEqual(world.calls, {"steady": 2})
         checked.clear()
