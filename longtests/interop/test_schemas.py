@@ -153,10 +153,25 @@ class SerializerTests(SynchronousTestCase):
             )
         named = {"name": "a.B", "z": 1, "aliases": ["C"], "doc": "d", "type": "fixed", "size": 2}
         for said in (
-            *(row[1] for row in CHANGES["AVRO"]),
+            *(read for _written, read, why in CHANGES["AVRO"] if why != "READER_FIELD_MISSING_DEFAULT_VALUE"),
+            record(
+                {"z": {"b": 1e10, "a": [{"d": 1e-5, "c": 0.5}]}, "aliases": ["y", "x"], "order": "ascending", **ID},
+                aliases=["B", "A"],
+            ),
+            record(
+                {
+                    "name": "m",
+                    "type": {"type": "map", "values": "double", "b": 1, "a": 2},
+                    "default": {"b": 1.5, "a": 2.5},
+                }
+            ),
+            record({"name": "d", "type": "double", "default": 1}),
             record({"type": [named, "null"], "name": "b", "doc": "é"}, namespace="c"),
         ):
-            self.assertEqual(writers["java"][0](f"spell 0 {json.dumps(said)}"), schema("AVRO", said).stored(False))
+            for verb, normalize in (("spell", False), ("normalize", True)):
+                self.assertEqual(
+                    writers["java"][0](f"{verb} 0 {json.dumps(said)}"), schema("AVRO", said).stored(normalize)
+                )
 
     def test_client_of_confluent(self) -> None:
         """If this failed, a call of Confluent's client that no serializer makes would get an answer that it cannot read."""

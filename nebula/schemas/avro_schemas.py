@@ -122,6 +122,7 @@ class AvroSchema:
             raise ValueError(flaw)
         for named in (each for name, each in self._named.items() if name not in self._imported):
             names = [named.name, *named.symbols, *(each.name for each in named.fields)]
+            names += [each.rpartition(".")[2] for each in named.aliases]
             for name in (*names, *(named.namespace.split(".") if named.namespace else ())):
                 if not re.fullmatch(r"[^\W\d]\w*", name):
                     raise ValueError(f"the name {name!r} must be letters, digits and _, and not begin with a digit")
@@ -387,7 +388,8 @@ class AvroPrinter:
         if member.doc is not None:
             found["doc"] = member.doc
         if member.default is not ABSENT:
-            found["default"] = self._sorted(member.default)
+            as_float = self._sort and type(member.default) is int and member.type.kind in ("float", "double")
+            found["default"] = float(member.default) if as_float else self._sorted(member.default)
         if member.order != "ascending":
             found["order"] = member.order
         if member.aliases:

@@ -238,15 +238,21 @@ def _subschemas(keywords: dict[str, Any], more_maps: tuple[str, ...] = ()) -> It
 
 def _check_keywords(schema: Located, path: str) -> None:
     """:raises ValueError: a keyword has a value that no validator can use."""
-    if not isinstance(schema.json, dict | bool):
+    allows_boolean = schema.draft > 4 or path.endswith(("/additionalProperties", "/additionalItems"))
+    if not isinstance(schema.json, dict) and not (allows_boolean and isinstance(schema.json, bool)):
         raise ValueError(f"{path} must be a schema")
     keywords = schema.keywords
+    for word in ("$schema", "id" if schema.draft == 4 else "$id"):
+        if not isinstance(keywords.get(word, ""), str):
+            raise ValueError(f"{path}/{word} must be a string")
     for word, value in keywords.items():
         wanted = (bool,) if schema.draft == 4 and word.startswith("exclusiveM") else VALUE_TYPES.get(word)
         if word in COUNTS and schema.draft >= 2019 and isinstance(value, Decimal) and value == value.to_integral():
             continue
         if wanted is not None and type(value) not in wanted:
             raise ValueError(f"{path}/{word} must be {' or '.join(TYPE_NAMES[each] for each in wanted)}")
+        if (word in COUNTS and value >= 1 << 31 and schema.draft < 2019) or (word == "multipleOf" and not value):
+            raise ValueError(f"{path}/{word} must be {'less than 2147483648' if value else 'more than 0'}")
     types = keywords.get("type", [])
     if not all(each in (*KEYWORDS, "integer") for each in (types if isinstance(types, list) else [types])):
         raise ValueError(f"{path}/type must name some of {', '.join(KEYWORDS)} and integer")

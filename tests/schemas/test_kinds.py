@@ -185,6 +185,7 @@ class KindTests(SynchronousTestCase):
             ("JSON", '{"$ref": "http://127.0.0.1:9/a.json"}', "nor among its references"), ("JSON", '{"pattern": "("}', "no regular"),
             ("JSON", '{"$defs": {"a": {"$ref": "#/b"}}, "items": {"$ref": "#/$defs/a"}}', "'#/b' is neither"),
             ("JSON", '{"properties": {"a": {"maxLength": 1.0}}}', "#/properties/a/maxLength must be an integer"),
+            ("JSON", '{"multipleOf": 0}', "more than 0"), ("JSON", '{"$id": 1}', "#/$id must be a string"),
             ("PROTOBUF", message("text a = 1;"), '"text" is not defined'),
             ("PROTOBUF", message("\n int32 a 1;"), 'line 2:10: expected "="'),
             ("PROTOBUF", proto("message A { " * 500), "nested too deeply"), ("PROTOBUF", "AAAA", "Error parsing"),

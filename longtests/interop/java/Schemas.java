@@ -44,6 +44,7 @@ public class Schemas {
             System.out.println(switch (words[0]) {
                 case "write" -> write(number, schema);
                 case "read" -> read(number, schema);
+                case "normalize" -> new AvroSchema(schema).normalize().canonicalString();
                 default -> new AvroSchema(schema).canonicalString();
             });
         }
