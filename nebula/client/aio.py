@@ -8,7 +8,16 @@ from contextlib import AbstractAsyncContextManager, suppress
 from typing import TYPE_CHECKING, Any, TypeVar, Unpack
 
 from nebula.client.base import AwaitedRecords, BaseClient, ClosedByAsyncWith
-from nebula.client.checked_calls import Awaits, adapted, awaited, cluster, immediate, tls_context, without_traceback
+from nebula.client.checked_calls import (
+    Awaits,
+    adapted,
+    awaited,
+    cluster,
+    immediate,
+    implemented_by,
+    tls_context,
+    without_traceback,
+)
 from nebula.client.core.batches import Published
 from nebula.client.host import ClientHost, CoreCall
 from nebula.client.session import ClientSession
@@ -145,7 +154,8 @@ class Client(
         """Create a client; it connects at its first call. The arguments are those of `NebulaClient`."""
         self._host = AsyncioSession(*cluster(brokers, port, seeds, dict(settings)), tls_context(ssl_context))
 
-    consume = _consume  # type: ignore[assignment]
+    @implemented_by(_consume)
+    def consume(self) -> None: ...  # type: ignore[override]
 
     async def _records(self, host: ClientHost, begin: CoreCall[Consumer], timeout: float | None) -> Records:
         return Records(host, begin, timeout)

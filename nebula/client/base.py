@@ -6,8 +6,10 @@ A method here runs in its caller's thread, and reaches the core through a `Clien
 
 from __future__ import annotations
 
+import time
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
+from functools import cached_property
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar, Unpack
 
@@ -23,6 +25,7 @@ from nebula.client.core.share_group import ShareGroupConsumer
 from nebula.client.core.transactions import ABORT_S
 from nebula.client.core.values import MAX_TIMEOUT_S, refused, seconds
 from nebula.client.host import ClientHost, CoreCall
+from nebula.client.serialization.methods import SchemaMethods
 from nebula.errors.client import (
     ClientClosed,
     ClientError,
@@ -45,6 +48,7 @@ if TYPE_CHECKING:
     from nebula.client.core.client import Core
     from nebula.client.core.starts import Where
     from nebula.client.table_reading import TableBatches
+    from nebula.client.tracing import ClientTracer
 
 T = TypeVar("T")
 RecordsT = TypeVar("RecordsT")
@@ -86,7 +90,7 @@ class Block:
         return await self._end(value)
 
 
-class BaseClient(Administration, Generic[RecordsT, FutureT, BlockT]):
+class BaseClient(Administration, SchemaMethods, Generic[RecordsT, FutureT, BlockT]):
     """The methods of all three clients."""
 
     _host: ClientHost
@@ -103,6 +107,10 @@ class BaseClient(Administration, Generic[RecordsT, FutureT, BlockT]):
     @property
     def _core(self) -> Core:
         return self._host.live.core
+
+    @cached_property
+    def _tracer(self) -> ClientTracer | None:
+        return _tracer_of(self._host)
 
     def _ask(self, begin: CoreCall[T], timeout: float | None) -> Awaitable[T]:
         return self._host.live.run(begin, timeout)
@@ -134,7 +142,15 @@ class BaseClient(Administration, Generic[RecordsT, FutureT, BlockT]):
         :raises nebula.errors.DeliveryUnknown: time is over, and the record may be stored.
         """
         required(value, "publish")
-        return self._publish(topic, timeout, key, value, partition, headers, timestamp_ms)
+        publish = self._publish if self._tracer is None else self._publish_traced
+        return publish(topic, timeout, key, value, partition, headers, timestamp_ms)
+
+    def _publish_traced(self, topic: str, timeout: float | None, *record: Any) -> Awaitable[Published]:
+        if self._tracer is None:
+            return self._publish(topic, timeout, *record)
+        key, value, partition, headers, *rest = record
+        with self._tracer.send(topic, value is None) as span:
+            return span.until(self._publish(topic, timeout, key, value, partition, span.headers(headers), *rest))
 
     def _publish(self, topic: str, timeout: float | None, *record: Any) -> Awaitable[Published]:
         host = self._host.live
@@ -161,10 +177,11 @@ class BaseClient(Administration, Generic[RecordsT, FutureT, BlockT]):
         :raises nebula.errors.ClientError: the first error, if any record failed. Its `results` has the result or error of each.
         """
         host = self._host.live
-        publisher, rows = host.core.publisher, host.core.producer.prepared_rows(records, partition)
-        if timeout is None and not host.holds_back:
-            return host.published(lambda _patience: publisher.many_now(topic, rows), None)
-        return host.published(lambda patience: publisher.many(topic, rows, patience), _patience(timeout))
+        rows = host.core.producer.prepared_rows(records, partition)
+        if self._tracer is None:
+            return _publish_rows(host, topic, rows, timeout)
+        with self._tracer.send(topic) as span:
+            return span.until(_publish_rows(host, topic, span.rows(rows), timeout))
 
     @call
     @checks_itself
@@ -191,7 +208,11 @@ class BaseClient(Administration, Generic[RecordsT, FutureT, BlockT]):
         host.guard()
         if host.holds_back and (core.publisher or core.producer.held >= core.settings.buffer_bytes):
             await host.run(core.publisher.room_by, None)
-        return _handed_over(host, core.publisher.publish, topic, (key, value, partition, headers, timestamp_ms))
+        if self._tracer is None:
+            return _handed_over(host, core.publisher.publish, topic, (key, value, partition, headers, timestamp_ms))
+        with self._tracer.send(topic, value is None) as span:
+            record = key, value, partition, span.headers(headers), timestamp_ms
+            return span.until(_handed_over(host, core.publisher.publish, topic, record))
 
     @checked_call
     def transaction(self, records: Any = None, *, timeout: float | None = None) -> BlockT:
@@ -251,11 +272,15 @@ class BaseClient(Administration, Generic[RecordsT, FutureT, BlockT]):
         given = rules(topic, errors, tries, pause)
 
         async def end(error: BaseException | None) -> bool:
+            if self._tracer is not None and isinstance(error, Exception):
+                self._tracer.handler_failed(error)
             verdict = given.verdict(self._core, record, error) if isinstance(error, Exception) else None
             if isinstance(verdict, float):
                 await self._host.sleep(verdict)
             elif verdict is not None:
-                await self._publish(verdict["topic"], None, verdict["key"], verdict["value"], None, verdict["headers"])
+                await self._publish_traced(
+                    verdict["topic"], None, verdict["key"], verdict["value"], None, verdict["headers"]
+                )
             return verdict is not None
 
         return checked(Block(self._host, None, end))
@@ -391,6 +416,23 @@ def _patience(timeout: Any) -> float | None:
     return None if timeout is None else seconds("timeout", timeout)
 
 
+def _tracer_of(host: ClientHost, group: str | None = None) -> ClientTracer | None:
+    if host.core.settings.tracing is False:
+        return None
+    from nebula.client.tracing import ClientTracer
+
+    return ClientTracer(host.core.settings, group)
+
+
+def _publish_rows(
+    host: ClientHost, topic: str, rows: Sequence[Any], timeout: float | None
+) -> Awaitable[list[Published]]:
+    publisher = host.core.publisher
+    if timeout is None and not host.holds_back:
+        return host.published(lambda _patience: publisher.many_now(topic, rows), None)
+    return host.published(lambda patience: publisher.many(topic, rows, patience), _patience(timeout))
+
+
 def _handed_over(host: ClientHost, accept: Callable[..., object], topic: str, record: tuple[Any, ...]) -> Any:
     """The future of a record, which the core has by then. If it fails, so does its transaction: nobody may look at the future."""
     target, producer = host.target(topic), host.core.producer
@@ -472,6 +514,7 @@ class BaseRecords:
         self._consumer: Consumer | None = None
         self._closed = False
         self._records: Iterator[Message] = iter(())
+        self._tracer: ClientTracer | None = None
 
     def __del__(self) -> None:
         _drop(self._consumer)
@@ -480,7 +523,10 @@ class BaseRecords:
         if self._consumer is None:
             if self._closed:
                 raise ClientClosed("the consumer was closed")
-            self._consumer = await self._host.run(self._begin, timeout, _drop)
+            self._consumer = consumer = await self._host.run(self._begin, timeout, _drop)
+            self._tracer = _tracer_of(
+                self._host, consumer.coordinator.group if isinstance(consumer, GroupConsumer) else None
+            )
         return self._consumer
 
     async def _read(self, most: int, timeout: float | None, mark: bool) -> list[Message]:
@@ -500,7 +546,8 @@ class BaseRecords:
             raise
         if not found and consumer.outage.error is not None and not consumer.at_end:
             raise consumer.outage.error  # nobody knows whether there are more records
-        self._records = one_by_one(consumer, found)
+        records = one_by_one(consumer, found)
+        self._records = records if self._tracer is None else self._tracer.processed(records)
         return bool(found)
 
     @call
@@ -512,7 +559,11 @@ class BaseRecords:
         :raises nebula.errors.OffsetOutOfRange: a partition does not hold the next offset; `low` and `high` are its ends.
         """
         self._records = iter(())
-        return await self._read(max_records, timeout, mark=True)
+        start_ns = time.time_ns()
+        records = await self._read(max_records, timeout, mark=True)
+        if records and self._tracer is not None:
+            self._tracer.polled(records, start_ns)
+        return records
 
     @checked_call
     def assignment(self) -> list[TopicPartition]:
@@ -599,7 +650,11 @@ class BaseRecords:
         """
         await self._exit(None, timeout)
 
-    async def _exit(self, _failed: BaseException | None, timeout: float | None = None) -> None:
+    async def _exit(self, failed: BaseException | None, timeout: float | None = None) -> None:
+        if self._tracer is not None:
+            if isinstance(failed, Exception):
+                self._tracer.failed(failed)
+            self._records = iter(())  # ends the span of the last record
         self._closed, consumer = True, self._consumer
         if consumer is None or consumer.closed is not None:
             return

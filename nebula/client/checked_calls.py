@@ -13,6 +13,7 @@ import time
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping, Sequence
 from dataclasses import fields
 from functools import update_wrapper, wraps
+from importlib import import_module
 from itertools import chain, repeat
 from opcode import opmap, opname
 from types import FrameType, FunctionType
@@ -23,7 +24,17 @@ from nebula.client.core.client import Consume, GroupProtocol
 from nebula.client.core.dead_letters import Rules
 from nebula.client.core.group import RebalanceListener
 from nebula.client.core.network import Address, Brokers, addresses_of
-from nebula.client.core.settings import Acks, AtLeastOne, CodecName, Isolation, Mechanism, Settings, Span
+from nebula.client.core.settings import (
+    Acks,
+    AtLeastOne,
+    CodecName,
+    Isolation,
+    Mechanism,
+    RegistryUrls,
+    Settings,
+    Span,
+    Tracing,
+)
 from nebula.client.core.starts import Start, Where, start_of
 from nebula.client.core.values import (
     LONG,
@@ -43,6 +54,8 @@ from nebula.errors.client import ClientError, InvalidArgument
 from nebula.model import TopicPartition
 
 if TYPE_CHECKING:
+    from ssl import SSLContext
+
     from twisted.internet.defer import Deferred
 
 T = TypeVar("T")
@@ -52,6 +65,8 @@ C = TypeVar("C", bound=type)
 F = TypeVar("F", bound=Callable[..., Any])
 Check = Callable[[str, Any], Any]
 """Takes an argument's name and what a caller gave for it, and returns what the core works with."""
+SchemaKind = str
+"""avro, json or protobuf."""
 _WAITING: set[object] = set()
 """The methods that `call` has marked."""
 SHORTEST_S = 0.001
@@ -105,6 +120,51 @@ def _names(name: str, value: Any) -> list[str]:
     return texts(name, value)
 
 
+def _urls(name: str, value: Any) -> str:
+    """The error does not quote the value, which may hold a password."""
+    if isinstance(value, str) and (not value or all(_is_url(each.strip()) for each in value.split(","))):
+        return value
+    raise InvalidArgument(
+        f"{name} is not a URL: give one such as http://127.0.0.1:8001, and percent-encode a password in it"
+    )
+
+
+def _is_url(url: str) -> bool:
+    from urllib.parse import urlsplit
+
+    try:
+        parts = urlsplit(url)
+        return bool(
+            re.fullmatch(r"https?://[!-~]+", url)
+            and parts.hostname
+            and parts.port != 0
+            and not (parts.query or parts.fragment)
+        )
+    except ValueError:
+        return False
+
+
+def _ssl_context(name: str, value: Any) -> Any:
+    if not hasattr(value, "wrap_socket"):
+        raise refused(name, value, "an ssl.SSLContext, as ssl.create_default_context(cafile='ca.pem') makes it")
+    return value
+
+
+def _tracing(name: str, value: Any) -> Any:
+    if not isinstance(value, bool) and not hasattr(value, "get_tracer"):
+        raise refused(name, value, "True, False, or a TracerProvider of OpenTelemetry")
+    if value is not False:
+        try:
+            import_module("opentelemetry.trace")
+        except ImportError:
+            from nebula.errors.extras import install_hint
+
+            raise InvalidArgument(
+                f"tracing needs OpenTelemetry, which is not installed: {install_hint('tracing')}"
+            ) from None
+    return value
+
+
 CHECKS: dict[str, Check] = {
     "bool": flag, "float": seconds, "int": whole, "OffsetOrEnd": _offset, "str": text, "Where": _where,
     "Start": _where, "Sequence[int]": whole_numbers, "int | Sequence[int]": whole_numbers,
@@ -115,6 +175,7 @@ CHECKS: dict[str, Check] = {
     "Span": _span, "AtLeastOne": _count, "Acks": _acks, "CodecName": _one_of("none", "gzip", "snappy", "lz4", "zstd"),
     "GroupProtocol": _one_of("classic", "consumer", "share"), "Isolation": _one_of("read_committed", "read_uncommitted"),
     "Mechanism": _one_of("SCRAM-SHA-256", "SCRAM-SHA-512", "PLAIN", "OAUTHBEARER"),
+    "SchemaKind": _one_of("avro", "json", "protobuf"), "RegistryUrls": _urls, "SSLContext": _ssl_context, "Tracing": _tracing,
 }  # fmt: skip
 """By annotation. Floats are seconds."""
 
@@ -274,6 +335,11 @@ def adapted(adapt: Callable[[Any], Any]) -> Callable[[C], C]:
     return fill
 
 
+def implemented_by(function: T) -> Callable[[Any], T]:
+    """Replace the decorated stub by `function`. With a plain assignment, pyright would keep the type of the inherited method."""
+    return lambda _stub: function
+
+
 def at_once(waiting: Awaitable[T]) -> T:
     """The result of a coroutine that is never suspended: where it waits, it blocks."""
     try:
@@ -361,11 +427,7 @@ def cluster(
 
 def tls_context(value: Any) -> Any:
     """The `ssl_context` of a client. :raises InvalidArgument: it is another thing, such as the name of a file."""
-    if value is not None and not hasattr(value, "wrap_socket"):
-        raise refused(
-            "ssl_context", value, "an ssl.SSLContext, as ssl.create_default_context(cafile='ca.pem') makes it"
-        )
-    return value
+    return None if value is None else _ssl_context("ssl_context", value)
 
 
 def reading(
@@ -433,6 +495,10 @@ class SettingArguments(TypedDict, total=False):
     rebalance_timeout: Span
     max_poll_interval: Span
     auto_commit_interval: Span
+    registry_url: RegistryUrls
+    registry_token: str | Callable[[], str]
+    registry_ssl_context: SSLContext | None
+    tracing: Tracing
 
 
 class ConsumeArguments(TypedDict, total=False):

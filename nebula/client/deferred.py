@@ -34,6 +34,7 @@ from nebula.client.checked_calls import (
     checked_call,
     cluster,
     immediate,
+    implemented_by,
     not_a_coroutine,
     without_traceback,
 )
@@ -107,8 +108,13 @@ def either_order(poll: Callable[Concatenate[Any, P], T]) -> Callable[Concatenate
     return call
 
 
+def _publishing(method: Callable[P, Deferred[Any]]) -> Callable[P, Deferred[Published]]:
+    """Tell type checkers what the Deferred fires with."""
+    return method
+
+
 _seek, _pause, _resume = immediate(BaseRecords.seek), immediate(BaseRecords.pause), immediate(BaseRecords.resume)
-_publish_later = fired(BaseClient[Any, Any, Any].publish_later, at_once)  # its future is the Deferred
+_publish_later = _publishing(fired(BaseClient[Any, Any, Any].publish_later, at_once))  # its future is the Deferred
 
 
 @adapted(fired)
@@ -119,7 +125,15 @@ class Subscription(AwaitedRecords, Fires):
     It has the methods of the blocking client's `nebula.client.Records`; `poll`, `commit` and `close` return Deferreds.
     """
 
-    seek, pause, resume = _seek, _pause, _resume  # type: ignore[assignment]
+    @implemented_by(_seek)
+    def seek(self) -> None: ...  # type: ignore[override]
+
+    @implemented_by(_pause)
+    def pause(self) -> None: ...  # type: ignore[override]
+
+    @implemented_by(_resume)
+    def resume(self) -> None: ...  # type: ignore[override]
+
     _poll = fired(BaseRecords.poll)
 
     @either_order
@@ -166,7 +180,8 @@ class Client(
             )
         self._host = ReactorHost(reactor, *cluster(brokers, port, seeds, dict(settings)), tls)
 
-    publish_later = _publish_later  # type: ignore[assignment]
+    @implemented_by(_publish_later)
+    def publish_later(self) -> None: ...  # type: ignore[override]
 
     async def _records(self, host: ClientHost, begin: CoreCall[Consumer], timeout: float | None) -> Subscription:
         records = Subscription(host, begin, None)

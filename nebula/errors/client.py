@@ -219,6 +219,10 @@ class MaxPollIntervalExceeded(ClientError): ...
 class TablesMissing(ClientError): ...
 @_coded("NEB-3502")
 class RecordSchemaMismatch(ClientError): ...
+@_coded("NEB-3602")
+class RegistryUnavailable(ClientError): ...
+@_coded("NEB-3603")
+class UndecodableRecord(ClientError, ValueError): ...
 # fmt: on
 
 # Former names.
@@ -250,6 +254,15 @@ class BufferFull(ClientError):
 
 LEVEL_TOO_LOW = "NEB-1111"
 """Kafka has no error code for a change that needs `nebula upgrade`, so nodes name this code in the error message."""
+
+
+@_coded("NEB-3601")
+class SchemaRefused(ClientError):
+    """`registry_code` is the registry's error code, such as 409 for an incompatible schema; None if it has given none."""
+
+    def __init__(self, text: str = "", *, registry_code: int | None = None, kafka_code: int | None = None) -> None:
+        super().__init__(text, kafka_code=kafka_code)
+        self.registry_code = registry_code
 
 
 def from_kafka(kafka_code: int, text: str = "") -> ClientError:

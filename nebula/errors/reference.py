@@ -18,6 +18,7 @@ PARTS = {
     "NEB-33": "Consuming",
     "NEB-34": "Backups",
     "NEB-35": "Tables",
+    "NEB-36": "Schemas in the client",
     "NEB-9": "Testing",
 }
 """How codes begin → title of their part."""

@@ -343,7 +343,7 @@ NEB-3205 NotEnoughReplicas kafka 19 20 again
   what: Fewer replicas are in step than min.insync.replicas asks for; the record was not acknowledged.
   do: Bring the missing nodes back (`nebula members`), or lower min.insync.replicas.
 NEB-3206 InvalidRecord
-  what: A key, value, header, time or partition has a type that a record cannot have.
+  what: A key, value, header, time or partition has a type that a record cannot have, or does not fit its schema.
   do: Use str, bytes or None for keys and values, a dict or list for JSON, str for the names of headers, and a datetime for the time.
 NEB-3207 TransactionAborted again
   what: The transaction was aborted: no reader of committed records gets anything of it.
@@ -375,6 +375,15 @@ NEB-3501 TablesMissing
 NEB-3502 RecordSchemaMismatch
   what: A record does not fit the columns of its table.
   do: Leave such records out (on_invalid="skip", --on-invalid skip), keep them (keep), or state the field's type (types=, --type).
+NEB-3601 SchemaRefused
+  what: The schema registry refused a request of the client, or the client cannot use the schema.
+  do: Correct what the message names. `nebula schema check` explains why a schema is incompatible with its subject.
+NEB-3602 RegistryUnavailable again
+  what: The schema registry did not respond in time.
+  do: Check `registry_url`. A Nebula node serves the registry on its HTTP port, P+3000, and only locally unless `listen_http` is set.
+NEB-3603 UndecodableRecord
+  what: A key or value names an unknown schema, does not fit its schema, or does not fit the requested class.
+  do: Check that its producer uses the same registry. `dead_letters` sets such a record aside.
 NEB-9001 ClusterFailed
   what: A cluster that a test or the demo started did not get ready or answer in time.
   do: Read the node's log that the message quotes.

@@ -203,7 +203,7 @@ class FaceTests(SynchronousTestCase):
                         known or each.annotation == "Time | None", f"{cls}.{name}({each.name}: {each.annotation})"
                     )
         for name, annotation in Settings.__annotations__.items():
-            self.assertTrue(annotation.removesuffix(" | None") in CHECKS or name == "token", name)
+            self.assertTrue(annotation.removesuffix(" | None") in CHECKS or name.endswith("token"), name)
         for name, annotation in client.Consume.__annotations__.items():
             self.assertTrue(annotation.removesuffix(" | None") in CHECKS or name == "listener", name)
 

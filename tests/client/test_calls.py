@@ -230,7 +230,7 @@ class JSONTests(SynchronousTestCase):
         for value in (float("nan"), datetime.now(UTC), Cell(7)):
             with self.assertRaisesRegex(InvalidRecord, "cannot be written as JSON"):
                 encoded([Cell(value)], "value")
-        for value, said in ((float("nan"), "give None"), (datetime.now(UTC), "default=str")):
+        for value, said in ((float("nan"), "give None"), (1j, "default=str")):
             with self.assertRaisesRegex(InvalidRecord, said):
                 encoded({"x": value}, "value")
 

@@ -19,6 +19,7 @@ RENAMED = {
     "max_in_flight_requests_per_connection": "max_in_flight", "max_partition_fetch_bytes": "partition_fetch_bytes",
     "partition_assignment_strategy": "assignors", "enable_auto_commit": "auto_commit", "group_instance_id": "instance",
     "group_protocol": "protocol", "group_remote_assignor": "assignors",
+    "schema_registry_url": "registry_url",
     "start": "offset", "since": "offset", "end": "until", "timestamp": "timestamp_ms", "num_partitions": "partitions",
     "replication_factor": "replicas", "config": "configs", "topic_configs": "configs",
 }  # fmt: skip
@@ -34,7 +35,7 @@ ELSEWHERE = {
     "hosts": 'the addresses are the first argument, as in "127.0.0.1:7001,127.0.0.1:7002"',
     "group_id": 'a group is named where its records are read: consume(topic, group="mailers")',
     "auto_offset_reset": 'consume(topic, offset="latest") says where to begin; in a group it holds where nothing is committed',
-    "value_serializer": "a dict or list is stored as JSON; give other values as str or bytes",
+    "value_serializer": "a dict or list is stored as JSON, and client.serializer(subject) encodes by a schema",
     "key_serializer": "give keys as str or bytes",
     "value_deserializer": "record.json() reads a value that is JSON, record.text() one that is text",
     "key_deserializer": "record.key is bytes",

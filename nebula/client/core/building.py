@@ -5,20 +5,19 @@ from __future__ import annotations
 import json
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import fields, is_dataclass
-from datetime import UTC, date, datetime, time, timedelta
-from decimal import Decimal
-from enum import Enum
+from dataclasses import is_dataclass
+from datetime import UTC, datetime, timedelta
 from functools import cache
-from typing import Any, ClassVar, NamedTuple, Protocol
-from uuid import UUID
+from typing import Any, ClassVar, NamedTuple, Protocol, TypeVar, overload
 
 from nebula.client.core.field_texts import fields_in_help
+from nebula.client.core.models import has_fields, instance_of, json_default
 from nebula.errors.client import InvalidRecord
 from nebula.model import TopicPartition
 from nebula.records.batch import CONTROL, TRANSACTIONAL, Header, walk
 from nebula.records.record import HeaderPair, build_batch, read_records, repacked
 
+T = TypeVar("T")
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 PlainRecord = tuple[bytes | None, bytes | None, Sequence[HeaderPair], int]
 """Key, value, headers, timestamp in ms."""
@@ -61,7 +60,7 @@ def encoded(thing: Any, what: str) -> bytes | None:
             raise InvalidRecord(f"a {what} cannot be written as UTF-8: {bad}") from None
     if isinstance(thing, bytes | bytearray | memoryview):
         return bytes(thing)
-    if what == "value" and (isinstance(thing, Mapping | list) or _has_fields(thing)):
+    if what == "value" and (isinstance(thing, Mapping | list) or has_fields(thing)):
         return _as_json(thing)
     hint = (
         "; a value that is a dict or list is stored as JSON, as is a dataclass or a pydantic model"
@@ -71,54 +70,11 @@ def encoded(thing: Any, what: str) -> bytes | None:
     raise InvalidRecord(f"a {what} has the type {type(thing).__name__}{hint}")
 
 
-def _has_fields(thing: Any) -> bool:
-    return not isinstance(thing, type) and (
-        hasattr(thing, "model_dump") or is_dataclass(thing) or _is_pydantic_v1(thing)
-    )
-
-
-def _is_pydantic_v1(thing: Any) -> bool:
-    return hasattr(type(thing), "__fields_set__") and hasattr(thing, "json")
-
-
-def _pydantic_v1_value(model: Any, value: Any) -> Any:
-    return (
-        str(value) if isinstance(value, Decimal) else model.__json_encoder__(value)
-    )  # its own encoder rounds decimals
-
-
-def _field_value(value: Any) -> Any:
-    """The value of a dataclass's field, with times, decimals, UUIDs and enums as pydantic writes them."""
-    if isinstance(value, Enum):
-        return _field_value(value.value)
-    if isinstance(value, Mapping):
-        return {name: _field_value(each) for name, each in value.items()}
-    if isinstance(value, list | tuple):
-        return [_field_value(each) for each in value]
-    if isinstance(value, date | time):
-        return value.isoformat()
-    return str(value) if isinstance(value, Decimal | UUID) else value
-
-
-def _plain(thing: Any) -> Any:
-    """A model, a dataclass, or a number of numpy as the cells of a DataFrame are, as JSON takes it. :raises TypeError: it is none."""
-    if isinstance(thing, Mapping):
-        return dict(thing)
-    if _has_fields(thing):
-        if hasattr(thing, "model_dump"):
-            return thing.model_dump(mode="json")
-        if not is_dataclass(thing):
-            return json.loads(thing.json(encoder=lambda each: _pydantic_v1_value(thing, each)))
-        return {each.name: _field_value(getattr(thing, each.name)) for each in fields(thing)}
-    found = thing.item() if hasattr(thing, "dtype") and getattr(thing, "shape", None) == () else None
-    if isinstance(found, bool | int | float):
-        return found
-    raise TypeError(f"Object of type {type(thing).__name__} is not JSON serializable")
-
-
 def _as_json(thing: Any) -> bytes:
     try:
-        return json.dumps(thing, ensure_ascii=False, allow_nan=False, separators=(",", ":"), default=_plain).encode()
+        return json.dumps(
+            thing, ensure_ascii=False, allow_nan=False, separators=(",", ":"), default=json_default
+        ).encode()
     except (TypeError, ValueError, RecursionError) as bad:
         plain = "dataclasses.asdict(value)" if is_dataclass(thing) else "value"
         hint = f"; json.dumps({plain}, default=str) writes such things as text" if isinstance(bad, TypeError) else ""
@@ -192,14 +148,24 @@ class Message(NamedTuple):
         """The value as text; None if it is null. :raises UnicodeDecodeError: it is not UTF-8."""
         return None if self.value is None else self.value.decode()
 
-    def json(self) -> Any:
-        """The value read as JSON; None if it is null. :raises ValueError: it is not JSON. The text says which record that is."""
-        if self.value is None:
-            return None
+    @overload
+    def json(self) -> Any: ...
+    @overload
+    def json(self, into: type[T]) -> T: ...
+    def json(self, into: Any = None) -> Any:
+        """The value read as JSON; None if it is null. With `into`, an instance of that dataclass or pydantic model.
+
+        :raises ValueError: it is not JSON, or does not fit `into`. The message names the record.
+        """
         try:
-            return json.loads(self.value)
+            plain = None if self.value is None else json.loads(self.value)
         except ValueError as bad:
-            raise ValueError(f"{self.topic}-{self.partition}, offset {self.offset}: not JSON: {bad}") from None
+            reason = "it may name a schema; use client.decode(record)" if (self.value or b"")[:1] == b"\0" else bad
+            raise ValueError(f"{self.topic}-{self.partition}, offset {self.offset}: not JSON: {reason}") from None
+        try:
+            return plain if into is None else instance_of(into, plain)
+        except ValueError as bad:
+            raise ValueError(f"{self.topic}-{self.partition}, offset {self.offset}: {bad}") from bad
 
 
 class SharedMessage(Message):

@@ -4,9 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Any
 
 from nebula.client._compat import SETTINGS_LAYOUTS, former_keyword, reads_old_pickles
 from nebula.client.core.field_texts import fields_in_help
+
+if TYPE_CHECKING:
+    from ssl import SSLContext
 
 Span = float
 """Seconds, and more than none."""
@@ -17,6 +21,9 @@ CodecName = str
 Isolation = str
 Mechanism = str
 """Words and numbers of which there are few: `nebula.client.checked_calls` lists them."""
+RegistryUrls = str
+Tracing = Any
+"""A bool, or a TracerProvider of OpenTelemetry."""
 CODECS = {None: 0, "none": 0, "gzip": 1, "snappy": 2, "lz4": 3, "zstd": 4}
 """Numbers of the codecs in batches."""
 
@@ -141,3 +148,17 @@ class Settings:
 
     auto_commit_interval: Span = 5.0
     """Time between two automatic commits, with auto_commit."""
+
+    registry_url: RegistryUrls = field(default="", repr=False)
+    """The schema registry for `serializer` and `decode`: one URL, or several with commas between them. For Basic authentication, write
+    ``https://user:password@host``. The client's own `user` and `password` are never sent there."""
+
+    registry_token: str | Callable[[], str] = field(default="", repr=False)
+    """A bearer token for the schema registry, or a function that returns the current one."""
+
+    registry_ssl_context: SSLContext | None = None
+    """How to verify the schema registry's certificate, and which one to present. None: trust the system's authorities."""
+
+    tracing: Tracing = False
+    """True: create OpenTelemetry spans with the global tracer provider, and pass their context in record headers. Or a tracer provider
+    to use instead. It needs the extra `tracing`."""

@@ -1,0 +1,1 @@
+"""The Python client with other libraries: Confluent's serializers, pydantic, OpenTelemetry, FastAPI and type checkers."""

@@ -1,0 +1,219 @@
+"""Schemas in the client, against a real registry: Confluent's serializers read what it writes, and the reverse."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from datetime import UTC, datetime
+from decimal import Decimal
+from typing import Any
+
+from confluent_kafka.schema_registry import Schema, SchemaRegistryClient, header_schema_id_serializer
+from confluent_kafka.schema_registry.avro import AvroDeserializer, AvroSerializer
+from confluent_kafka.schema_registry.json_schema import JSONDeserializer, JSONSerializer
+from confluent_kafka.schema_registry.protobuf import ProtobufDeserializer, ProtobufSerializer
+from confluent_kafka.serialization import MessageField, SerializationContext
+from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
+from pydantic import BaseModel, ConfigDict, Field, v1
+from pydantic.alias_generators import to_camel
+from twisted.internet.defer import Deferred
+from twisted.trial.unittest import TestCase
+
+from nebula.client import Message, aio, deferred
+from nebula.client.core.building import encoded
+from nebula.errors import InvalidArgument, InvalidRecord, SchemaRefused, UndecodableRecord
+from nebula.testing import Broker
+from tests.client.test_serialization import AVRO, ORDER, PROTO, Order, Status, record_of
+
+CONTEXT = SerializationContext("orders", MessageField.VALUE)
+
+
+class Payment(BaseModel):
+    model_config = ConfigDict(alias_generator=to_camel)
+
+    paid_at: datetime
+    net_total: Decimal
+    order_status: Status
+
+
+class Envelope(BaseModel):
+    payments: list[Payment]
+
+
+class Legacy(v1.BaseModel):
+    net_total: Decimal = v1.Field(alias="netTotal")
+
+
+class Lenient(BaseModel):
+    model_config = ConfigDict(populate_by_name=True)
+
+    order_id: int = Field(alias="orderId")
+
+
+PAYMENT = Payment(paidAt=datetime(2026, 1, 2, 3, tzinfo=UTC), netTotal=Decimal("10.10"), orderStatus=Status.PAID)
+PAYMENT_AVRO = {
+    "type": "record", "name": "Payment", "fields": [
+        {"name": "paidAt", "type": {"type": "long", "logicalType": "timestamp-millis"}},
+        {"name": "netTotal", "type": {"type": "bytes", "logicalType": "decimal", "precision": 9, "scale": 2}},
+        {"name": "orderStatus", "type": {"type": "enum", "name": "Status", "symbols": ["NEW", "PAID"]}},
+    ],
+}  # fmt: skip
+PAYMENT_PROTO = """
+syntax = "proto3"; import "google/protobuf/timestamp.proto"; enum Status { NEW = 0; PAID = 1; }
+message Payment { google.protobuf.Timestamp paidAt = 1; string netTotal = 2; Status orderStatus = 3; }
+"""
+
+
+def generated() -> tuple[Any, Any]:
+    """Classes as protoc makes them: the second message of a file that imports another, and the imported message."""
+    pool = descriptor_pool.DescriptorPool()
+    money = {
+        "name": "Money",
+        "field": [{"name": "cents", "number": 1, "type": "TYPE_INT64", "label": "LABEL_OPTIONAL"}],
+    }
+    total = {
+        "name": "total",
+        "number": 1,
+        "type": "TYPE_MESSAGE",
+        "type_name": ".shop.Money",
+        "label": "LABEL_OPTIONAL",
+    }
+    messages = [{"name": "First"}, {"name": "Bill", "field": [total]}]
+    for file in (
+        {"name": "shop/money.proto", "message_type": [money]},
+        {
+            "name": "shop/bill.proto",
+            "dependency": ["shop/money.proto"],
+            "message_type": messages,
+        },
+    ):
+        pool.AddSerializedFile(
+            descriptor_pb2.FileDescriptorProto(package="shop", syntax="proto3", **file).SerializeToString()
+        )
+    bill, money = (
+        message_factory.GetMessageClass(pool.FindMessageTypeByName(f"shop.{name}")) for name in ("Bill", "Money")
+    )
+    return bill, money
+
+
+class RegistryTests(TestCase):
+    """Each test has an empty registry."""
+
+    def setUp(self) -> None:
+        self.broker = self.enterContext(Broker())
+        self.client = self.broker.client(registry_url=self.broker.registry_url, timeout=120, request_timeout=120)
+        self.theirs = self.enterContext(SchemaRegistryClient({"url": self.broker.registry_url, "timeout": 120}))
+
+    def test_avro(self) -> None:
+        """If this failed, Avro records could not pass between this client and confluent-kafka."""
+        encode = self.client.serializer("orders-value", AVRO)
+        self.client.publish("orders", "k", encode(ORDER))
+        (record,) = self.client.consume("orders", until_end=True)
+        self.assertEqual(self.client.decode(record, Order), ORDER)
+        plain = AvroDeserializer(self.theirs)(record.value, CONTEXT)
+        self.assertEqual(
+            (plain["total"], plain["at"], plain["id"], plain["day"]), (ORDER.total, ORDER.at, ORDER.id, ORDER.day)
+        )
+        self.assertEqual(AvroSerializer(self.theirs, json.dumps(AVRO))(plain, CONTEXT), record.value)
+
+    def test_the_id_in_a_header(self) -> None:
+        """If this failed, records of serializers that name their schema by a GUID in a header could not be read."""
+        context = SerializationContext("orders", MessageField.KEY, [])
+        key = AvroSerializer(self.theirs, '"long"', conf={"schema.id.serializer": header_schema_id_serializer})(
+            7, context
+        )
+        self.assertEqual(self.client.decode(Message("orders", 0, 0, 0, key, None, tuple(context.headers)), key=True), 7)
+
+    def test_json_schema(self) -> None:
+        """If this failed, JSON Schema records could not pass between this client and confluent-kafka."""
+        data = self.client.serializer("orders-value", Payment)(PAYMENT)
+        plain = JSONDeserializer(None, schema_registry_client=self.theirs)(data, CONTEXT)
+        self.assertEqual(plain, {"paidAt": "2026-01-02T03:00:00Z", "netTotal": "10.10", "orderStatus": "paid"})
+        schema = self.theirs.get_latest_version("orders-value").schema.schema_str
+        self.assertEqual(
+            self.client.decode(record_of(JSONSerializer(schema, self.theirs)(plain, CONTEXT)), Payment), PAYMENT
+        )
+
+    def test_protobuf(self) -> None:
+        """If this failed, generated messages, dicts or imported files would not pass between this client and confluent-kafka."""
+        bill, money = generated()
+        message = bill(total=money(cents=1 << 60))
+        ours = self.client.serializer("orders-value", bill)(message)
+        theirs = ProtobufSerializer(bill, self.theirs)(message, CONTEXT)
+        self.assertEqual(ours, theirs)
+        self.assertEqual(self.client.serializer("orders-value", message="Bill")({"total": {"cents": 1 << 60}}), theirs)
+        self.assertEqual(ProtobufDeserializer(bill)(ours, CONTEXT), message)
+        self.assertEqual(self.client.decode(record_of(theirs), bill), message)
+        self.assertEqual(self.client.decode(record_of(theirs)), {"total": {"cents": 1 << 60}})
+        self.assertIn(
+            "it is a shop.Bill", str(self.assertRaises(UndecodableRecord, self.client.decode, record_of(theirs), money))
+        )
+
+    def test_pydantic_aliases(self) -> None:
+        """If this failed, a model with aliases could not be read back, or the stored names of one that could would change."""
+        for name, schema in (("avro", PAYMENT_AVRO), ("protobuf", PAYMENT_PROTO), ("json", Payment)):
+            data = self.client.serializer(name, schema)(PAYMENT)
+            self.assertEqual(self.client.decode(record_of(data), Payment), PAYMENT, name)
+        for model in (PAYMENT, Envelope(payments=[PAYMENT])):
+            record = record_of(encoded(model, "value"))
+            self.assertEqual((type(model).model_validate(record.json()), record.json(type(model))), (model, model))
+        legacy = Legacy(netTotal=Decimal("0.10000000000000000001"))
+        self.assertEqual(record_of(encoded(legacy, "value")).json(Legacy), legacy)
+        self.assertEqual(encoded(Lenient(orderId=1), "value"), b'{"order_id":1}')
+
+    def test_references(self) -> None:
+        """If this failed, a schema that refers to another subject could not be used."""
+        for kind, name, part, whole in (
+            ("avro", "shop.Money", {"type": "record", "name": "shop.Money", "fields": [{"name": "cents", "type": "int"}]},
+             {"type": "record", "name": "shop.Bill", "fields": [{"name": "total", "type": ["null", "Money"]}]}),
+            ("json", "money.json", {"properties": {"cents": {"type": "integer"}}}, {"properties": {"total": {"$ref": "money.json"}}}),
+        ):  # fmt: skip
+            self.theirs.register_schema(name, Schema(json.dumps(part), kind.upper()))
+            encode = self.client.serializer(kind, whole, references=[{"name": name, "subject": name, "version": 1}])
+            self.assertEqual(self.client.decode(record_of(encode({"total": {"cents": 5}}))), {"total": {"cents": 5}})
+            self.assertIn("value.total.cents", str(self.assertRaises(InvalidRecord, encode, {"total": {"cents": "5"}})))
+
+    def test_versions_and_refusals(self) -> None:
+        """If this failed, a program would write with another version than it asked for, or not learn why it was refused."""
+        serializer = self.client.serializer
+        first, second = serializer("a/b c", '"int"'), serializer("a/b c", '"long"')
+        chosen = serializer("a/b c"), serializer("a/b c", version=1), serializer("a/b c", '"int"', register=False)
+        self.assertEqual([each.schema_id for each in chosen], [second.schema_id, first.schema_id, first.schema_id])
+        for code, arguments, more in (
+            (409, ("a/b c", '"string"'), {}),
+            (40401, ("nothing",), {}),
+            (40403, ("a/b c", '"double"'), {"register": False}),
+            (42201, ("a/b c", '{"type": "what"}'), {}),
+        ):
+            found = self.assertRaises(SchemaRefused, serializer, *arguments, **more).registry_code
+            self.assertTrue(str(found).startswith(str(code)), found)
+        for more in (
+            {"schema": Order},
+            {"schema": PROTO, "message": "Nothing"},
+            {"schema": '"int"', "version": 1},
+            {"kind": "xml"},
+        ):
+            self.assertRaises(InvalidArgument, serializer, "unused", **more)
+        self.assertEqual(self.theirs.get_subjects(), ["a/b c"])
+        for data in (b"\0\0\0\1\0x", first(1)[:5], b"neither"):
+            self.assertIn("offset 9", str(self.assertRaises(UndecodableRecord, self.client.decode, record_of(data))))
+
+    async def round_trip(self, client: Any) -> None:
+        async with client:
+            encode = await client.serializer("orders-value", PROTO)
+            await client.publish("orders", None, encode(ORDER))
+            (record,) = self.client.consume("orders", until_end=True)
+            self.assertEqual(await client.decode(record, Order), ORDER)
+
+    def test_asyncio(self) -> None:
+        """If this failed, the asyncio client could not use schemas."""
+
+        asyncio.run(self.round_trip(aio.Client(self.broker.bootstrap, registry_url=self.broker.registry_url)))
+
+    def test_twisted(self) -> Deferred[None]:
+        """If this failed, the Twisted client could not use schemas."""
+        from twisted.internet import reactor
+
+        return Deferred.fromCoroutine(
+            self.round_trip(deferred.Client(reactor, self.broker.bootstrap, registry_url=self.broker.registry_url))
+        )

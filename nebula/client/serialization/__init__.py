@@ -1,0 +1,9 @@
+"""Avro, JSON Schema and Protobuf in the client, in Confluent's wire format and with any registry that has Confluent's API.
+
+    `methods`       `serializer` and `decode` of the three clients
+    `registry`      HTTP requests to the registry, and a cache of its schemas
+    `serializers`   `Serializer`, and decoding of records
+    `avro_writer`, `json_writer`, `protobuf_writer`    encode a value of each kind
+
+`nebula.schemas` parses schemas and decodes. The writers need the extra `schemas`, and are imported on first use.
+"""

@@ -1,0 +1,121 @@
+"""The client's methods for schemas, once for all three clients."""
+
+from __future__ import annotations
+
+import time
+from functools import cached_property
+from typing import TYPE_CHECKING, Any
+
+from nebula.client.checked_calls import SchemaKind, call
+from nebula.client.core.building import Message
+from nebula.client.core.settings import AtLeastOne
+from nebula.client.core.values import refused
+from nebula.client.serialization.serializers import (
+    SchemaRegistrar,
+    Serializer,
+    decode,
+    registered_serializer,
+    undecodable,
+)
+from nebula.errors.client import InvalidArgument
+
+if TYPE_CHECKING:
+    from nebula.client.host import ClientHost
+    from nebula.client.serialization.registry import RegistryClient
+
+
+class SchemaMethods:
+    """The part of `nebula.client.base.BaseClient` that uses a schema registry."""
+
+    _host: ClientHost
+
+    @cached_property
+    def _registry_client(self) -> RegistryClient:
+        from nebula.client.serialization.registry import RegistryClient
+
+        return RegistryClient(self._host.core.settings)
+
+    def _registry(self) -> RegistryClient:
+        if not self._host.core.settings.registry_url:
+            raise InvalidArgument("the client has no schema registry: create it with registry_url='http://HOST:8001'")
+        return self._registry_client
+
+    def _registry_deadline(self, timeout: float | None) -> float:
+        return time.monotonic() + (self._host.core.settings.timeout if timeout is None else timeout)
+
+    @call
+    async def serializer(
+        self,
+        subject: str,
+        schema: Any = None,
+        *,
+        kind: SchemaKind | None = None,
+        references: Any = (),
+        message: str | None = None,
+        version: AtLeastOne | None = None,
+        register: bool = True,
+        timeout: float | None = None,
+    ) -> Serializer:
+        """A function that encodes keys or values under a subject's schema, in Confluent's wire format. It needs `registry_url`.
+
+        ::
+
+            encode = client.serializer("orders-value", Path("order.avsc").read_text())
+            client.publish("orders", "k1", encode(order))
+
+        :param schema: the text of an Avro, JSON or Protobuf schema, its JSON as a dict, a generated Protobuf class, or a pydantic model,
+            which stands for its JSON Schema. None: a schema that the subject has already.
+        :param kind: "avro", "json" or "protobuf", if the text does not show it.
+        :param references: the schemas that it refers to, each a dict with `name`, `subject` and `version`.
+        :param message: the Protobuf message to write; by default the first in the schema.
+        :param version: without `schema`, the version to use; by default the latest at the time of this call.
+        :param register: add `schema` to the subject. If False, it must be there already.
+        :raises nebula.errors.SchemaRefused: the schema is invalid or incompatible, the subject is unknown, or access is denied.
+        :raises nebula.errors.RegistryUnavailable: the registry did not respond in time.
+        """
+        if not subject:
+            raise refused("subject", subject, "a name such as 'orders-value'")
+        if schema is not None and version is not None:
+            raise InvalidArgument("version selects a registered schema: give either schema or version")
+        if schema is None and (kind or references):
+            raise InvalidArgument("kind and references describe a schema: give schema too")
+        registry = self._registry()
+        deadline = self._registry_deadline(timeout)
+        if schema is None:
+            return await self._host.work(lambda: registered_serializer(registry, subject, version, message, deadline))
+        registrar = SchemaRegistrar(registry, register, deadline)
+        return await self._host.work(lambda: registrar.serializer(subject, schema, kind, references, message))
+
+    @call
+    async def decode(
+        self, record: Message, into: Any = None, *, key: bool = False, timeout: float | None = None
+    ) -> Any:
+        """A record's value, decoded by the schema that it names; as JSON if it names none. None for a tombstone.
+
+        Each schema is fetched from `registry_url` once.
+
+        :param into: a dataclass, a pydantic model or a generated Protobuf class. By default the result is dicts, lists and scalars.
+        :param key: decode the key instead.
+        :raises nebula.errors.UndecodableRecord: its schema is unknown, or it does not fit the schema or `into`. This is a ValueError.
+        :raises nebula.errors.RegistryUnavailable: the registry did not respond in time.
+        """
+        from nebula.schemas.values import framing
+
+        if not isinstance(record, Message):
+            raise refused("record", record, "one that a consumer has returned")
+        part = "key" if key else "value"
+        data = record.key if key else record.value
+        if data is None:
+            return None
+        framed = framing(data, record.headers, part)
+        if framed is None:
+            return decode(record, part, None, data, into)
+        schema_id, payload = framed
+        registry = self._registry()
+        schema = registry.cached(schema_id)
+        if schema is None:
+            deadline = self._registry_deadline(timeout)
+            schema = await self._host.work(lambda: registry.by_id(schema_id, deadline))
+        if schema is None:
+            raise undecodable(record, f"the {part} names schema {schema_id}, which the registry does not have")
+        return decode(record, part, schema, payload, into)

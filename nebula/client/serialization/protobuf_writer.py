@@ -1,0 +1,126 @@
+"""Encodes values as Protobuf: the position of the message type in its file, then the message.
+
+A value that is not a generated message is converted to Protobuf's JSON mapping, which Google's library parses and checks.
+"""
+
+from __future__ import annotations
+
+import base64
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from datetime import UTC, datetime, timedelta
+from decimal import Decimal
+from enum import Enum
+from typing import Any
+
+from google.protobuf import json_format, message_factory
+from google.protobuf.descriptor_pb2 import FileDescriptorProto
+from google.protobuf.message import EncodeError
+
+from nebula.client.core.models import as_text, fields_of
+from nebula.client.core.values import refused
+from nebula.records.record import varint
+from nebula.schemas import SchemaText
+
+
+def writer(parsed: Any, _text: SchemaText, message: str | None) -> Callable[[Any], bytes]:
+    """The encoder for one message type of a schema; by default the first. A generated message may be of any type in the schema."""
+    file = parsed.descriptor
+    top_level = [
+        file.message_types_by_name[each.name]
+        for each in FileDescriptorProto.FromString(file.serialized_pb).message_type
+    ]
+    types = {descriptor.full_name: (descriptor, _indexes(path)) for descriptor, path in _types(top_level, ())}
+    chosen = next((name for name in types if message in (None, name, name.removeprefix(f"{file.package}."))), None)
+    if chosen is None:
+        raise refused("message", message, f"one that the schema defines: {', '.join(types) or 'it has none'}")
+    descriptor, indexes = types[chosen]
+    cls = message_factory.GetMessageClass(descriptor)
+
+    def write(value: Any) -> bytes:
+        try:
+            if not hasattr(value, "SerializeToString"):
+                given = _message(descriptor, value, "value")
+                return indexes + json_format.ParseDict(given, cls(), descriptor_pool=file.pool).SerializeToString()
+            if value.DESCRIPTOR.full_name not in types:
+                raise ValueError(f"the schema does not define {value.DESCRIPTOR.full_name}")
+            return types[value.DESCRIPTOR.full_name][1] + value.SerializeToString()
+        except (json_format.ParseError, EncodeError) as error:
+            raise ValueError(" ".join(str(error).split())) from None
+
+    return write
+
+
+def _types(descriptors: Sequence[Any], path: tuple[int, ...]) -> Iterator[tuple[Any, tuple[int, ...]]]:
+    """Each message type, with its position among its siblings at each level."""
+    for index, descriptor in enumerate(descriptors):
+        if not descriptor.GetOptions().map_entry:
+            yield descriptor, (*path, index)
+            yield from _types(descriptor.nested_types, (*path, index))
+
+
+def _indexes(path: tuple[int, ...]) -> bytes:
+    return b"\0" if path == (0,) else b"".join(map(varint, (len(path), *path)))
+
+
+def _message(descriptor: Any, value: Any, path: str) -> Any:
+    if descriptor.full_name == "google.protobuf.Timestamp" and isinstance(value, datetime):
+        return (value if value.utcoffset() is not None else value.astimezone(UTC)).isoformat()
+    if descriptor.full_name == "google.protobuf.Duration" and isinstance(value, timedelta):
+        return f"{Decimal(value // timedelta(microseconds=1)).scaleb(-6):f}s"
+    if descriptor.full_name == "confluent.type.Decimal" and isinstance(value, Decimal):
+        return _decimal(value, path)
+    if descriptor.full_name.startswith("google.protobuf."):  # their JSON forms are plain values
+        return _scalar(value)
+    members = fields_of(value)
+    if members is None:
+        raise ValueError(f"{path} is {value!r:.60}, and should have the fields of {descriptor.full_name}")
+    known = {name: field for field in descriptor.fields for name in (field.json_name, field.name)}
+    if unknown := members.keys() - known.keys():
+        raise ValueError(f"{path} has fields that {descriptor.full_name} lacks: {', '.join(sorted(map(str, unknown)))}")
+    return {name: _field(known[name], each, f"{path}.{name}") for name, each in members.items() if each is not None}
+
+
+def _field(field: Any, value: Any, path: str) -> Any:
+    entry = field.message_type
+    if entry is not None and entry.GetOptions().map_entry and isinstance(value, Mapping):
+        return {
+            _map_key(key): _value(entry.fields_by_name["value"], each, f"{path}[{key!r}]")
+            for key, each in value.items()
+        }
+    if isinstance(value, list | tuple | set | frozenset):
+        return [_value(field, each, f"{path}[{index}]") for index, each in enumerate(value)]
+    return _value(field, value, path)
+
+
+def _map_key(key: Any) -> str:
+    return str(key).lower() if isinstance(key, bool) else str(_scalar(key))
+
+
+def _value(field: Any, value: Any, path: str) -> Any:
+    if field.message_type is not None:
+        return _message(field.message_type, value, path)
+    if field.enum_type is not None and isinstance(value, Enum):
+        return value.name if value.name in field.enum_type.values_by_name else value.value
+    # The JSON mapping has bytes in base64, so text and bytes would be mistaken for each other.
+    if (field.type == field.TYPE_BYTES) != isinstance(value, bytes | bytearray):
+        raise ValueError(
+            f"{path} is {value!r:.60}, and should {'' if field.type == field.TYPE_BYTES else 'not '}be bytes"
+        )
+    return _scalar(value)
+
+
+def _scalar(value: Any) -> Any:
+    if isinstance(value, bytes | bytearray):
+        return base64.b64encode(value).decode()
+    if isinstance(value, float) and value - value != 0:  # infinite, or not a number
+        return {"inf": "Infinity", "-inf": "-Infinity", "nan": "NaN"}[str(value)]
+    return value.value if isinstance(value, Enum) else as_text(value) or value
+
+
+def _decimal(value: Decimal, path: str) -> dict[str, Any]:
+    sign, digits, exponent = value.as_tuple()
+    if not isinstance(exponent, int):
+        raise ValueError(f"{path} is {value}, and should be finite")
+    unscaled = int(Decimal((sign, digits, 0)))
+    data = unscaled.to_bytes(unscaled.bit_length() // 8 + 1, signed=True)
+    return {"value": _scalar(data), "precision": len(digits), "scale": -exponent}

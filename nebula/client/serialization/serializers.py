@@ -1,0 +1,199 @@
+"""`Serializer`, which encodes values under a registered schema, and the decoding of records that name one."""
+
+from __future__ import annotations
+
+import base64
+import json
+from collections.abc import Callable, Mapping, Sequence
+from importlib import import_module
+from typing import TYPE_CHECKING, Any, overload
+
+from nebula.client.core.building import Message
+from nebula.client.core.models import instance_of
+from nebula.client.core.values import refused
+from nebula.errors.client import InvalidRecord, SchemaRefused, UndecodableRecord
+
+if TYPE_CHECKING:
+    from nebula.client.serialization.registry import Reference, RegistryClient
+
+MAGIC = b"\0"
+"""The first byte of Confluent's wire format. The schema id follows in four bytes."""
+BUILT_IN_IMPORTS = "google/protobuf/", "google/type/", "confluent/"
+"""Protobuf files that registries know without a reference."""
+
+
+class Serializer:
+    """Encodes keys or values under one schema of a subject. Call it with a value; it does no I/O, and threads may share it."""
+
+    def __init__(self, subject: str, schema_id: int, write: Callable[[Any], bytes]) -> None:
+        self.subject = subject
+        self.schema_id = schema_id
+        """The id that the registry has given to the schema."""
+        self._write = write
+        self._prefix = MAGIC + schema_id.to_bytes(4)
+
+    def __repr__(self) -> str:
+        return f"<Serializer of {self.subject!r}, schema {self.schema_id}>"
+
+    @overload
+    def __call__(self, value: None) -> None: ...
+    @overload
+    def __call__(self, value: object) -> bytes: ...
+    def __call__(self, value: object) -> bytes | None:
+        """The bytes to publish for a dict, dataclass, pydantic model, Protobuf message or scalar. None stays None: a tombstone.
+
+        :raises nebula.errors.InvalidRecord: the value does not fit the schema. The message names the field.
+        """
+        if value is None:
+            return None
+        try:
+            return self._prefix + self._write(value)
+        except (TypeError, ValueError, ArithmeticError, RecursionError) as error:
+            raise InvalidRecord(
+                f"the value does not fit schema {self.schema_id} of {self.subject!r}: {error}"
+            ) from None
+
+
+def registered_serializer(
+    registry: RegistryClient, subject: str, version: int | None, message: str | None, deadline: float
+) -> Serializer:
+    """A serializer for a version that a subject has already; None is the latest."""
+    found = registry.version(subject, version or "latest", deadline)
+    if not isinstance(found.get("id"), int):
+        raise SchemaRefused("the registry's response has no id. Check registry_url")
+    return Serializer(subject, found["id"], writer_of(registry, found, message, deadline))
+
+
+def writer_of(
+    registry: RegistryClient, schema: Mapping[str, Any], message: str | None, deadline: float
+) -> Callable[[Any], bytes]:
+    """The function that encodes values for a schema, which is in the form of the registry's API."""
+    from nebula.client.serialization.registry import parse
+
+    text = registry.text_of(schema, deadline)
+    parsed = parse(text)
+    if message is not None and text.kind != "PROTOBUF":
+        raise refused("message", message, "left out: only a Protobuf schema has messages")
+    try:
+        module = import_module(f"nebula.client.serialization.{text.kind.lower()}_writer")
+    except ImportError as missing:
+        from nebula.errors.extras import install_hint
+
+        raise SchemaRefused(f"{text.kind} schemas need the package {missing.name}: {install_hint('schemas')}") from None
+    write: Callable[[Any], bytes] = module.writer(parsed, text, message)
+    return write
+
+
+class SchemaRegistrar:
+    """Registers a program's schema, or only looks it up."""
+
+    def __init__(self, registry: RegistryClient, register: bool, deadline: float) -> None:
+        self._registry = registry
+        self._register = register
+        self._deadline = deadline
+
+    def serializer(
+        self, subject: str, schema: Any, kind: str | None, references: Any, message: str | None
+    ) -> Serializer:
+        """A serializer for `schema`. The arguments are those of `NebulaClient.serializer`."""
+        if isinstance(schema, type) and hasattr(schema, "DESCRIPTOR"):
+            body = self._generated(schema.DESCRIPTOR.file)
+            message = message or schema.DESCRIPTOR.full_name
+        else:
+            body = {**_schema_body(schema, kind), "references": _checked_references(references)}
+        write = writer_of(
+            self._registry, body, message, self._deadline
+        )  # first, so that nothing unusable is registered
+        if self._register:
+            return Serializer(subject, self._registry.register(subject, body, self._deadline), write)
+        return Serializer(subject, self._registry.look_up(subject, body, self._deadline)[0], write)
+
+    def _generated(self, file: Any) -> dict[str, Any]:
+        """The schema of a generated Protobuf file. As with Confluent's serializers, each import is a subject named by its path."""
+        references = []
+        for imported in (each for each in file.dependencies if not each.name.startswith(BUILT_IN_IMPORTS)):
+            body = self._generated(imported)
+            if self._register:
+                self._registry.register(imported.name, body, self._deadline)
+            _id, version = self._registry.look_up(imported.name, body, self._deadline)
+            references.append({"name": imported.name, "subject": imported.name, "version": version})
+        return {
+            "schemaType": "PROTOBUF",
+            "schema": base64.b64encode(file.serialized_pb).decode(),
+            "references": references,
+        }
+
+
+def _schema_body(schema: Any, kind: str | None) -> dict[str, Any]:
+    """The type and text of a schema that is given as text, as parsed JSON, or as a pydantic model."""
+    if isinstance(schema, type) and hasattr(schema, "model_json_schema") and kind in (None, "json"):
+        return {"schemaType": "JSON", "schema": json.dumps(schema.model_json_schema(mode="serialization"))}
+    if isinstance(schema, dict | list):
+        schema = json.dumps(schema)
+    if not isinstance(schema, str):
+        raise refused(
+            "schema",
+            schema,
+            "its text, its JSON as a dict, a generated Protobuf class or, for JSON Schema, a pydantic model",
+        )
+    return {"schemaType": (kind or _kind_of(schema)).upper(), "schema": schema}
+
+
+def _kind_of(text: str) -> str:
+    if not text.lstrip().startswith(("{", "[", '"')):
+        return "protobuf"
+    try:
+        found = json.loads(text)
+    except ValueError:
+        return "avro"  # its parser says what is wrong
+    is_json_schema = isinstance(found, dict) and (
+        "$schema" in found or "properties" in found or found.get("type") == "object"
+    )
+    return "json" if is_json_schema else "avro"
+
+
+def _checked_references(references: Any) -> list[Reference]:
+    def valid(each: Any) -> bool:
+        return isinstance(each, Mapping) and [type(each.get(key)) for key in ("name", "subject", "version")] == [
+            str,
+            str,
+            int,
+        ]
+
+    if not isinstance(references, Sequence) or not all(map(valid, references)):
+        raise refused(
+            "references", references, "a list such as [{'name': 'shop.Money', 'subject': 'money', 'version': 1}]"
+        )
+    return [dict(each) for each in references]
+
+
+def decode(record: Message, part: str, schema: Any, payload: bytes, into: Any) -> Any:
+    """The key or value of a record as an instance of `into`, or as plain values if that is None.
+
+    :param schema: the parsed schema that `payload` was written with; None if it is plain JSON.
+    :raises UndecodableRecord: the payload does not fit the schema, or the value does not fit `into`.
+    """
+    try:
+        if hasattr(into, "DESCRIPTOR"):
+            return _protobuf_message(schema, payload, into)
+        plain = json.loads(payload) if schema is None else schema.decode(payload)
+    except Exception as error:  # each library has errors of its own, and lets those of Python through
+        reason = "names no schema and is not JSON" if schema is None else "does not fit its schema"
+        raise undecodable(record, f"the {part} {reason}: {error}") from None
+    try:
+        return plain if into is None else instance_of(into, plain, part)
+    except ValueError as error:
+        raise undecodable(record, str(error)) from error
+
+
+def _protobuf_message(schema: Any, payload: bytes, cls: Any) -> Any:
+    if not hasattr(schema, "message_type"):
+        raise ValueError(f"{cls.__name__} needs a Protobuf record")
+    written, start = schema.message_type(payload)
+    if written.full_name != cls.DESCRIPTOR.full_name:
+        raise ValueError(f"it is a {written.full_name}, not a {cls.DESCRIPTOR.full_name}")
+    return cls.FromString(payload[start:])
+
+
+def undecodable(record: Message, reason: str) -> UndecodableRecord:
+    return UndecodableRecord(f"{record.topic}-{record.partition}, offset {record.offset}: {reason}")

@@ -1,0 +1,232 @@
+"""Values through JSON, Avro and Protobuf and back, and the client's requests to a registry. `longtests.client` has a real one."""
+
+from __future__ import annotations
+
+import json
+import socket
+from dataclasses import dataclass, field, replace
+from datetime import UTC, date, datetime
+from decimal import Decimal
+from enum import Enum
+from http.server import BaseHTTPRequestHandler, HTTPServer
+from importlib import import_module
+from threading import Thread
+from typing import Any, Literal
+from uuid import UUID
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.client import Message, NebulaClient, Serializer
+from nebula.client.core.building import encoded
+from nebula.client.core.models import instance_of
+from nebula.errors import InvalidArgument, InvalidRecord, RegistryUnavailable, SchemaRefused, UndecodableRecord
+from nebula.schemas import SchemaText, parsed
+
+
+class Status(Enum):
+    NEW = "new"
+    PAID = "paid"
+
+
+@dataclass
+class Line:
+    sku: str
+    count: int = 1
+
+
+@dataclass
+class Order:
+    id: UUID
+    at: datetime
+    day: date
+    total: Decimal
+    status: Status
+    lines: list[Line]
+    gift: Line | None = None
+    tags: dict[str, float] = field(default_factory=dict)
+
+
+ORDER = Order(
+    UUID(int=7), datetime(2026, 1, 2, 3, 4, 5, 678901, UTC), date(1969, 12, 31), Decimal("-1234567890123456789012345678.10"), Status.PAID,
+    [Line("a", 2), Line("é")], Line("bow"), {"weight": 0.1},
+)  # fmt: skip
+AVRO: Any = {
+    "type": "record", "name": "Order", "namespace": "shop", "fields": [
+        {"name": "id", "type": {"type": "string", "logicalType": "uuid"}},
+        {"name": "at", "type": {"type": "long", "logicalType": "timestamp-micros"}},
+        {"name": "day", "type": {"type": "int", "logicalType": "date"}},
+        {"name": "total", "type": {"type": "bytes", "logicalType": "decimal", "precision": 30, "scale": 2}},
+        {"name": "status", "type": {"type": "enum", "name": "Status", "symbols": ["NEW", "PAID"]}},
+        {"name": "lines", "type": {"type": "array", "items": {"type": "record", "name": "Line", "fields": [
+            {"name": "sku", "type": "string"}, {"name": "count", "type": "int", "default": 1}]}}},
+        {"name": "gift", "type": ["null", "Line"], "default": None},
+        {"name": "tags", "type": {"type": "map", "values": "double"}, "default": {}},
+    ],
+}  # fmt: skip
+PROTO = """
+syntax = "proto3"; package shop; import "google/protobuf/timestamp.proto"; import "confluent/type/decimal.proto";
+message Order {
+  message Line { string sku = 1; int32 count = 2; }
+  enum Status { NEW = 0; PAID = 1; }
+  string id = 1; google.protobuf.Timestamp at = 2; string day = 3; confluent.type.Decimal total = 4; Status status = 5;
+  repeated Line lines = 6; Line gift = 7; map<string, double> tags = 8;
+}
+message Blob { bytes data = 1; }
+"""
+JSON_SCHEMA = {"type": "object", "properties": {"lines": {"items": {"properties": {"count": {"type": "integer"}}}}}}
+
+
+def record_of(value: bytes | None) -> Message:
+    return Message("orders", 3, 9, 0, None, value, ())
+
+
+class Codec:
+    """A serializer and the decoder of the same schema."""
+
+    def __init__(self, kind: str, schema: Any, message: str | None = None) -> None:
+        text = SchemaText(kind, schema if kind == "PROTOBUF" else json.dumps(schema))
+        self._schema = parsed(text)
+        module = import_module(f"nebula.client.serialization.{kind.lower()}_writer")
+        self.encode = Serializer("s", 258, module.writer(self._schema, text, message))
+
+    def round_trip(self, value: Any) -> Any:
+        return self._schema.decode(self.encode(value)[5:])
+
+
+class ValueTests(SynchronousTestCase):
+    """Encoding and decoding, without a registry."""
+
+    def test_dataclasses(self) -> None:
+        """If this failed, a date, decimal, UUID or enum would be refused, or come back as something else."""
+        for order in (ORDER, replace(ORDER, gift=None, lines=[], status=Status.NEW, total=Decimal(0))):
+            self.assertEqual(record_of(encoded(order, "value")).json(Order), order)
+            for codec in (Codec("AVRO", AVRO), Codec("PROTOBUF", PROTO), Codec("JSON", JSON_SCHEMA)):
+                self.assertEqual(instance_of(Order, codec.round_trip(order)), order)
+
+    def test_wire_format(self) -> None:
+        """If this failed, other clients would look for another schema or message type, or a tombstone would get a value."""
+        self.assertEqual(Codec("AVRO", "long").encode(42), b"\0\0\0\1\2\x54")
+        self.assertEqual(Codec("AVRO", "bytes").encode(b"raw")[5:], b"raw")
+        self.assertIsNone(Codec("AVRO", "long").encode(None))
+        for message, data in ((None, b"\0"), ("Blob", b"\2\2"), ("shop.Order.Line", b"\4\0\0")):
+            self.assertEqual(Codec("PROTOBUF", PROTO, message).encode({})[5:], data)
+
+    def test_what_does_not_fit(self) -> None:
+        """If this failed, a value would be stored rounded or incomplete, or the error would not name the field."""
+        avro, protobuf, plain = Codec("AVRO", AVRO), Codec("PROTOBUF", PROTO), vars(ORDER)
+        for codec, value, said in (
+            (avro, plain | {"total": Decimal("0.001")}, "value.total is 0.001"),
+            (avro, plain | {"total": Decimal("1E+28")}, "precision 30"),
+            (avro, plain | {"total": 0.5}, "type decimal"),
+            (avro, plain | {"day": ORDER.at}, "value.day"),
+            (avro, plain | {"status": "LOST"}, "one of NEW, PAID"),
+            (avro, plain | {"gift": {"sku": "a", "count": 1 << 31}}, "value.gift.count is 2147483648"),
+            (avro, plain | {"lines": [{"count": 1}]}, "value.lines[0].sku is missing"),
+            (avro, plain | {"lines": [Line("a", True)]}, "value.lines[0].count is True"),
+            (avro, plain | {"totl": 1}, "lacks: totl"),
+            (protobuf, plain | {"totl": 1}, "lacks: totl"),
+            (protobuf, plain | {"lines": [Line("a", 1 << 31)]}, "count"),
+            (protobuf, plain | {"id": b"bytes"}, "value.id"),
+            (Codec("PROTOBUF", PROTO, "Blob"), {"data": "text"}, "should be bytes"),
+            (Codec("JSON", JSON_SCHEMA), {"lines": [{"count": "1"}]}, "value.lines[0].count"),
+            (Codec("JSON", {"$ref": "elsewhere.json"}), {}, "not among its references"),
+        ):
+            self.assertIn(said, str(self.assertRaises(InvalidRecord, codec.encode, value)))
+
+    def test_avro_unions_and_defaults(self) -> None:
+        """If this failed, a value would go to a branch that changes it, or a missing field would not get its default."""
+        for schema, value in (
+            (["float", "double"], 0.1),
+            (["double", "long"], (1 << 60) + 1),
+            (["int", "boolean"], True),
+        ):
+            self.assertEqual(repr(Codec("AVRO", schema).round_trip(value)), repr(value))
+        twins = [
+            {"type": "record", "name": name, "fields": AVRO["fields"][5]["type"]["items"]["fields"]}
+            for name in ("Other", "Line")
+        ]
+        self.assertEqual(Codec("AVRO", twins).encode(Line("a"))[5], 2)
+        defaults = {"type": "record", "name": "R", "fields": [{"name": "b", "type": "bytes", "default": "\xff"}]}
+        self.assertEqual(Codec("AVRO", defaults).round_trip({}), {"b": b"\xff"})
+
+    def test_instances(self) -> None:
+        """If this failed, a handler would get a field of another type than its class declares, or fail on a field added later."""
+        self.assertEqual(instance_of(Line, {"sku": "a", "added": 1}), Line("a"))
+        self.assertEqual(
+            instance_of(dict[int, tuple[date, Literal["a"]]], {"1": ["2026-01-02", "a"]}), {1: (date(2026, 1, 2), "a")}
+        )
+        for value, said in (
+            (b'{"count": 1}', "'sku'"),
+            (b'{"sku": "a", "count": "1"}', "value.count is '1'"),
+            (b"null", "None"),
+        ):
+            with self.assertRaisesRegex(ValueError, f"orders-3, offset 9: .*{said}"):
+                record_of(value).json(Line)
+        self.assertIn("client.decode", str(self.assertRaises(ValueError, record_of(b"\0\0\0\0\1T").json)))
+
+
+class RegistryRequestTests(SynchronousTestCase):
+    """Against a registry that responds from a script."""
+
+    def setUp(self) -> None:
+        self.responses: list[tuple[int, Any]] = []
+        self.requests: list[tuple[str, str | None]] = []
+        test = self
+
+        class Handler(BaseHTTPRequestHandler):
+            def do_GET(self) -> None:
+                test.requests.append((self.path, self.headers["Authorization"]))
+                status, body = test.responses.pop(0)
+                self.send_response_only(status)
+                self.send_header("Location", "/elsewhere")
+                self.end_headers()
+                self.wfile.write(json.dumps(body).encode())
+
+        server = self.enterContext(HTTPServer(("127.0.0.1", 0), Handler))
+        Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
+        self.addCleanup(server.shutdown)
+        self.address = f"127.0.0.1:{server.server_port}"
+        unused = self.enterContext(socket.socket())
+        unused.bind(("127.0.0.1", 0))
+        self.down = f"127.0.0.1:{unused.getsockname()[1]}"
+        self.record = record_of(b"\0\0\0\0\7\x54")
+
+    def client(self, url: str, **settings: Any) -> NebulaClient:
+        return self.enterContext(NebulaClient(self.down, registry_url=url, user="kafka", password="secret", **settings))
+
+    def test_failover_and_cache(self) -> None:
+        """If this failed, one registry node's outage would stop a consumer, or each record would cost a request."""
+        client = self.client(f"http://{self.down},http://ada:p%40ss@{self.address}/prefix/")
+        self.responses += [(503, {}), (200, {"schema": '"long"'})]
+        self.assertEqual([client.decode(self.record) for _ in range(2)], [42, 42])
+        self.assertEqual(self.requests, [("/prefix/schemas/ids/7", "Basic YWRhOnBAc3M=")] * 2)
+
+    def test_credentials(self) -> None:
+        """If this failed, the broker's password would go to another company's registry, or the registry's would be shown."""
+        self.responses += [(200, {"schema": '"long"'})] * 2
+        self.client(f"http://{self.address}").decode(self.record)
+        self.client(f"http://{self.address}", registry_token=lambda: "t").decode(self.record)
+        self.assertEqual([authorization for _path, authorization in self.requests], [None, "Bearer t"])
+        client = self.client(f"http://ada:hidden@{self.down}")
+        outage = self.assertRaises(RegistryUnavailable, client.decode, self.record, timeout=0.05)
+        invalid = self.assertRaises(InvalidArgument, self.client, "ada:hidden@host")
+        self.assertTrue(outage.retriable)
+        self.assertNotIn("hidden", f"{outage} {invalid} {client._core.settings}")
+
+    def test_bad_responses(self) -> None:
+        """If this failed, a wrong URL would look like a bad record, a redirect would be followed, or a reference would loop."""
+        client = self.client(f"http://{self.address}")
+        for response in (
+            (404, "<html>"),
+            (302, ""),
+            (200, {}),
+            (200, {"schema": "{"}),
+            (401, {"error_code": 401, "message": "no"}),
+        ):
+            self.responses.append(response)
+            self.assertRaises(SchemaRefused, client.decode, self.record)
+        self.responses.append((404, {"error_code": 40403, "message": "Schema 7 not found"}))
+        self.assertRaises(UndecodableRecord, client.decode, self.record)
+        self.responses += [(200, {"schema": '"long"', "references": [{"name": "a", "subject": "a", "version": 1}]})] * 2
+        self.assertEqual((client.decode(self.record), len(self.requests)), (42, 8))
+        self.assertIn("registry_url", str(self.assertRaises(InvalidArgument, self.client("").decode, self.record)))
