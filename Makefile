@@ -3,7 +3,7 @@ VENV ?= .venv
 PYTHON ?= python3
 BIN = $(VENV)/bin
 
-.PHONY: help check static lint format types imports native tests longtests release manual reference pictures
+.PHONY: help check static lint format types imports native tests longtests lowest wine release manual reference pictures
 
 help:  ## say what there is
 	@sed -nE 's/^([a-z]+):.*## (.*)/make \1\t\2/p' Makefile | expand -t 18
@@ -32,6 +32,12 @@ tests: $(VENV)/complete  ## run the quick suite
 
 longtests: $(VENV)/complete  ## install what the long suite needs, and run it
 	$(BIN)/python -m longtests
+
+lowest: $(VENV)/complete  ## run the quick suite, or TESTS, with the lowest allowed versions of the dependencies
+	$(BIN)/python -m longtests.platforms.lowest $(TESTS)
+
+wine: $(VENV)/complete  ## run the client and the CLI with Python for Windows, under Wine
+	$(BIN)/python -m longtests.platforms.wine
 
 release: $(VENV)/complete  ## build the packages of a release in dist, and try them
 	$(BIN)/python -m longtests.packaging.release

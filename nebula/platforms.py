@@ -9,6 +9,7 @@ Most functions test for the feature and not for the name of the system. `tests/p
 
 from __future__ import annotations
 
+import errno
 import os
 import socket
 import stat
@@ -35,6 +36,7 @@ def _optional(name: str) -> Any:
 _fcntl = _optional("fcntl")
 POSIX = _fcntl is not None
 LINUX = POSIX and sys.platform == "linux"
+FREE_THREADED = "free-threading" in sys.version
 
 
 class UnsupportedPlatform(StartRefused):
@@ -99,8 +101,10 @@ def try_lock(fd: int) -> None:
         os.lseek(fd, WINDOWS_LOCK_OFFSET, os.SEEK_SET)
         try:
             msvcrt.locking(fd, msvcrt.LK_NBLCK, 1)
-        except PermissionError as held:
-            raise BlockingIOError(*held.args) from None
+        except OSError as error:
+            if error.errno in (errno.EACCES, 0):  # Wine sets no error number
+                raise BlockingIOError(errno.EAGAIN, "the file is locked") from None
+            raise
         finally:
             os.lseek(fd, 0, os.SEEK_SET)
 

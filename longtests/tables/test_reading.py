@@ -27,6 +27,7 @@ from longtests.tables.test_batches import written
 from nebula.client import NebulaClient, aio, table_reading
 from nebula.client.core.acls import Acl
 from nebula.errors import InvalidArgument, NoSuchTopic, OddRecord, TablesMissing
+from nebula.errors.extras import install_hint
 from nebula.testing import Broker
 from nebula.testing.processes import ProcessCluster
 from tests.cli.running import SCRIPT, Ran, nebula
@@ -402,5 +403,5 @@ class ReadingTests(SynchronousTestCase):
     def test_without_the_extra(self) -> None:
         """If this failed, a plain installation would end with an ImportError, and not say what to install."""
         with mock.patch("nebula.tables.find_spec", return_value=None):
-            self.assertIn("nebula[tables]", str(self.assertRaises(TablesMissing, self.client.table, "orders")))
-            self.assertIn("nebula[tables]", self.sql("select 1").err)
+            self.assertIn(install_hint("tables"), str(self.assertRaises(TablesMissing, self.client.table, "orders")))
+            self.assertIn(install_hint("tables"), self.sql("select 1").err)

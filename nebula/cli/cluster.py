@@ -43,7 +43,7 @@ AT_ONCE = 16
 """Nodes that are asked at the same time."""
 
 
-class BrokersParameter(click.ParamType[list[tuple[str, int]]]):
+class BrokersParameter(click.ParamType):  # type: ignore[type-arg]  # not generic in older versions of click
     """host:port,host:port, or the name of a context."""
 
     name = "HOST:PORT,..."

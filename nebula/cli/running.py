@@ -11,6 +11,7 @@ import io
 import os
 import sys
 from collections.abc import Sequence
+from typing import Any
 
 import click
 
@@ -19,6 +20,8 @@ from nebula.errors.registry import REGISTRY
 from nebula.model import NebulaError
 
 FAILED, USAGE, UNREACHABLE, UNHEALTHY, INTERRUPTED = 1, 2, 3, 10, 130
+NO_ARGUMENTS: Any = getattr(click.exceptions, "NoArgsIsHelpError", ())
+"""Raised by click 8.2 and later. Older versions print the help themselves."""
 
 
 def run(command: click.Command, arguments: Sequence[str]) -> int:
@@ -38,7 +41,7 @@ def run(command: click.Command, arguments: Sequence[str]) -> int:
     except (click.Abort, KeyboardInterrupt):
         print(file=sys.stderr)
         return INTERRUPTED
-    except click.exceptions.NoArgsIsHelpError as bare:
+    except NO_ARGUMENTS as bare:
         bare.show()
         return USAGE
     except click.ClickException as wrong:

@@ -371,7 +371,7 @@ NEB-3401 BackupFailed
   do: `nebula backup check` reads a whole backup; one that was interrupted goes on when the command is typed again.
 NEB-3501 TablesMissing
   what: Tables need packages that a plain installation leaves out.
-  do: Install Nebula with the extra for them: pip install 'nebula[tables]'
+  do: Install the extra `tables`. The error message has the command for this environment.
 NEB-3502 RecordSchemaMismatch
   what: A record does not fit the columns of its table.
   do: Leave such records out (on_invalid="skip", --on-invalid skip), keep them (keep), or state the field's type (types=, --type).

@@ -2,12 +2,43 @@
 
 from __future__ import annotations
 
-from murmurhash2 import murmurhash2
+import struct
+from collections.abc import Callable
+
+from nebula.platforms import FREE_THREADED
 
 SEED = 0x9747B28C
 """Java's (org.apache.kafka.common.utils.Utils.murmur2)."""
+MULTIPLIER = 0x5BD1E995
+MASK = 0xFFFFFFFF
+
+
+def murmur2_in_python(data: bytes, seed: int) -> int:
+    """MurmurHash2 with 32 bits, for platforms on which the compiled package is not available."""
+    whole = len(data) // 4 * 4
+    state = seed ^ len(data)
+    for (word,) in struct.iter_unpack("<I", data[:whole]):
+        mixed = word * MULTIPLIER & MASK
+        state = (state * MULTIPLIER ^ (mixed ^ mixed >> 24) * MULTIPLIER) & MASK
+    if whole < len(data):
+        state = (state ^ int.from_bytes(data[whole:], "little")) * MULTIPLIER & MASK
+    state = (state ^ state >> 13) * MULTIPLIER & MASK
+    return state ^ state >> 15
+
+
+def _fastest_murmur2() -> Callable[[bytes, int], int]:
+    if FREE_THREADED:  # importing the package crashes such an interpreter
+        return murmur2_in_python
+    try:
+        from murmurhash2 import murmurhash2
+    except ImportError:
+        return murmur2_in_python
+    return murmurhash2
+
+
+murmur2 = _fastest_murmur2()
 
 
 def partition_of(key: bytes, count: int) -> int:
     """The partition of a key among `count`: murmur2, its sign bit dropped."""
-    return (murmurhash2(key, SEED) & 0x7FFFFFFF) % count
+    return (murmur2(key, SEED) & 0x7FFFFFFF) % count

@@ -27,6 +27,7 @@ from importlib import import_module
 from json.encoder import encode_basestring
 from typing import Any, NamedTuple, Protocol
 
+from nebula.errors.extras import install_hint
 from nebula.model import NebulaError
 
 KINDS = {"JSON": "json_schemas", "PROTOBUF": "protobuf_schemas", "AVRO": "avro_schemas"}
@@ -95,7 +96,7 @@ def parsed(schema: SchemaText) -> ParsedSchema:
     try:
         module = import_module(f"nebula.schemas.{KINDS[schema.kind]}")
     except ImportError as missing:
-        text = f"{schema.kind} schemas need the package {missing.name}: pip install 'nebula[schemas]'"
+        text = f"{schema.kind} schemas need the package {missing.name}. Run: {install_hint('schemas')}"
         raise RegistryRefusal(50101, text) from None
     with refusing_invalid(schema.kind):
         found: ParsedSchema = module.parse(schema.text, schema.imports)

@@ -13,6 +13,7 @@ from __future__ import annotations
 from importlib.util import find_spec
 
 from nebula.errors.client import TablesMissing
+from nebula.errors.extras import install_hint
 
 FORMATS = {
     "arrow": "application/vnd.apache.arrow.stream",
@@ -27,4 +28,4 @@ def need(*packages: str) -> None:
     """:raises TablesMissing: pyarrow, or one of these packages, is not installed."""
     for package in ("pyarrow", *packages):
         if find_spec(package) is None:
-            raise TablesMissing(f"the package {package} is not installed")
+            raise TablesMissing(f"the package {package} is not installed (to install it: {install_hint('tables')})")

@@ -10,6 +10,7 @@ from unittest import mock
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from nebula.errors.extras import install_hint
 from nebula.schemas import RegistryRefusal, SchemaText, parsed
 from nebula.schemas.__main__ import do
 
@@ -230,7 +231,7 @@ class KindTests(SynchronousTestCase):
             refused = self.assertRaises(RegistryRefusal, parsed, SchemaText("AVRO", ' "int"'))
         self.assertEqual(
             (refused.status, str(refused)),
-            (501, "AVRO schemas need the package fastavro: pip install 'nebula[schemas]'"),
+            (501, f"AVRO schemas need the package fastavro. Run: {install_hint('schemas')}"),
         )
 
     def test_avro_as_java_writes_it(self) -> None:

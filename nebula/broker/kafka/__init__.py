@@ -12,7 +12,7 @@ that it uses, and gets a `Caller` (who asks). It raises what is wrong, and `refu
 - `reference`: the manual's tables of calls and rights.
 - `fetch_sessions`: the partitions that consumers fetch. `fetch_handover`: how they get to the fast path and back.
 - `partition_servers`: which replica may serve what. `long_poll`: requests that wait for records.
-- `pattern_topics`: topics that consumers subscribe to by a regular expression.
+- `pattern_topics`: topics that consumers subscribe to by a regular expression. `topic_automaton`: matches them without RE2.
 - `publish`: publishing from within the process, also of what share groups give up.
 - `schema_topic`: the schemas that are registered, and topics that take no others.
 """

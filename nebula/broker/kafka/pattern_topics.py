@@ -1,7 +1,7 @@
 """PatternTopics: the topics that members of groups subscribe to by a regular expression.
 
-The expressions come from clients, and Python's own `re` may take years for some of them. RE2 takes time that grows with the text alone. The
-names of all topics are still many, so they are looked at in several turns of the reactor.
+The expressions come from clients, and Python's own `re` may take years for some of them. RE2, or `topic_automaton` where it
+is not installed, takes linear time. The names of all topics are still many, so they are looked at in several turns of the reactor.
 """
 
 from __future__ import annotations
@@ -21,6 +21,7 @@ from nebula.broker.process.turns import Pace, Turns
 from nebula.cluster.access.acls import Operation, Resource
 from nebula.cluster.groups import GroupError
 from nebula.cluster.groups.consumer import ConsumerGroup
+from nebula.errors.extras import install_hint
 from nebula.wire import errors
 
 NameSearch = Callable[[list[str]], list[str]]
@@ -34,12 +35,11 @@ MEMORY = 1 << 20
 
 
 def compile_pattern(pattern: str) -> NameSearch:
-    """:raises GroupError: it is no regular expression of RE2, or this node has no RE2."""
+    """:raises GroupError: it is not a valid regular expression, or it needs RE2 and this node has none."""
     try:
         import re2
     except ImportError:
-        text = "Subscribing by a regular expression needs RE2 on the server: pip install 'nebula[patterns]'."
-        raise GroupError(errors.INVALID_REGULAR_EXPRESSION, text) from None
+        return _compile_without_re2(pattern)
     options = re2.Options()
     options.log_errors, options.max_mem, options.never_capture = False, MEMORY, True
     try:
@@ -49,6 +49,17 @@ def compile_pattern(pattern: str) -> NameSearch:
         text = f"SubscribedTopicRegex `{pattern[:200]}` is not a valid regular expression: {said}."
         raise GroupError(errors.INVALID_REGULAR_EXPRESSION, text) from None
     return lambda names: [name for name in names if matches(name.encode())]
+
+
+def _compile_without_re2(pattern: str) -> NameSearch:
+    from nebula.broker.kafka.topic_automaton import full_matcher
+
+    try:
+        matches = full_matcher(pattern)
+    except ValueError as error:
+        text = f"SubscribedTopicRegex `{pattern[:200]}` is invalid or needs RE2: {error}. For RE2, run on each node: "
+        raise GroupError(errors.INVALID_REGULAR_EXPRESSION, text + install_hint("patterns")) from None
+    return lambda names: [name for name in names if matches(name)]
 
 
 class PatternTopics:

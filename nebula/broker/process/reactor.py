@@ -10,7 +10,7 @@ from types import MethodType
 from typing import Any
 from weakref import proxy
 
-from nebula.platforms import LINUX, raise_open_files
+from nebula.platforms import FREE_THREADED, LINUX, raise_open_files
 
 M_TRIM_THRESHOLD, M_TOP_PAD, M_MMAP_THRESHOLD = -1, -2, -3
 """Parameters of glibc's mallopt(3), from malloc.h."""
@@ -59,7 +59,7 @@ def tune_process() -> bool:
     """Set malloc, the collector and threads up for a broker, once, at the end of start-up. True if malloc could be tuned."""
     gc.collect()
     gc.freeze()
-    gc.set_threshold(*GC_THRESHOLDS)
+    gc.set_threshold(*(GC_THRESHOLDS[:1] if FREE_THREADED else GC_THRESHOLDS))  # there, the 0 would collect more often
     gc.enable()
     # At the end the system takes the memory back. A last look through all objects would take longer than the stop.
     atexit.register(gc.freeze)

@@ -1,0 +1,86 @@
+"""Replacements for dependencies that some platforms lack, and the commands that install extras."""
+
+from __future__ import annotations
+
+import re
+import sys
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from unittest import mock
+
+import re2
+from hypothesis import given, settings
+from hypothesis import strategies as st
+from murmurhash2 import murmurhash2
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.broker.kafka.pattern_topics import compile_pattern
+from nebula.broker.kafka.topic_automaton import full_matcher
+from nebula.cluster.groups import GroupError
+from nebula.errors import extras
+from nebula.records.partitioner import SEED, murmur2_in_python
+
+ROOT = Path(__file__).resolve().parents[2]
+NAMES = [a + b + c for a in "ab1." for b in ("", "a", "B", "-") for c in ("", "a", "ab", "bbb")]
+EXPRESSIONS = st.recursive(
+    st.sampled_from(["a", "b", ".", r"\.", r"\d", r"\w", "[a-b]", "[^a]", "^", "$", ""]),
+    lambda inner: (
+        st.builds("{}{}".format, inner, inner)
+        | st.builds("({}|{})".format, inner, inner)
+        | st.builds("(?:{}){}".format, inner, st.sampled_from(["*", "+", "?", "*?", "{2}", "{0,2}", "{2,}"]))
+    ),
+    max_leaves=6,
+)
+
+
+class ReplacementTests(SynchronousTestCase):
+    """Each replacement agrees with the library that it replaces."""
+
+    @given(st.binary(max_size=40))
+    def test_murmur2(self, key: bytes) -> None:
+        """Broken: a key goes to another partition when it is published from Windows on ARM."""
+        self.assertEqual(murmur2_in_python(key, SEED), murmurhash2(key, SEED))
+
+    @settings(max_examples=150)
+    @given(st.sampled_from(["", "(?i)"]), EXPRESSIONS)
+    def test_patterns(self, flags: str, expression: str) -> None:
+        """Broken: a group reads other topics when its coordinator moves to a node without RE2."""
+        reference = re2.compile(flags + expression).fullmatch
+        self.assertEqual(list(filter(full_matcher(flags + expression), NAMES)), list(filter(reference, NAMES)))
+
+    def test_hostile_patterns(self) -> None:
+        """Broken: an expression stalls a node without RE2, or is refused without a remedy."""
+        with mock.patch.dict(sys.modules, {"re2": None}):
+            self.assertEqual(compile_pattern("(a*)*b")(["a" * 249, "aab"]), ["aab"])
+            for pattern in ("(", "(?=a)a", r"(a)\1", "[[:alpha:]]", ".*a.{20}", "((){999}){999}", "(" * 2000):
+                self.assertIn("google-re2", str(self.assertRaises(GroupError, compile_pattern, pattern)))
+
+
+class InstallHintTests(SynchronousTestCase):
+    """What Nebula tells people to install."""
+
+    def test_installers(self) -> None:
+        """Broken: the hint names an installer that does not manage this environment, or a package called nebula."""
+        declared = ["click>=8", 'pyarrow>=18; extra == "tables"', 'duckdb>=1; extra == "tables"', 'avro; extra == "x"']
+        self.enterContext(mock.patch("importlib.metadata.requires", return_value=declared))
+        self.patch(sys, "executable", "python")
+        self.patch(sys, "prefix", prefix := self.enterContext(TemporaryDirectory()))
+        packages = '"pyarrow>=18" "duckdb>=1"'
+        with mock.patch.object(extras, "find_spec"):
+            self.assertEqual(extras.install_hint("tables"), f"python -m pip install {packages}")
+        with mock.patch.object(extras, "find_spec", return_value=None):
+            self.assertEqual(extras.install_hint("tables"), f"uv pip install --python python {packages}")
+        Path(prefix, "pipx_metadata.json").touch()
+        self.assertEqual(extras.install_hint("tables"), f"pipx inject {Path(prefix).name} {packages}")
+
+    def test_nothing_is_installed_by_name(self) -> None:
+        """Broken: a message or the manual tells people to install `nebula` from PyPI, where it could be anybody's package."""
+        by_name = re.compile(r"""(install|uvx|add) +['"]?nebula(\[[\w,{}]+\])?['"]?(?![\w\[/.-]| @)""")
+        paths = [
+            ROOT / "README.md",
+            *ROOT.glob("docs/*.md"),
+            *ROOT.glob("nebula/**/*.py"),
+            *ROOT.glob("examples/**/*.*"),
+        ]
+        texts = {path: path.read_text(errors="replace") for path in paths if path.is_file()}
+        self.assertEqual([str(path.relative_to(ROOT)) for path, text in texts.items() if by_name.search(text)], [])
