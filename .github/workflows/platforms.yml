@@ -1,0 +1,80 @@
+# Linux runs the quick suite. macOS and Windows run tests/platforms/tour.py with a plain installation.
+name: Platforms
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+
+permissions:
+  contents: read
+
+jobs:
+  linux:
+    runs-on: ubuntu-latest
+    timeout-minutes: 30
+    strategy:
+      fail-fast: false
+      matrix:
+        python: ["3.11", "3.12", "3.13", "3.14"]
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/setup-python@v6
+        with:
+          python-version: ${{ matrix.python }}
+      - run: pip install -e '.[test]'
+      - run: trial -j2 tests
+
+  lowest-bounds:
+    runs-on: ubuntu-latest
+    timeout-minutes: 40
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.11"
+      - run: pip install uv
+      - run: python longtests/platforms/lowest.py
+
+  macos:
+    runs-on: macos-latest
+    timeout-minutes: 20
+    strategy:
+      fail-fast: false
+      matrix:
+        python: ["3.11", "3.12", "3.13", "3.14"]
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/setup-python@v6
+        with:
+          python-version: ${{ matrix.python }}
+      - run: pip install .
+      - run: python tests/platforms/tour.py
+      - run: nebula demo --any-port
+
+  windows:
+    runs-on: windows-latest
+    timeout-minutes: 30
+    strategy:
+      fail-fast: false
+      matrix:
+        python: ["3.11", "3.12", "3.13", "3.14"]
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/setup-python@v6
+        with:
+          python-version: ${{ matrix.python }}
+      - uses: Vampire/setup-wsl@v6
+        with:
+          distribution: Ubuntu-24.04
+          wsl-version: 2
+          additional-packages: python3-venv gcc
+      - name: Install the client on Windows
+        run: pip install .
+      - name: Install the broker in WSL
+        run: wsl bash -c 'cp -r . /opt/source && python3 -m venv /opt/nebula && /opt/nebula/bin/pip install /opt/source'
+      - name: Run the tour against that broker
+        run: |
+          Start-Process wsl -ArgumentList /opt/nebula/bin/nebula, dev
+          curl.exe --silent --fail --retry 60 --retry-all-errors --retry-delay 1 http://127.0.0.1:8001/readyz
+          python tests/platforms/tour.py 127.0.0.1:7001
