@@ -10,13 +10,13 @@ from longtests.console.browser import Looked, beside, fake
 FOLDER = Path(__file__).parents[2] / "docs" / "images"
 SHOTS = {
     "console-overview": ("dying", "#/", 1240, 720, "What may I stop?"),
-    "console-raft": ("dying", "#/raft?open=orders-3", 1240, 700, "not heard for"),
+    "console-raft": ("dying", "#/raft?open=orders-3", 1240, 700, "unreachable for"),
     "console-records": (
         "three",
         "#/topics/orders?value=status%3Dfailed&open=2%2F105683",
         1240,
         760,
-        "Publish again, changed",
+        "Publish again…",
     ),
     "console-group": ("three", "#/groups/billing", 1240, 700, "connection closed"),
     "console-rights": ("three", "#/rights?user=billing&name=orders", 1240, 620, "The rule that decides"),

@@ -73,7 +73,7 @@ class ClusterTests(BrowserTestCase):
         main.locator(".copy").get_by_text(f"{old} leads").wait_for()
         self.cluster.processes[old].send_signal(signal.SIGSTOP)
         try:
-            main.get_by_text(re.compile(f"{old} not heard for")).wait_for()
+            main.get_by_text(re.compile(f"{old} unreachable for")).wait_for()
             main.locator("li.unheard .cell.off").wait_for()
             main.locator(".copy").get_by_text(re.compile(r"n\d leads")).wait_for()
         finally:

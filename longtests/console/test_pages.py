@@ -25,15 +25,15 @@ PLACES = {
     "#/": "What may I stop?",
     "#/raft?open=orders-3": "n1 leads",
     "#/topics": "stock-levels",
-    "#/topics/orders?open=0%2F104221": "Publish again, changed",
+    "#/topics/orders?open=0%2F104221": "Publish again…",
     "#/topics/orders/partitions": "112,263",
     "#/topics/orders/settings": "retention.ms",
     "#/groups": "search-index",
     "#/groups/billing": "connection closed",
     "#/groups?view=transactions": "bills-1",
-    "#/nodes/n2": "Planned work",
+    "#/nodes/n2": "Maintenance",
     "#/rights?user=billing&name=orders": "The rule that decides",
-    "#/rights/users": "Quotas of others",
+    "#/rights/users": "Other quotas",
 }
 """Each page, and a text that shows that it is there."""
 MAX_ELEMENTS = 1500
@@ -83,9 +83,9 @@ class PageTests(BrowserTestCase):
         self.see(looked, "k38600")
         for key in ("j", "Enter"):
             press(key)
-        self.see(looked, "Publish again, changed")
+        self.see(looked, "Publish again…")
         press("Escape")
-        looked.page.get_by_text("Publish again, changed").wait_for(state="detached")
+        looked.page.get_by_text("Publish again…").wait_for(state="detached")
         press("Escape")
         self.see(looked, "stock-levels")
         press("/")
@@ -98,14 +98,14 @@ class PageTests(BrowserTestCase):
         press("Escape")
         looked.page.locator("dialog").wait_for(state="detached")  # it takes the keys until it is gone
         press("Space")
-        looked.page.locator(".seen").get_by_text("held").wait_for()
+        looked.page.locator(".seen").get_by_text("paused").wait_for()
 
     def test_hostile_record(self) -> None:
         """Broken: a record takes over the browser of whoever looks at it, and with it the cluster."""
         looked = self.look("three", "#/topics/orders?value=onerror")
         self.see(looked, NASTY)
         looked.page.get_by_text(NASTY).first.click()
-        self.see(looked, "Publish again, changed")
+        self.see(looked, "Publish again…")
         self.assertEqual(looked.page.locator("main img").count(), 0)
         self.assertNotIn("taken", looked.page.title())
         with self.assertRaisesRegex(Exception, "Content Security Policy|unsafe-eval"):
@@ -140,7 +140,7 @@ class PageTests(BrowserTestCase):
         self.see(looked, "right-remove would be done")
         page.locator("dialog").get_by_role("button", name="Remove").click()
         page.locator("dialog").wait_for(state="detached")
-        page.get_by_role("button", name="Add a right").click()
+        page.get_by_role("button", name="Add an ACL").click()
         dialog = page.locator("dialog")
         dialog.get_by_label("User", exact=True).fill("alice")
         dialog.get_by_label("Name", exact=True).fill("orders")
@@ -152,7 +152,9 @@ class PageTests(BrowserTestCase):
             done, [("right-remove", "old-import", "write", NASTY), ("right-add", "alice", "read", "orders")]
         )
         self.assertEqual(page.locator(".strip").count(), 0)
-        self.look("empty").page.locator(".strip").get_by_text("whoever reaches this port sees everything").wait_for()
+        self.look("empty").page.locator(".strip").get_by_text(
+            "anyone who can reach this port sees everything"
+        ).wait_for()
 
     def test_who_may_not_see_the_cluster(self) -> None:
         """Broken: a user who may read a topic sees nothing of it in the console."""
@@ -160,7 +162,7 @@ class PageTests(BrowserTestCase):
         self.see(looked, "alice has no right to see the cluster")
         looked.page.get_by_role("link", name="orders").first.click()
         self.see(looked, "k38600")
-        self.assertEqual(looked.page.locator("nav.pages a").all_inner_texts(), ["Topics", "Groups"])
+        self.assertEqual(looked.page.locator("nav.pages a").all_inner_texts(), ["Topics", "Groups", "Schemas"])
         self.assertEqual((looked.page.get_by_role("button", name="Publish").count(), looked.violations()), (0, []))
 
     def test_chaos(self) -> None:
@@ -217,12 +219,12 @@ class PageTests(BrowserTestCase):
         looked = self.look("three", "#/raft?open=orders-3")
         self.see(looked, "n1 leads")
         tell("three", "down?n1=silent")
-        self.see(looked, "not heard for 12 s")
+        self.see(looked, "unreachable for 12 s")
         self.see(looked, "n2 leads")
         looked.go("#/nodes")
-        self.see(looked, "silent 12 s")
+        self.see(looked, "unreachable 12 s")
         row = looked.page.get_by_role("row").filter(has_text="n1").first
-        self.assertTrue(re.search(r"n1\s*silent 12 s\s*(–\s*)+$", row.inner_text()), row.inner_text())
+        self.assertTrue(re.search(r"n1\s*unreachable 12 s\s*(–\s*)+$", row.inner_text()), row.inner_text())
         self.assertEqual(row.locator(".cell.off").count(), 1)
         tell("three", "reset")
 
@@ -261,7 +263,7 @@ class PageTests(BrowserTestCase):
 
     def test_a_drain(self) -> None:
         """Broken: nobody sees how far a drain is."""
-        self.see(self.look("three", "#/nodes/n3"), "12 copies still to move away")
+        self.see(self.look("three", "#/nodes/n3"), "12 replicas still to move away")
 
     def test_letters_that_stay(self) -> None:
         """Broken: once n3 has left the cluster, n4 has its letter and its colour, and looks like it."""
@@ -285,7 +287,7 @@ class PageTests(BrowserTestCase):
         looked.page.on("requestfinished", note)
         looked.page.reload()
         for place, text in (
-            ("#/", "Who leads"),
+            ("#/", "Partition leaders"),
             ("#/raft", "stream-000-0"),
             ("#/topics", "stream-000"),
             ("#/groups", "reader-00"),

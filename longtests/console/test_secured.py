@@ -34,14 +34,14 @@ class SecuredTests(BrowserTestCase):
         looked = Looked(address, http_credentials=credentials)
         self.addCleanup(looked.page.close)
         looked.page.get_by_role("button", name="Copy as…").click()
-        looked.page.locator("dialog .command").nth(2).wait_for()
-        command, kcat, program = looked.page.locator("dialog .command code").all_inner_texts()
+        looked.page.locator("dialog .command").nth(3).wait_for()
+        command, kcat, program, sql = looked.page.locator("dialog .command code").all_inner_texts()
         folder = Path(self.mktemp())
         folder.mkdir()
         shutil.copy(cluster.trusted, folder / "ca.pem")
         (folder / f"{user}.password").write_text(f"{password}\n")
         (folder / f"{user}.password").chmod(0o600)
         places = {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}", "HOME": str(folder.absolute())}
-        for words in (["sh", "-c", command], ["sh", "-c", kcat], [sys.executable, "-c", program]):
+        for words in (["sh", "-c", command], ["sh", "-c", kcat], [sys.executable, "-c", program], ["sh", "-c", sql]):
             ran = subprocess.run(words, cwd=folder, env=places, capture_output=True, text=True, timeout=60)
             self.assertIn("hello from the console", ran.stdout, f"{words}: {ran.stderr}")

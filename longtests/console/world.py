@@ -526,6 +526,8 @@ class World:
             "at": now,
             "generation": 12,
             "topics": [topic],
+            "configs": [],
+            "queue": None,
             "waits_for": [],
             "waits_s": None,
             "members": members if row["members"] else [],

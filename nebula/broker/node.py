@@ -28,6 +28,7 @@ from nebula.broker.disk.data_directory import DataDirectory, refusing
 from nebula.broker.disk.descriptors import Descriptors
 from nebula.broker.disk.files import RealDisk
 from nebula.broker.disk.system import SYSTEM, StoppableJobRunner, System
+from nebula.broker.http.console import queues
 from nebula.broker.http.console.chaos import Chaos
 from nebula.broker.http.console.console import Console
 from nebula.broker.http.console.console_users import ConsoleUsers, caller
@@ -274,6 +275,7 @@ class NebulaNode(MultiService):
         serve("lags", self.lag.here, [(str, int, int)])
         serve("time", self.clock.wall_s, None)
         serve("transactions", partial(open_here, self.broker.transactions, self.troubles), None)
+        serve(queues.CALL, queues.QueueCounter(self.broker.shares, self.replicas, self.clock).count, queues.FORM)
         serve("ends", partial(ends, self.replicas), [int])
         serve("floors", self.consumed.here, [(int, [str])])
 

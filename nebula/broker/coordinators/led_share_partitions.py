@@ -37,6 +37,7 @@ LOOK_S = 0.25
 """Seconds between two looks at what members have had for too long."""
 IDLE_S = 300.0
 """Seconds after which a partition is forgotten that no member asks for. Its state can be read again."""
+MAX_IDLE_COUNTS = 10_000
 
 
 class GroupTopic(NamedTuple):
@@ -59,6 +60,8 @@ class LedSharePartitions:
         self._led: dict[ShareKey, LedSharePartition] = {}
         self._outcomes: dict[GroupTopic, Counter[ShareOutcome]] = {}
         """What happened to records since this node began to lead partitions of the topic for the group."""
+        self._given_up_earlier: dict[GroupTopic, int] = {}
+        """The jobs given up by groups whose outcomes were dropped when they became idle, the oldest first."""
         self._look_at = 0.0
 
     def now(self) -> float:
@@ -120,7 +123,17 @@ class LedSharePartitions:
                 led.tick(now)
         if len(self._led) < before:
             left = {GroupTopic(key.group, key.topic_id) for key in self._led}
-            self._outcomes = {each: counts for each, counts in self._outcomes.items() if each in left}
+            for each in self._outcomes.keys() - left:
+                if count := self.given_up(*each):
+                    self._given_up_earlier[each] = count
+                del self._outcomes[each]
+            while len(self._given_up_earlier) > MAX_IDLE_COUNTS:
+                del self._given_up_earlier[next(iter(self._given_up_earlier))]
+
+    def given_up(self, group: str, topic_id: str) -> int:
+        """The jobs that a group has given up in partitions that this node has led since it started."""
+        key = GroupTopic(group, topic_id)
+        return self._given_up_earlier.get(key, 0) + self._outcomes.get(key, Counter())[ShareOutcome.GIVEN_UP]
 
     def samples(self) -> Iterator[Sample]:
         """The metrics about share groups."""

@@ -29,6 +29,7 @@ from nebula.cluster.topics import INTERNAL, BadTopicName, Topic, validate_name
 from nebula.model import InvalidBatch, NebulaError, NotLeading, Offset, TopicPartition
 from nebula.raft import Overloaded
 from nebula.records.batch import Header, walk
+from nebula.records.letters import BROKER_PREFIX
 from nebula.records.partitioner import partition_of
 from nebula.records.record import HeaderPair, Record, build_batch, read_records
 from nebula.storage import DamagedLog
@@ -160,7 +161,7 @@ def _refuse_internal(topic: str) -> None:
         raise BadTopicName(f"{topic} is the cluster's own topic, and takes no records from outside")
 
 
-PREFIX = "__dlq.errors."
+PREFIX = BROKER_PREFIX
 READ = 1 << 20
 """Bytes of the log that are read for copies at once."""
 RETRY_S = 1.0

@@ -16,6 +16,7 @@ from nebula.client.core.positions import whole
 from nebula.client.core.transactions import TransactionPhase
 from nebula.errors.client import ClientError, DeliveryError, NoSuchTopic, OffsetOutOfRange, TimedOut
 from nebula.model import TopicPartition
+from nebula.records.letters import CLIENT_PREFIX, MAX_CLOCK_SKEW_MS, origin_of
 
 if TYPE_CHECKING:
     from nebula.client.core.positions import ReadPosition
@@ -25,11 +26,7 @@ PAUSE_S, MAX_PAUSE_S = 0.5, 30.0
 """The first pause before another try, and the longest. With six tries they add up to 15 s: a restart of a database is over sooner."""
 OF_THE_RECORD = ValueError, TypeError, LookupError, ArithmeticError, AttributeError
 """Errors that come again with each try, because something is wrong with the record."""
-HEADER = "dead."
-QUEUE_HEADER = "__dlq.errors."
-"""The prefix of the headers in a letter that the broker has written for a share group."""
-MAX_CLOCK_SKEW_MS = 5_000
-"""A record that is this much newer than a letter is not its job: the topic was deleted and created again."""
+HEADER = CLIENT_PREFIX
 MAX_ERROR_LENGTH = 2000
 """Of an error, in letters: some quote all that they were about."""
 AT_ONCE = 500
@@ -117,7 +114,7 @@ async def resend(core: Core, topic: str, seconds: float, dry: bool) -> Resent:
             letters = await reader.records(AT_ONCE, seconds)
             if not letters and not reader.at_end:
                 raise reader.outage.error or TimedOut(f"no record of {topic} came within {seconds:g} s")
-            ways = [await _queue_way_back(core, letter, seconds) or _way_back(letter) for letter in letters]
+            ways = [await _way_back(core, letter, seconds) for letter in letters]
             if not dry:
                 await _publish(core, [way for way in ways if way is not None], seconds)
                 done = {place: each.handed for place, each in reader.positions.items() if each.handed >= 0}
@@ -132,36 +129,18 @@ async def resend(core: Core, topic: str, seconds: float, dry: bool) -> Resent:
     return Resent(sent, left)
 
 
-def _way_back(letter: Message) -> tuple[str, tuple[Any, ...]] | None:
-    """The topic of a dead letter, and the record as it was; None if it does not say where it was."""
-    names = [name for name, _content in letter.headers]
-    if HEADER + "topic" not in names:
-        return None
-    first = len(names) - 1 - names[::-1].index(HEADER + "topic")
-    where = dict(letter.headers[first:])
-    partition = where.get(HEADER + "partition")
-    record = letter.key, letter.value, letter.headers[:first], None, None if partition is None else int(partition)
-    return (where[HEADER + "topic"] or b"").decode(), record
+async def _way_back(core: Core, letter: Message, seconds: float) -> tuple[str, tuple[Any, ...]] | None:
+    """The topic of a dead letter, and the record as it was. A share group's letter without a copy has its job read from that topic.
 
-
-async def _queue_way_back(core: Core, letter: Message, seconds: float) -> tuple[str, tuple[Any, ...]] | None:
-    """As `_way_back`, for the letter of a share group (KIP-1191). If it has no copy of its job, the job is read from its topic.
-
-    None: it is no such letter, or the job is gone.
+    None: it is no dead letter, or the job is gone.
     """
-    origin = {
-        name.removeprefix(QUEUE_HEADER): value or b"" for name, value in letter.headers if name.startswith(QUEUE_HEADER)
-    }
-    try:
-        place = TopicPartition(origin["topic"].decode(), int(origin["partition"]))
-        offset = int(origin["offset"])
-        made_up_key = b":".join(origin[name] for name in ("group", "topic", "partition", "offset"))
-    except (KeyError, ValueError):
+    origin = origin_of(letter.key, letter.value, letter.headers)
+    if origin is None:
         return None
-    key = None if letter.key == made_up_key else letter.key  # a compacted topic needs one
-    headers = tuple(header for header in letter.headers if not header[0].startswith(QUEUE_HEADER))
-    if key is not None or letter.value or headers:
-        return place.topic, (key, letter.value, headers, None, place.partition)
+    offset = origin.offset_to_read
+    if offset is None or origin.partition is None:
+        return origin.topic, (origin.key, letter.value, origin.headers, None, origin.partition)
+    place = TopicPartition(origin.topic, origin.partition)
     try:
         data = (await fetch_batches(core.cluster, place, offset, 1, core.loop.now + seconds)).data
     except (NoSuchTopic, OffsetOutOfRange):

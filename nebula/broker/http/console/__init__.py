@@ -16,7 +16,8 @@ What is made of it:
 - `cluster`, `raft`, `topics`, `groups`, `permissions`: what the paths answer. `cluster` also says whether all is well, and what may be
   stopped.
 - `search`, `partition_search`: records that somebody looks for. `console_users`: who looks, and what they may.
-- `actions`: what can be changed. `internal_calls`: the calls that are made for that.
+- `queues`: the jobs of share groups.
+- `actions`, `record_actions`: what can be changed. `internal_calls`: the calls that are made for that.
 - `chaos`, `injected_faults`: nodes of clusters for coding are broken on purpose.
 - `responses`: the types of the API's responses. `static`: the files that browsers load.
 - `tables`: parameters, and what is answered: pages of lists, what changed, what came of an action.

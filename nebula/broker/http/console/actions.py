@@ -2,35 +2,47 @@
 
 from __future__ import annotations
 
+import math
 import shlex
+import time
 from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
 
-from nebula.broker.coordinators.shard import coordinating_partition
 from nebula.broker.http.console.chaos import Chaos
 from nebula.broker.http.console.cluster_snapshot import ClusterSnapshot
-from nebula.broker.http.console.internal_calls import InternalCalls, LeaderMoving
+from nebula.broker.http.console.groups import GroupDetails, OpenHere, open_everywhere
+from nebula.broker.http.console.internal_calls import InternalCalls, offsets_of
 from nebula.broker.http.console.partition_health import partitions_in_words
 from nebula.broker.http.console.permissions import operation_of, principal_of, resource_of, words
+from nebula.broker.http.console.record_actions import RecordActions
 from nebula.broker.http.console.responses.changes import ActionResponse, ChangedValue
 from nebula.broker.http.console.tables import ActionBody, ActionOutcome, BadQuestion, near, text, whole
 from nebula.broker.http.console.topics import no_topic
 from nebula.broker.kafka.apis.configs import BROKERS, ORDER
 from nebula.broker.kafka.connection import Caller
-from nebula.broker.kafka.publish import InProcessPublisher
+from nebula.broker.monitoring.health_checks import HANGS_S
 from nebula.cluster.access.acls import ANYWHERE, CLUSTER_NAME, Filter, Operation, Pattern, Resource, Rule, told
-from nebula.cluster.config_units import plain_number
-from nebula.cluster.configs import BadConfig
-from nebula.cluster.groups.records import TOPIC
+from nebula.cluster.config_units import in_words, plain_number
+from nebula.cluster.configs import DEFINITIONS, BadConfig
 from nebula.cluster.placement import drained
+from nebula.cluster.topics import Topic
+from nebula.cluster.transactions.records import TOPIC as TRANSACTIONS_TOPIC
 from nebula.errors.rights import user
 from nebula.errors.words import counted
 from nebula.levels import FIFTH
 from nebula.model import NodeName, Offset
 
 TIMEOUT_MS = 10_000
-TOPICS = 2
-"""Kafka's number for topics among the resources that have configs."""
+TOPICS, GROUPS = 2, 32
+"""Kafka's numbers for the resources that have configs."""
+MAX_COUNTED_PARTITIONS = 200
+DELETING_CONFIGS = {
+    "retention.ms": "delete",
+    "retention.bytes": "delete",
+    "min.compaction.lag.ms": "compact",
+    "delete.retention.ms": "compact",
+}
+"""Configs that delete more when they are lowered, each with the cleanup policy under which it applies."""
 SHOWN = 500
 """Changes that one answer lists."""
 AskSpan = Callable[[str, int, int, int], Awaitable[tuple[Offset, Offset, int]]]
@@ -44,25 +56,26 @@ class Actions:
         self,
         snapshot: ClusterSnapshot,
         internal_calls: InternalCalls,
-        publisher: InProcessPublisher,
+        records: RecordActions,
+        group_details: GroupDetails,
+        aborter: TransactionAborter,
         span: AskSpan,
         mover: NodeRemoval,
         granter: Granter,
         check: Callable[[Caller, Operation, Resource, str], None],
-        leader: Callable[[int], Awaitable[NodeName | None]],
         chaos: Chaos,
     ) -> None:
         self._snapshot = snapshot
         self._internal_calls = internal_calls
-        self._publisher = publisher
+        self._group_details = group_details
         self._span = span
         self._check = check
-        self._leader = leader
         self._chaos = chaos
         self._all: dict[str, Callable[[ActionBody, Caller, bool], Awaitable[ActionOutcome]]] = {
-            "publish": self._publish, "topic-create": self._create, "topic-configure": self._configure, "topic-delete": self._delete,
+            "publish": records.publish, "topic-create": self._create, "topic-configure": self._configure, "topic-delete": self._delete,
             "group-reset": self._reset, "group-delete": self._delete_group, "node-yield": mover.give_up, "node-drain": mover.drain,
             "node-remove": mover.remove, "right-add": granter.add, "right-remove": granter.remove, "chaos": self._break,
+            "topic-resend": records.resend, "group-configure": self._configure_group, "transaction-abort": aborter.abort,
         }  # fmt: skip
 
     async def act(self, name: str, body: ActionBody, reader: Caller) -> ActionResponse:
@@ -71,38 +84,14 @@ class Actions:
             raise BadQuestion(f"There is no action {name!r}.", near(name, self._all), 404)
         doing = not body.get("preview")
         done = await self._all[name](body, reader, doing)
-        return {"done": doing, "text": done.text, "command": done.command, "changes": list(done.changes[:SHOWN])}
+        changes = list(done.changes[:SHOWN])
+        return {"done": doing, "text": done.text, "command": done.command, "changes": changes, "warning": done.warning}
 
     async def _break(self, body: ActionBody, reader: Caller, doing: bool) -> ActionOutcome:
         self._check(reader, Operation.ALTER, Resource.CLUSTER, CLUSTER_NAME)
         return await self._chaos.act(body, list(self._snapshot.news), doing)
 
     # ── topics ──────────────────────────────────────────────────────────────────────────────────────────────────────
-
-    async def _publish(self, body: ActionBody, reader: Caller, doing: bool) -> ActionOutcome:
-        topic, partition = text(body, "topic"), body.get("partition")
-        self._check(reader, Operation.WRITE, Resource.TOPIC, topic)
-        known = self._snapshot.state.topics.topics.get(topic)
-        if known is None:
-            raise no_topic(topic, self._snapshot)
-        if partition is not None and (type(partition) is not int or partition not in range(len(known.partitions))):
-            raise BadQuestion(f"{topic} has no partition {partition!r}.", f"It has 0 to {len(known.partitions) - 1}.")
-        key, value = (None if body.get(name) is None else text(body, name).encode() for name in ("key", "value"))
-        rows = body.get("headers") or []
-        if not isinstance(rows, list) or not all(isinstance(row, Mapping) for row in rows):
-            raise BadQuestion(f"headers is {rows!r}.", 'It is a list: [{"name": "trace", "value": "4bf9"}].')
-        headers = tuple((text(row, "name"), text(row, "value").encode()) for row in rows)
-        words = ["nebula", "topic", "produce", topic]
-        words += ["-k", text(body, "key")] if key is not None else []
-        words += ["-p", str(partition)] if partition is not None else []
-        words += [word for name, part in headers for word in ("-H", f"{name}={part.decode()}")]
-        command = (
-            f"echo {shlex.quote((value or b'').decode())} | {shlex.join([*words, *(['-Z'] if value is None else [])])}"
-        )
-        if not doing:
-            return ActionOutcome(f"One record would be published to {topic}.", command)
-        place = await self._publisher.publish(topic, key, value, headers, partition)
-        return ActionOutcome(f"Published to {topic}-{place['partition']} at offset {place['offset']:,}.", command)
 
     async def _create(self, body: ActionBody, reader: Caller, doing: bool) -> ActionOutcome:
         topic, configs = text(body, "topic"), _plain(body)
@@ -124,21 +113,47 @@ class Actions:
         topic = self._snapshot.state.topics.topics.get(name)
         if topic is None:
             raise no_topic(name, self._snapshot)
-        rows = [
-            {"name": key, "config_operation": 1 if value is None else 0, "value": None if value is None else str(value)}
-            for key, value in configs.items()
-        ]
-        resource = {"resource_type": TOPICS, "resource_name": name, "configs": rows}
-        ask = {"resources": [resource], "validate_only": not doing}
-        changes = tuple[ChangedValue, ...](
-            {"what": key, "from": topic.own.get(key), "to": value} for key, value in configs.items()
-        )
-        await self._internal_calls.run("IncrementalAlterConfigs", ask, reader, "responses")
-        words = [("--unset", key) if value is None else ("-c", f"{key}={value}") for key, value in configs.items()]
-        command = shlex.join(["nebula", "topic", "alter", name, *(word for pair in words for word in pair)])
-        return ActionOutcome(
-            f"{len(rows)} configs of {name} {'are' if doing else 'would be'} changed.", command, changes
-        )
+        await self._alter_configs(TOPICS, name, configs, reader, doing=False)  # validates them
+        defaults = {key: each.default for key, each in DEFINITIONS.items()} | dict(self._snapshot.state.topics.defaults)
+        before = defaults | dict(topic.own)
+        after = defaults | _edited(topic.own, configs)
+        warning = await self._deletion_warning(topic, before, after)
+        if doing:
+            await self._alter_configs(TOPICS, name, configs, reader, doing)
+        return _configured("topic", name, configs, before, after, doing)._replace(warning=warning)
+
+    async def _alter_configs(
+        self, kind: int, name: str, configs: Mapping[str, str | None], reader: Caller, doing: bool
+    ) -> None:
+        rows = [{"name": key, "config_operation": int(value is None), "value": value} for key, value in configs.items()]
+        resource = {"resource_type": kind, "resource_name": name, "configs": rows}
+        request = {"resources": [resource], "validate_only": not doing}
+        await self._internal_calls.run("IncrementalAlterConfigs", request, reader, "responses")
+
+    async def _deletion_warning(self, topic: Topic, before: Mapping[str, str], after: Mapping[str, str]) -> str | None:
+        """Which records these configs delete that the present ones keep."""
+        old, new = _limits(before), _limits(after)
+        sentences = []
+        if new["retention.ms"] < old["retention.ms"]:
+            age = in_words("retention.ms", after["retention.ms"]) or f"{after['retention.ms']} ms"
+            sentences.append(f"This deletes records older than {age}{await self._older(topic, new['retention.ms'])}.")
+        if new["retention.bytes"] < old["retention.bytes"]:
+            size = in_words("retention.bytes", after["retention.bytes"]) or f"{after['retention.bytes']} bytes"
+            sentences.append(f"This deletes the oldest records of each partition that exceeds {size}.")
+        if new["min.compaction.lag.ms"] < old["min.compaction.lag.ms"]:
+            sentences.append("Compaction will delete records whose key has a newer record.")
+        if new["delete.retention.ms"] < old["delete.retention.ms"] < math.inf:
+            sentences.append("Compaction will delete tombstones earlier.")
+        return " ".join([*sentences, "Deleted records cannot be recovered."]) if sentences else None
+
+    async def _older(self, topic: Topic, age_ms: float) -> str:
+        """How many records are older than this, as the end of a sentence. Empty if counting would take long."""
+        health = self._snapshot.of_topic(topic)
+        if len(health) > MAX_COUNTED_PARTITIONS or any(each.leader is None for each in health):
+            return ""
+        until_ms = max(0, int(time.time() * 1000 - age_ms))
+        spans = [await self._span(topic.name, index, 0, until_ms) for index in range(len(health))]
+        return f": {counted(sum(end - start for start, end, _size in spans), 'record')} right now"
 
     async def _delete(self, body: ActionBody, reader: Caller, doing: bool) -> ActionOutcome:
         name = text(body, "topic")
@@ -159,21 +174,26 @@ class Actions:
 
     # ── groups ──────────────────────────────────────────────────────────────────────────────────────────────────────
 
-    async def _coordinator(self, group: str) -> NodeName:
-        topic = self._snapshot.state.topics.topics.get(TOPIC)
-        if topic is None:
-            raise BadQuestion("There are no groups yet.", "A group begins with its first consumer.", 404)
-        leader = await self._leader(topic.partitions[coordinating_partition(group, len(topic.partitions))].group)
-        if leader is None:
-            raise LeaderMoving(f"{group} has no coordinator right now.")
-        return leader
+    async def _configure_group(self, body: ActionBody, reader: Caller, doing: bool) -> ActionOutcome:
+        group = text(body, "group")
+        configs = _plain(body)
+        self._check(reader, Operation.ALTER_CONFIGS, Resource.GROUP, group)
+        own = self._snapshot.state.group_configs.get(group, {})
+        before = self._group_details.in_effect(own)
+        await self._alter_configs(GROUPS, group, configs, reader, doing=False)  # validates them
+        after = self._group_details.in_effect(_edited(own, configs))
+        if doing:
+            await self._alter_configs(GROUPS, group, configs, reader, doing)
+        return _configured("group", group, configs, before, after, doing)
 
     async def _delete_group(self, body: ActionBody, reader: Caller, doing: bool) -> ActionOutcome:
         group = text(body, "group")
         self._check(reader, Operation.DELETE, Resource.GROUP, group)
         if doing:
             ask = {"groups_names": [group]}
-            await self._internal_calls.run("DeleteGroups", ask, reader, "results", partial(self._coordinator, group))
+            await self._internal_calls.run(
+                "DeleteGroups", ask, reader, "results", partial(self._internal_calls.coordinator, group)
+            )
         command = shlex.join(["nebula", "group", "delete", group, "--yes"])
         return ActionOutcome(f"The group {group} and its offsets {'are' if doing else 'would be'} deleted.", command)
 
@@ -188,39 +208,32 @@ class Actions:
         if strange or to == {}:
             said = f"{topic} has no partition {strange[0]!r}." if strange else "to names no partition."
             raise BadQuestion(said, f"It has 0 to {len(known.partitions) - 1}.")
-        coordinator = partial(self._coordinator, group)
-        told = await self._internal_calls.group(coordinator, group)
-        before = {
-            row["partition"]: row["committed"]
-            for row in (told["partitions"] if told is not None else ())
-            if row["topic"] == topic and row["committed"] is not None
-        }
-        targets = {index: await self._target(topic, index, to) for index in range(len(known.partitions))}
+        only = whole(body, "partition", -1, len(known.partitions) - 1)
+        described = await self._internal_calls.group(group)
+        before = offsets_of(described, topic)
+        indices = range(len(known.partitions)) if only < 0 or isinstance(to, Mapping) else [only]
+        targets = {index: await self._target(topic, index, to) for index in indices}
         after = {index: offset for index, offset in targets.items() if offset is not None}
         changes = tuple[ChangedValue, ...](
             {"what": f"{topic}-{index}", "from": before.get(index), "to": offset} for index, offset in after.items()
         )
         again = sum(before[index] - offset for index, offset in after.items() if index in before)
-        if doing:
-            rows = [
-                {
-                    "partition_index": index,
-                    "committed_offset": offset,
-                    "committed_leader_epoch": -1,
-                    "committed_metadata": "",
-                }
-                for index, offset in after.items()
-            ]
-            ask = {
-                "group_id": group, "generation_id_or_member_epoch": -1, "member_id": "",
-                "topics": [{"name": topic, "partitions": rows}],
-            }  # fmt: skip
-            await self._internal_calls.run("OffsetCommit", ask, reader, "topics.partitions", coordinator)
+        if doing and described is not None and described.get("protocol") == "share":
+            rows = [{"partition_index": index, "start_offset": offset} for index, offset in after.items()]
+            request = {"group_id": group, "topics": [{"topic_name": topic, "partitions": rows}]}
+            coordinator = partial(self._internal_calls.coordinator, group)
+            await self._internal_calls.run(
+                "AlterShareGroupOffsets", request, reader, "responses.partitions", coordinator
+            )
+        elif doing:
+            await self._internal_calls.commit(group, topic, after, reader)
         if again >= 0:
             said = f"{'reads' if doing else 'would read'} {counted(again, 'record')} of {topic} again"
         else:
             said = f"{'skips' if doing else 'would skip'} {counted(-again, 'record')} of {topic}"
-        return ActionOutcome(f"{group} {said}.{_moved(topic, to, after)}", _reset_command(group, topic, to), changes)
+        return ActionOutcome(
+            f"{group} {said}.{_moved(topic, to, after)}", _reset_command(group, topic, to, only), changes
+        )
 
     async def _target(self, topic: str, index: int, to: object) -> Offset | None:
         """The offset to begin at; None if the partition stays as it is."""
@@ -260,13 +273,109 @@ def _plain(body: ActionBody) -> dict[str, str | None]:
         raise BadQuestion(f"{wrong}.") from wrong
 
 
-def _reset_command(group: str, topic: str, to: object) -> str:
+def _edited(own: Mapping[str, str], changes: Mapping[str, str | None]) -> dict[str, str]:
+    return {name: value for name, value in {**own, **changes}.items() if value is not None}
+
+
+def _limits(configs: Mapping[str, str]) -> dict[str, float]:
+    """The configs that delete a topic's records. Infinite if there is no limit, or if the cleanup policy ignores it."""
+    policy = configs["cleanup.policy"].lower()
+    return {
+        name: int(configs[name]) if needed in policy and int(configs[name]) >= 0 else math.inf
+        for name, needed in DELETING_CONFIGS.items()
+    }
+
+
+def _configured(
+    kind: str,
+    name: str,
+    configs: Mapping[str, str | None],
+    before: Mapping[str, str],
+    after: Mapping[str, str],
+    doing: bool,
+) -> ActionOutcome:
+    """The outcome of a config change, with the values in effect before and after it."""
+    words = [("--unset", key) if value is None else ("-c", f"{key}={value}") for key, value in configs.items()]
+    command = shlex.join(["nebula", kind, "alter", name, *(word for pair in words for word in pair)])
+    changes = tuple[ChangedValue, ...]({"what": key, "from": before.get(key), "to": after.get(key)} for key in configs)
+    verb = "would be" if not doing else "is" if len(configs) == 1 else "are"
+    return ActionOutcome(f"{counted(len(configs), 'config')} of {name} {verb} changed.", command, changes)
+
+
+def _reset_command(group: str, topic: str, to: object, partition: int) -> str:
     start = ["nebula", "group", "reset", group, "-t", topic]
     if isinstance(to, Mapping):
         return "; ".join(
             shlex.join([*start, "-p", index, "--to", str(offset), "--yes"]) for index, offset in to.items()
         )
+    start += ["-p", str(partition)] if partition >= 0 else []
     return shlex.join([*start, "--to", f"@{int(to * 1000)}" if isinstance(to, int | float) else str(to), "--yes"])
+
+
+class TransactionAborter:
+    """Aborts an open transaction with the same requests as `nebula txn abort` (KIP-664)."""
+
+    def __init__(
+        self,
+        snapshot: ClusterSnapshot,
+        internal_calls: InternalCalls,
+        ask: Callable[[NodeName], Awaitable[OpenHere]],
+        check: Callable[[Caller, Operation, Resource, str], None],
+    ) -> None:
+        self._snapshot = snapshot
+        self._internal_calls = internal_calls
+        self._ask = ask
+        self._check = check
+
+    async def abort(self, body: ActionBody, reader: Caller, doing: bool) -> ActionOutcome:
+        name = text(body, "transaction")
+        self._check(reader, Operation.DESCRIBE, Resource.TRANSACTIONAL_ID, name)
+        reports = await open_everywhere(self._snapshot, self._ask)
+        coordinated = {row[2]: row[1] for report in reports.values() for row in report["coordinated"]}
+        if name in coordinated:
+            self._check(reader, Operation.WRITE, Resource.TRANSACTIONAL_ID, name)
+            if doing:
+                await self._fence(name, reader)
+        else:
+            self._check(reader, Operation.ALTER, Resource.CLUSTER, CLUSTER_NAME)
+            rows = [row for report in reports.values() for row in report["held"] if str(row[1]) == name]
+            # A transaction that any coordinator may still commit must not be ended behind its back.
+            if not rows or rows[0][1] in coordinated.values() or max(row[0] for row in rows) < HANGS_S:
+                raise BadQuestion(f"No open or hanging transaction is called {name!r}.", "It may have ended.", 404)
+            if not self._all_coordinators_in(reports):
+                raise BadQuestion("A transaction coordinator does not respond.", "Retry when it is back.", 503)
+            for _seconds, producer, topic, partition in rows if doing else ():
+                await self._write_marker(producer, topic, partition, reader)
+        return ActionOutcome(
+            f"The transaction {name} {'is' if doing else 'would be'} aborted.",
+            shlex.join(["nebula", "txn", "abort", name, "--yes"]),
+            warning="Consumers of committed records never receive its records, and its producer has to restart.",
+        )
+
+    def _all_coordinators_in(self, reports: Mapping[NodeName, OpenHere]) -> bool:
+        topic = self._snapshot.state.topics.topics.get(TRANSACTIONS_TOPIC)
+        return topic is None or all(each.leader in reports for each in self._snapshot.of_topic(topic))
+
+    async def _fence(self, name: str, reader: Caller) -> None:
+        request = {"transactional_id": name, "producer_id": -1, "producer_epoch": -1, "transaction_timeout_ms": 60_000}
+        coordinator = partial(self._internal_calls.coordinator, name, TRANSACTIONS_TOPIC)
+        await self._internal_calls.run("InitProducerId", request, reader, "", coordinator)
+
+    async def _write_marker(self, producer: int, topic: str, partition: int, reader: Caller) -> None:
+        leader = partial(self._internal_calls.leader, topic, partition)
+        topics = [{"name": topic, "partition_indexes": [partition]}]
+        run = self._internal_calls.run
+        described = await run("DescribeProducers", {"topics": topics}, reader, "topics.partitions", leader)
+        for row in described["topics"][0]["partitions"][0]["active_producers"]:
+            if row["producer_id"] == producer and row["current_txn_start_offset"] >= 0:
+                marker = {
+                    "producer_id": producer,
+                    "producer_epoch": row["producer_epoch"],
+                    "transaction_result": False,
+                    "topics": topics,
+                    "coordinator_epoch": max(0, row["coordinator_epoch"]),
+                }
+                await run("WriteTxnMarkers", {"markers": [marker]}, reader, "markers.topics.partitions", leader)
 
 
 # Granting: rights are given and taken away.

@@ -22,22 +22,23 @@ from nebula import __version__
 from nebula.broker.control.identity import Identity
 from nebula.broker.control.links import Links
 from nebula.broker.control.view import ClusterView
-from nebula.broker.http.console.actions import Actions, Granter, NodeRemoval
+from nebula.broker.http.console.actions import Actions, Granter, NodeRemoval, TransactionAborter
 from nebula.broker.http.console.chaos import Chaos
 from nebula.broker.http.console.cluster import ClusterHandlers
 from nebula.broker.http.console.cluster_snapshot import ClusterSnapshot
 from nebula.broker.http.console.console_users import ConsoleUsers
 from nebula.broker.http.console.event_archive import ArchivedPeriod
 from nebula.broker.http.console.group_reports import GroupReports
-from nebula.broker.http.console.groups import GroupHandlers, transactions
+from nebula.broker.http.console.groups import GroupDetails, GroupHandlers, transactions
 from nebula.broker.http.console.internal_calls import FORM as ERRAND
 from nebula.broker.http.console.internal_calls import InternalCalls, patiently
 from nebula.broker.http.console.merged_events import Bundle, MergedEvents, bundled, lately
 from nebula.broker.http.console.node_report import FORM, NodeReporter
 from nebula.broker.http.console.partition_health import DIGITS, LETTERS, NOBODY, SEVERAL, UNHEARD, partitions_in_words
-from nebula.broker.http.console.partition_search import LOOK, SPAN, PartitionSearcher
+from nebula.broker.http.console.partition_search import LOOK, RAW, SPAN, PartitionSearcher, RecordFilter, SearchedPiece
 from nebula.broker.http.console.permissions import AclHandlers, needed
 from nebula.broker.http.console.raft import RaftHandlers
+from nebula.broker.http.console.record_actions import RecordActions
 from nebula.broker.http.console.report_rounds import ReportRounds
 from nebula.broker.http.console.responses.changes import ActionResponse
 from nebula.broker.http.console.responses.cluster import (
@@ -69,7 +70,7 @@ from nebula.broker.settings import NodeSettings
 from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
 from nebula.cluster.topics import INTERNAL
 from nebula.errors.words import counted
-from nebula.model import GroupID, NebulaError, NodeName, Offset
+from nebula.model import NebulaError, NodeName, Offset
 
 PATIENCE_S = 2.0
 """Seconds that one question to another node may take."""
@@ -126,10 +127,11 @@ class Console:
         permissions = AclHandlers(
             self._snapshot, authorizer, self._clock, lambda node: self._ask_briefly(node, "needed", None)
         )
+        group_details = GroupDetails(cluster, settings, self._ask_briefly)
         self._answers = PathHandlers(
             self._snapshot, events, links, self._ask_briefly, self._rights, self._me, readers,
             lambda node, since, until: within(self._clock, LONG_S, self._ask(node, "past", [int(since * 1000), int(until * 1000)])),
-            identity, turns, wall_ms, permissions, chaos,
+            identity, turns, wall_ms, permissions, chaos, group_details,
         )  # fmt: skip
         self._followers = LiveStreams(events, self._answer)
         self._rounds = ReportRounds(
@@ -140,17 +142,35 @@ class Console:
         internal_calls = InternalCalls(cluster, self._clock, kafka, self._ask)
         calls.serve("errand", internal_calls.here, ERRAND)
         calls.serve("yield", hand_over, None)
-        self._actions = Actions(
-            self._snapshot, internal_calls, publisher, self._span,
-            NodeRemoval(self._snapshot, internal_calls, self._hand_over, readers.check),
-            Granter(self._snapshot, internal_calls, readers.check), readers.check, self._leader, chaos,
-        )  # fmt: skip
+        self._actions = self._make_actions(internal_calls, publisher, group_details)
 
-    async def _leader(self, group: GroupID) -> NodeName | None:
-        """Who leads a group; one that was made just now is given a moment."""
-        cluster = self._cluster
-        await cluster.wait_until(lambda: cluster.live_leader(group)[0] is not None, PATIENCE_S)
-        return cluster.live_leader(group)[0]
+    def _make_actions(
+        self, calls: InternalCalls, publisher: InProcessPublisher, group_details: GroupDetails
+    ) -> Actions:
+        snapshot = self._snapshot
+        check = self._readers.check
+
+        def read(topic: str, partition: int, low: Offset, high: Offset) -> Awaitable[SearchedPiece]:
+            async def attempt() -> SearchedPiece:
+                wanted = {**RecordFilter().said, "marked": True, RAW: True}
+                return await self._ask(
+                    await calls.leader(topic, partition), "look", [topic, partition, low, high, wanted, True]
+                )
+
+            return patiently(self._clock, attempt)
+
+        return Actions(
+            snapshot,
+            calls,
+            RecordActions(snapshot, publisher, read, calls, check),
+            group_details,
+            TransactionAborter(snapshot, calls, lambda node: self._ask_briefly(node, "transactions", None), check),
+            self._span,
+            NodeRemoval(snapshot, calls, self._hand_over, check),
+            Granter(snapshot, calls, check),
+            check,
+            self._chaos,
+        )
 
     def _hand_over(self, name: NodeName) -> Awaitable[object]:
         return patiently(self._clock, lambda: self._ask(name, "yield", None))
@@ -323,6 +343,7 @@ class PathHandlers:
         wall_ms: Callable[[], int],
         permissions: AclHandlers,
         chaos: Chaos,
+        group_details: GroupDetails,
     ) -> None:
         """:param rights: what a reader may do. :param me: the same, and how to connect.
         :param past: asks a node for its past."""
@@ -331,7 +352,7 @@ class PathHandlers:
         self._rights = rights
         self._readers = readers
         self._identity, self._wall_ms = identity, wall_ms
-        self._groups = GroupHandlers(snapshot, lambda node, group: ask(node, "group", group))
+        self._groups = GroupHandlers(snapshot, lambda node, group: ask(node, "group", group), group_details)
         self._cluster = ClusterHandlers(snapshot, links, events.gone)
         pace = partial(Pace, turns)
         self._topics = TopicHandlers(snapshot, lambda: self._groups.readers(pace()))

@@ -4,15 +4,19 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import suppress
+from functools import partial
 from heapq import nlargest
-from typing import TypedDict
+from typing import Any, TypedDict
 
 from twisted.internet.defer import Deferred, TimeoutError, gatherResults
 
+from nebula.broker.control.view import ClusterView
+from nebula.broker.coordinators.consumer_groups import usual_configs
 from nebula.broker.coordinators.transaction_coordinators import TransactionCoordinators
 from nebula.broker.http.console.cluster_snapshot import ClusterSnapshot
 from nebula.broker.http.console.group_reports import OLD_S
 from nebula.broker.http.console.node_report import GroupPortrait, GroupReport
+from nebula.broker.http.console.queues import queue_report
 from nebula.broker.http.console.responses.cluster import WorstLag
 from nebula.broker.http.console.responses.groups import (
     ConsumerGroupRow,
@@ -21,11 +25,14 @@ from nebula.broker.http.console.responses.groups import (
     TransactionRow,
     TransactionsResponse,
 )
-from nebula.broker.http.console.responses.topics import TopicReader
+from nebula.broker.http.console.responses.topics import ConfigRow, TopicReader
 from nebula.broker.http.console.tables import BadQuestion, near, table
+from nebula.broker.http.console.topics import config_rows
 from nebula.broker.http.source import Query
 from nebula.broker.monitoring.health_checks import HANGS_S, HealthChecks
 from nebula.broker.process.turns import Pace
+from nebula.broker.settings import NodeSettings
+from nebula.cluster.group_configs import GROUPS, in_effect
 from nebula.cluster.groups.records import TOPIC
 from nebula.cluster.topics import INTERNAL
 from nebula.model import NebulaError, NodeName
@@ -34,12 +41,35 @@ DescribeGroup = Callable[[NodeName, str], Awaitable[GroupPortrait | None]]
 """Asks a coordinator for all about a group."""
 
 
+class GroupDetails:
+    """The parts of a group's page that do not come from its coordinator."""
+
+    def __init__(
+        self, cluster: ClusterView, settings: NodeSettings, ask: Callable[[NodeName, str, object], Awaitable[Any]]
+    ) -> None:
+        self._cluster = cluster
+        self._settings = settings
+        self.queue = partial(queue_report, cluster, ask)
+
+    def in_effect(self, own: Mapping[str, str]) -> dict[str, str]:
+        """The values of all configs for a group with these overrides."""
+        defaults = {name: definition.default for name, definition in GROUPS.items()}
+        return {**defaults, **usual_configs(self._settings), **in_effect(own, self._cluster.state.cluster_configs)}
+
+    def configs(self, group: str, protocol: str) -> list[ConfigRow]:
+        own = self._cluster.state.group_configs.get(group, {})
+        prefixes = (f"{protocol}.", "errors.") if protocol == "share" else (f"{protocol}.",)
+        definitions = {name: definition for name, definition in GROUPS.items() if name.startswith(prefixes)}
+        return config_rows(definitions, self.in_effect(own), own)
+
+
 class GroupHandlers:
     """Answers about consumer groups, from the snapshot of now."""
 
-    def __init__(self, snapshot: ClusterSnapshot, ask: DescribeGroup) -> None:
+    def __init__(self, snapshot: ClusterSnapshot, ask: DescribeGroup, details: GroupDetails) -> None:
         self._snapshot = snapshot
         self._ask = ask
+        self._details = details
 
     def _all(self) -> Iterator[tuple[NodeName, GroupReport]]:
         """Each group with its coordinator."""
@@ -107,7 +137,14 @@ class GroupHandlers:
         if coordinator is None or found is None:
             known = (row["group"] for _name, row in self._all())
             raise BadQuestion(f"There is no group {name!r}.", near(name, known), 404)
-        return {**found, "topics": list(found["topics"]), "coordinator": coordinator}
+        protocol = found.get("protocol", "classic")
+        return {
+            **found,
+            "topics": list(found["topics"]),
+            "coordinator": coordinator,
+            "configs": self._details.configs(name, protocol),
+            "queue": await self._details.queue(name, found["partitions"]) if protocol == "share" else None,
+        }
 
 
 def _row(coordinator: NodeName, report: GroupReport) -> ConsumerGroupRow:
@@ -149,14 +186,10 @@ async def open_here(coordinators: TransactionCoordinators, troubles: HealthCheck
     return {"coordinated": nlargest(MAX_REPORTED_ROWS, coordinated), "held": nlargest(MAX_REPORTED_ROWS, held)}
 
 
-async def transactions(
-    snapshot: ClusterSnapshot,
-    ask: Callable[[NodeName], Awaitable[OpenHere]],
-    all_readers: Awaitable[Mapping[str, list[TopicReader]]],
-    seen: Callable[[str], bool],
-    query: Query,
-) -> TransactionsResponse:
-    """The list. `all_readers`: the groups of each topic. `seen`: may whoever asks know of this transactional id?"""
+async def open_everywhere(
+    snapshot: ClusterSnapshot, ask: Callable[[NodeName], Awaitable[OpenHere]]
+) -> dict[NodeName, OpenHere]:
+    """The reports of all nodes that respond."""
 
     async def one(name: NodeName) -> OpenHere | None:
         try:
@@ -165,10 +198,21 @@ async def transactions(
         except (NebulaError, TimeoutError):
             return None
 
-    readers = await all_readers
     names = sorted(snapshot.heard)
     answers = await gatherResults([Deferred.fromCoroutine(one(name)) for name in names])
-    told = {name: each for name, each in zip(names, answers, strict=True) if each is not None}
+    return {name: each for name, each in zip(names, answers, strict=True) if each is not None}
+
+
+async def transactions(
+    snapshot: ClusterSnapshot,
+    ask: Callable[[NodeName], Awaitable[OpenHere]],
+    all_readers: Awaitable[Mapping[str, list[TopicReader]]],
+    seen: Callable[[str], bool],
+    query: Query,
+) -> TransactionsResponse:
+    """The list. `all_readers`: the groups of each topic. `seen`: may whoever asks know of this transactional id?"""
+    readers = await all_readers
+    told = await open_everywhere(snapshot, ask)
     rows: dict[int, TransactionRow] = {}
     for seconds, producer, name, state, timeout in (row for each in told.values() for row in each["coordinated"]):
         rows[producer] = _transaction(name, producer, state, seconds, timeout)

@@ -4,12 +4,14 @@ rights and into the same audit log."""
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable, Mapping
+from functools import partial
 from typing import Any, TypeVar
 
 from twisted.internet.defer import Deferred, TimeoutError, maybeDeferred
 
 from nebula import wire
 from nebula.broker.control.view import ClusterView
+from nebula.broker.coordinators.shard import coordinating_partition
 from nebula.broker.http.console.console_users import caller
 from nebula.broker.http.console.node_report import GroupPortrait
 from nebula.broker.http.console.partition_search import NotHere
@@ -18,18 +20,21 @@ from nebula.broker.kafka.api_table import Calls
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.network.peers import PeerGone
 from nebula.broker.process.clock import Clock, pause, within
+from nebula.cluster.groups.records import TOPIC as OFFSETS_TOPIC
 from nebula.errors.registry import BY_KAFKA
-from nebula.model import NodeName, NotLeading
+from nebula.model import NodeName, NotLeading, Offset
 from nebula.wire import errors
 
 VERSIONS = {
     "CreateTopics": 5, "DeleteTopics": 5, "IncrementalAlterConfigs": 1, "OffsetCommit": 6, "DeleteGroups": 2, "UnregisterBroker": 0,
-    "AlterPartitionReassignments": 0, "CreateAcls": 2, "DeleteAcls": 2,
+    "AlterPartitionReassignments": 0, "CreateAcls": 2, "DeleteAcls": 2, "AlterShareGroupOffsets": 0, "InitProducerId": 4,
+    "DescribeProducers": 0, "WriteTxnMarkers": 1, "FindCoordinator": 1,
 }  # fmt: skip
-"""The calls that are made, and in which version. Their bodies have no bytes, so they can also travel between nodes."""
+"""The calls that are made, and in which version. Their requests have no bytes, so they can also travel between nodes."""
 FORM = (str, dict, str, str)
 """What peers send with the call "errand": the call, its body, the principal, and its address."""
 CALL_S = 15.0
+ELECTION_S = 2.0
 CallNode = Callable[[NodeName, str, object], Awaitable[Any]]
 FindNode = Callable[[], Awaitable[NodeName]]
 """Looks up who coordinates a group now."""
@@ -47,7 +52,7 @@ class InternalCalls:
             raise BadQuestion(f"the console does not make the call {call!r}")
         request = wire.Request(wire.NUMBERS[call], VERSIONS[call], 1, "console", body)
         made: Deferred[Any] = maybeDeferred(self._calls.dispatch, request, caller(principal, host))
-        return within(self._reactor, CALL_S, made)
+        return within(self._reactor, CALL_S, made).addCallback(_without_bytes)
 
     async def run(
         self, call: str, body: Mapping[str, object], reader: Caller, rows: str = "", coordinator: FindNode | None = None
@@ -67,7 +72,7 @@ class InternalCalls:
             before, doubt = doubt, not body.get("validate_only")
             answer = await self._ask(node, "errand", params)
             found = [answer]
-            for name in filter(None, rows.split(".")):
+            for name in filter(None, rows.split(".")) if not answer.get("error_code") else ():
                 found = [row for each in found for row in each[name]]
             codes = {row["error_code"] for row in found}
             doubt = before or (doubt and errors.REQUEST_TIMED_OUT in codes)
@@ -79,13 +84,68 @@ class InternalCalls:
 
         return await patiently(self._reactor, attempt)
 
-    async def group(self, coordinator: FindNode, name: str) -> GroupPortrait | None:
+    async def leader(self, topic: str, partition: int) -> NodeName:
+        """The leader of a partition. One that was just created is given a moment. :raises LeaderMoving: there is none."""
+        cluster = self._cluster
+        known = cluster.topic(topic)
+        if known is None:
+            raise BadQuestion(f"There is no topic {topic!r}.", "", 404)
+        group = known.partitions[partition].group
+        await cluster.wait_until(lambda: cluster.live_leader(group)[0] is not None, ELECTION_S)
+        leader = cluster.live_leader(group)[0]
+        if leader is None:
+            raise LeaderMoving(f"{topic}-{partition} has no leader right now.")
+        return leader
+
+    async def coordinator(self, key: str, topic: str = OFFSETS_TOPIC) -> NodeName:
+        """The coordinator of a group or, with the topic of transactions, of a transactional id."""
+        known = self._cluster.topic(topic)
+        if known is None:
+            raise BadQuestion("There are no groups yet.", "A group begins with its first consumer.", 404)
+        try:
+            return await self.leader(topic, coordinating_partition(key, len(known.partitions)))
+        except LeaderMoving:
+            raise LeaderMoving(f"{key} has no coordinator right now.") from None
+
+    async def committed(self, group: str, topic: str) -> dict[int, Offset]:
+        """A group's offsets in a topic, by partition."""
+        return offsets_of(await self.group(group), topic) if self._cluster.topic(OFFSETS_TOPIC) else {}
+
+    async def commit(self, group: str, topic: str, offsets: Mapping[int, Offset], reader: Caller) -> None:
+        """Set offsets of a consumer group that has no members."""
+        if self._cluster.topic(OFFSETS_TOPIC) is None:  # this request creates it
+            await self.run("FindCoordinator", {"key": group, "key_type": 0}, reader)
+        rows = [
+            {"partition_index": index, "committed_offset": at, "committed_leader_epoch": -1, "committed_metadata": ""}
+            for index, at in offsets.items()
+        ]
+        topics = [{"name": topic, "partitions": rows}]
+        request = {"group_id": group, "generation_id_or_member_epoch": -1, "member_id": "", "topics": topics}
+        await self.run("OffsetCommit", request, reader, "topics.partitions", partial(self.coordinator, group))
+
+    async def group(self, name: str) -> GroupPortrait | None:
         """What its coordinator knows of a group."""
 
         async def attempt() -> GroupPortrait | None:
-            return await self._ask(await coordinator(), "group", name)
+            return await self._ask(await self.coordinator(name), "group", name)
 
         return await patiently(self._reactor, attempt)
+
+
+def offsets_of(group: GroupPortrait | None, topic: str) -> dict[int, Offset]:
+    rows = group["partitions"] if group is not None else ()
+    return {
+        row["partition"]: row["committed"] for row in rows if row["topic"] == topic and row["committed"] is not None
+    }
+
+
+def _without_bytes(response: Any) -> Any:
+    """A response without its topic ids, which the console does not need and JSON cannot carry to a peer."""
+    if isinstance(response, list):
+        return [_without_bytes(each) for each in response]
+    if isinstance(response, dict):
+        return {name: _without_bytes(each) for name, each in response.items() if not isinstance(each, bytes)}
+    return response
 
 
 def check(rows: Iterable[dict[str, Any]]) -> None:
@@ -100,9 +160,11 @@ def check(rows: Iterable[dict[str, Any]]) -> None:
 
 DENIED = (
     errors.TOPIC_AUTHORIZATION_FAILED, errors.GROUP_AUTHORIZATION_FAILED, errors.CLUSTER_AUTHORIZATION_FAILED,
+    errors.TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
 )  # fmt: skip
 PASSING = (
     errors.COORDINATOR_LOAD_IN_PROGRESS, errors.COORDINATOR_NOT_AVAILABLE, errors.NOT_COORDINATOR, errors.REQUEST_TIMED_OUT,
+    errors.CONCURRENT_TRANSACTIONS,
 )  # fmt: skip
 """What passes by itself, as a rule within a second: a coordinator or the controller moves."""
 DONE_ALREADY = {

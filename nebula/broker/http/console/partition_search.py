@@ -5,8 +5,11 @@ from __future__ import annotations
 import json
 import re
 import time
+from base64 import b64encode
 from bisect import bisect_right
 from collections.abc import Callable, Generator, Mapping
+from decimal import Decimal, InvalidOperation
+from functools import partial
 from typing import Any, NamedTuple
 
 from twisted.internet.defer import Deferred
@@ -21,6 +24,7 @@ from nebula.model import Buffer, NebulaError, Offset, TopicPartition
 from nebula.records.batch import HEADER_SIZE, Header, walk
 from nebula.records.compression import decompress
 from nebula.records.record import MAX_RECORDS_BYTES, Record, read_records
+from nebula.schemas.values import framing
 from nebula.storage import DamagedLog
 
 PART_BYTES = 512 << 10
@@ -29,6 +33,8 @@ STEP_S = 0.002
 """Seconds after which the thread lets the reactor have its turn."""
 MAX_MATCHES = 1000
 """Records that one piece gives. It ends where more would follow."""
+RAW = "raw"
+"""A flag of the call "look", and the `kind` of the parts in its result: their text is the stored bytes in base64. For actions only."""
 SPAN, LOOK = (str, int, int, int), (str, int, int, int, dict, bool)
 """What peers send with the calls "span" and "look"."""
 
@@ -123,14 +129,16 @@ class PartitionSearcher:
             done.callback(SearchedPiece([], high, 0, 0, 0))
             return done
         try:
-            chunks = replica.log.read_records_at(low, PART_BYTES, high)
+            read = replica.log.read_records_at  # it returns whole batches, and the range may end inside one
+            chunks = read(low, PART_BYTES, high) or read(low, 1, replica.high_watermark)
         except (DamagedLog, OSError) as error:
             replica.damaged(error)
             raise NotHere(f"{topic}-{partition} cannot be read here: {error}") from error
         until = min(high, replica.log.read_to) if chunks else high
         uncommitted = UncommittedRecords(replica.producers.state.transactions, low, until)
         place, marked = TopicPartition(topic, partition), bool(wanted.get("marked"))
-        job = self._job(chunks, place, (low, until), RecordFilter.of(wanted), whole, uncommitted, marked)
+        row = partial(_row, place, _raw_part if wanted.get(RAW) else partial(self._part, topic, whole))
+        job = self._job(chunks, place, (low, until), RecordFilter.of(wanted), row, uncommitted, marked)
 
         def over(result: SearchedPiece | None, error: BaseException | None) -> None:
             if result is not None:
@@ -147,7 +155,7 @@ class PartitionSearcher:
         place: TopicPartition,
         span: tuple[Offset, Offset],
         wanted: RecordFilter,
-        whole: bool,
+        row: Callable[[Record, Uncommitted | None], RecordRow],
         uncommitted: UncommittedRecords,
         marked: bool,
     ) -> Generator[None, None, SearchedPiece]:
@@ -169,7 +177,7 @@ class PartitionSearcher:
                             return SearchedPiece(
                                 found, record.offset, count, nbytes, min(oldest, header.base_timestamp)
                             )
-                        found.append(self._row(place, record, whole, state))
+                        found.append(row(record, state))
                 count += max(0, min(span[1], header.end_offset) - max(span[0], header.base_offset))
                 oldest = min(oldest, header.base_timestamp)
                 if time.perf_counter() - began > STEP_S:
@@ -177,21 +185,20 @@ class PartitionSearcher:
                     began = time.perf_counter()
         return SearchedPiece(found, span[1], count, nbytes, oldest if count else 0)
 
-    def _row(self, place: TopicPartition, record: Record, whole: bool, state: Uncommitted | None) -> RecordRow:
-        """A record as the API has it."""
-
-        def text(data: bytes | None, part: str) -> RecordPart | None:
-            if self._hide:
-                return hidden(data)
-            schemas = self._schemas if part != "header" else None
-            known = schemas.decoded(place.topic, part, data, record.headers) if schemas is not None else None
-            return shown(data, place.topic, part, self._decoders, 1 << 30 if whole else CUT, known)
-
-        return {
-            "topic": place.topic, "partition": place.partition, "offset": record.offset, "ts": record.timestamp / 1000,
-            "key": text(record.key, "key"), "value": text(record.value, "value"),
-            "headers": [{"name": name, "value": text(value, "header")} for name, value in record.headers], "transaction": state,
-        }  # fmt: skip
+    def _part(self, topic: str, whole: bool, record: Record, part: str, data: bytes | None) -> RecordPart | None:
+        """A key, a value or a header's value for display."""
+        if self._hide or data is None:
+            return hidden(data)
+        schemas = self._schemas if part != "header" else None
+        decoded = schemas.decoded(topic, part, data, record.headers) if schemas is not None else None
+        found = shown(data, topic, part, self._decoders, 1 << 30 if whole else CUT, decoded)
+        if found is None or whole or (decoded is None and found["kind"] not in (self._decoders or ())):
+            return found
+        if len(data) <= CUT:
+            found["base64"] = b64encode(data).decode()
+        if decoded is not None and (framed := framing(data, record.headers, part)) is not None:
+            found["schema"] = framed[0]
+        return found
 
     def _wanted(self, topic: str, chunk: Buffer, at: int, header: Header, wanted: RecordFilter) -> list[Record]:
         """The wanted records of one batch. Keys and values that have a schema are judged as they are shown."""
@@ -210,6 +217,29 @@ class PartitionSearcher:
         if not wanted.may_be_in(decompress(header.codec, data, MAX_RECORDS_BYTES) if header.codec else data):
             return []
         return [record for record in read_records(chunk, at) if wanted.matches(record)]
+
+
+def _raw_part(_record: Record, _part: str, data: bytes | None) -> RecordPart | None:
+    return None if data is None else {"kind": RAW, "text": b64encode(data).decode(), "bytes": len(data), "cut": False}
+
+
+def _row(
+    place: TopicPartition,
+    part: Callable[[Record, str, bytes | None], RecordPart | None],
+    record: Record,
+    state: Uncommitted | None,
+) -> RecordRow:
+    """A record in the API's form."""
+    return {
+        "topic": place.topic,
+        "partition": place.partition,
+        "offset": record.offset,
+        "ts": record.timestamp / 1000,
+        "key": part(record, "key", record.key),
+        "value": part(record, "value", record.value),
+        "headers": [{"name": name, "value": part(record, "header", value)} for name, value in record.headers],
+        "transaction": state,
+    }
 
 
 FIELD = re.compile(r"([A-Za-z_][\w.-]*)=(.*)", re.DOTALL)
@@ -276,12 +306,18 @@ def _has(data: bytes, path: list[str], value: str) -> bool:
     if data[:1] != b"{":
         return False
     try:
-        found = json.loads(data)
+        found = json.loads(data, parse_float=Decimal, parse_int=Decimal)
         for name in path:
             found = found[name]
-    except (ValueError, KeyError, TypeError, RecursionError):
+        if isinstance(found, Decimal):  # compared exactly: a float would round long numbers
+            return found == Decimal(value)
+        return value == (found if isinstance(found, str) else json.dumps(found, default=_plain_number))
+    except (ValueError, KeyError, TypeError, RecursionError, InvalidOperation):
         return False
-    return value == (found if isinstance(found, str) else json.dumps(found))
+
+
+def _plain_number(number: Decimal) -> int | float:
+    return int(number) if number.as_tuple().exponent == 0 else float(number)
 
 
 def _needle(text: str) -> bytes:

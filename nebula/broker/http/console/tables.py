@@ -160,3 +160,4 @@ class ActionOutcome(NamedTuple):
     command: str | None = None
     """The command that does the same; None if there is none."""
     changes: tuple[ChangedValue, ...] = ()
+    warning: str | None = None

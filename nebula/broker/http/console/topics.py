@@ -19,7 +19,7 @@ from nebula.broker.http.console.tables import BadQuestion, near, one, page_of, t
 from nebula.broker.http.source import Query
 from nebula.broker.process.turns import Pace
 from nebula.cluster.config_units import in_words
-from nebula.cluster.configs import DEFINITIONS
+from nebula.cluster.configs import DEFINITIONS, Definition
 from nebula.cluster.topics import INTERNAL, Topic
 
 STATES = tuple(LETTERS)
@@ -83,7 +83,7 @@ class TopicHandlers:
         return {
             "topic": name, "id": topic.topic_id, "internal": name in INTERNAL, "replicas": len(topic.partitions[0].goal),
             "state": worst(health), "partitions": [self._partition(topic, health) for health in health],
-            "groups": readers.get(name, []), "configs": _configs(topic), "may_publish": False,
+            "groups": readers.get(name, []), "configs": config_rows(DEFINITIONS, topic.configs, topic.own), "may_publish": False,
         }  # fmt: skip
 
     def _partition(self, topic: Topic, health: PartitionHealth) -> TopicPartitionRow:
@@ -101,14 +101,17 @@ def no_topic(name: str, snapshot: ClusterSnapshot) -> BadQuestion:
     return BadQuestion(f"There is no topic {name!r}.", near(name, snapshot.state.topics.topics), 404)
 
 
-def _configs(topic: Topic) -> list[ConfigRow]:
+def config_rows(
+    definitions: Mapping[str, Definition], in_effect: Mapping[str, str], own: Mapping[str, str]
+) -> list[ConfigRow]:
+    """The configs of a topic or a group, by name."""
     return [
         {
             "name": name,
-            "value": topic.configs.get(name, definition.default),
-            "means": in_words(name, topic.configs.get(name, definition.default)),
-            "set": name in topic.own,
+            "value": in_effect.get(name, definition.default),
+            "means": in_words(name, in_effect.get(name, definition.default)),
+            "set": name in own,
             "about": definition.doc,
         }
-        for name, definition in sorted(DEFINITIONS.items())
+        for name, definition in sorted(definitions.items())
     ]

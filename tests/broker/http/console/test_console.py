@@ -17,7 +17,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.control.controller import ControllerUnreachable
 from nebula.broker.coordinators.lag import LagWatch
-from nebula.broker.http.console import node_report
+from nebula.broker.http.console import node_report, search
 from nebula.broker.http.console.chaos import Chaos
 from nebula.broker.http.console.console import Console
 from nebula.broker.http.console.console_users import ConsoleUsers, CredentialsRequired
@@ -222,7 +222,7 @@ class ConsoleTests(ConsoleCase):
         self.assertEqual((answer["total"], answer["incomplete"]), (5, None))
         snapshot = self.console._snapshot
         snapshot.news["n1"].whole = False  # it still tells
-        answers = GroupHandlers(snapshot, mock.Mock())
+        answers = GroupHandlers(snapshot, mock.Mock(), mock.Mock())
         self.assertEqual(answers.incomplete(), "n1 has not told of all groups yet.")
         snapshot.heard = frozenset()
         listed = Deferred.fromCoroutine(answers.rows({}, lambda _name: True, Pace(self.node.broker.turns)))
@@ -250,7 +250,9 @@ class ConsoleTests(ConsoleCase):
                 name: {"group": name, "lag": lag, "seconds": late}
                 for name, lag, late in zip("abc", (7, 5, 9), seconds, strict=True)
             }
-            answers = GroupHandlers(mock.Mock(heard={"n1"}, news={"n1": mock.Mock(groups=rows)}), mock.Mock())
+            answers = GroupHandlers(
+                mock.Mock(heard={"n1"}, news={"n1": mock.Mock(groups=rows)}), mock.Mock(), mock.Mock()
+            )
             self.assertEqual(answers.worst()["group"], "a")
 
     def test_what_there_is_not(self) -> None:
@@ -382,6 +384,13 @@ class SearchTests(ConsoleCase):
             self.assertEqual(sorted(row["offset"] for row in self.rows), list(range(20, 3520)))
             self.assertEqual(last["records"], last["of_records"])
 
+    def test_a_piece_that_ends_inside_a_batch(self) -> None:
+        """Broken: a search or a download silently omits records of the batch in which one of its pieces ends."""
+        self.patch(search, "PIECE_BYTES", 1)
+        self.append(100, count=7)
+        for order in ("newest", "oldest"):
+            self.assertEqual(self.find(key="late", order=order)[0], [100] * 7, order)
+
     def test_bad_questions(self) -> None:
         """Broken: a slip in a filter looks like a topic without such records."""
         for query in ({"topic": "x"}, {"from_": "x"}, {"partition": "3"}, {"limit": "0"}, {"order": "x"}):
@@ -402,13 +411,38 @@ class ActionTests(ConsoleCase):
         self.assertNotIn("new", self.node.cluster.state.topics.topics)
         self.act("topic-create", topic="new", partitions=2)
         changed = self.act("topic-configure", topic="new", configs={"retention.ms": "7ms"})
-        self.assertEqual(changed["changes"], [{"what": "retention.ms", "from": None, "to": "7"}])
+        self.assertEqual(changed["changes"], [{"what": "retention.ms", "from": "604800000", "to": "7"}])
         self.assertEqual(self.node.cluster.state.topics.topics["new"].own, {"retention.ms": "7"})
         self.act("topic-delete", topic="new", preview=True)
         self.assertEqual(self.act("topic-delete", topic="new")["command"], "nebula topic delete new --yes")
         self.assertNotIn("new", self.node.cluster.state.topics.topics)
         told = [event["type"] for event in self.events.recent]
         self.assertEqual(told, ["topic-create", "topic-configure", "topic-delete"])
+
+    def test_configs_that_delete(self) -> None:
+        """Broken: a config deletes records without a warning, or harmless changes warn so that nobody reads the warnings."""
+        self.act("publish", topic="orders", key="k", value="v")
+
+        def warning(**configs: object) -> str:
+            named = {name.replace("_", "."): value for name, value in configs.items()}
+            return self.act("topic-configure", topic="orders", configs=named, preview=True)["warning"] or ""
+
+        self.assertIn("deletes records older than 1 second: 1 record right now", warning(retention_ms="1s"))
+        self.assertIn("exceeds 1 GiB", warning(retention_bytes="1g"))
+        self.assertIn("whose key has a newer record", warning(cleanup_policy="compact"))
+        self.assertEqual([warning(retention_ms="30d"), warning(retention_ms=-1), warning(segment_ms="1h")], [""] * 3)
+        self.act("topic-configure", topic="orders", configs={"retention.ms": -1})
+        self.assertIn("older than 7 days", warning(retention_ms=None))
+
+    def test_reset_one_partition(self) -> None:
+        """Broken: a reset of one partition moves the others too."""
+        for partition in (0, 1):
+            self.act("publish", topic="orders", value="v", partition=partition)
+        self.act("group-reset", group="g", topic="orders", to="earliest")
+        done = self.act("group-reset", group="g", topic="orders", to="latest", partition=1)
+        self.assertEqual(done["command"], "nebula group reset g -t orders -p 1 --to latest --yes")
+        self.assertEqual([row["committed"] for row in self.get("groups", "g")["partitions"]], [0, 1, 0])
+        self.assertEqual(self.refused("group-reset", group="g", topic="orders", to="latest", partition=3).status, 400)
 
     def test_publish_and_reset(self) -> None:
         """Broken: a record goes elsewhere than somebody said, or a group jumps to another place than the preview showed."""

@@ -24,6 +24,7 @@ class ActionResponse(TypedDict):
     text: Annotated[str, "what it does"]
     command: Annotated[str | None, "the command that does the same"]
     changes: Annotated[list[ChangedValue], "up to 500 things that it changes"]
+    warning: Annotated[str | None, "a consequence to consider first, such as the deletion of records"]
 
 
 class FaultRow(TypedDict):
@@ -44,11 +45,15 @@ class ChaosResponse(TypedDict):
 
 
 ACTIONS = {
-    "publish": '`topic`, `key`, `value` (texts or `null`), `headers` (`[{"name", "value"}]`), `partition`',
+    "publish": '`topic`, `key`, `value` (each a string, `{"base64": "AP8="}` or `null`), `headers` (`[{"name", "value"}]`), `partition`',
+    "topic-resend": "`topic`: up to 1,000 of its dead letters go back to their original topics",
     "topic-create": '`topic`, `partitions`, `replicas`, `configs` (`{"retention.ms": "3d"}`); only the name is needed',
     "topic-configure": "`topic`, `configs`; `null` gives a config its default again",
     "topic-delete": "`topic`",
-    "group-reset": '`group`, `topic`, `to`: `earliest`, `latest`, a moment, or an offset for each partition (`{"0": 17}`)',
+    "group-reset": '`group`, `topic`, `to`: `earliest`, `latest`, a moment, or an offset for each partition (`{"0": 17}`). '
+    "`partition` limits the first three to one partition",
+    "group-configure": "`group`, `configs`; `null` restores a default",
+    "transaction-abort": "`transaction`, as in `/api/transactions`",
     "group-delete": "`group`",
     "node-yield": "`node`: others lead its partitions. Those that prefer it come back to it after some seconds",
     "node-drain": "`node`: its replicas move to others. With `fewer` true, partitions without another node have one replica less",

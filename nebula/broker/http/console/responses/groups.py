@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Annotated, Literal, TypedDict
 
 from nebula.broker.http.console.responses.lists import PageNumbers
+from nebula.broker.http.console.responses.topics import ConfigRow
 from nebula.model import NodeName, Offset
 
 LagTrend = Literal["rising", "falling", "steady"]
@@ -101,6 +102,33 @@ class LagSeries(TypedDict):
     lag: Annotated[list[int | None], "records"]
 
 
+class QueueCounts(TypedDict):
+    """Unfinished jobs of a share group."""
+
+    ready: Annotated[int, "jobs that a member can acquire. Like lag, it includes transaction markers"]
+    running: Annotated[int, "jobs that members have acquired"]
+    delayed: Annotated[int, "jobs that were released with a delay that has not passed"]
+    next_due_s: Annotated[float | None, "the time until the first delay ends"]
+
+
+class QueuePartition(QueueCounts):
+    """The jobs in one partition."""
+
+    topic: Annotated[str, "the topic"]
+    partition: Annotated[int, "its number"]
+
+
+class QueueReport(QueueCounts):
+    """The jobs of a share group."""
+
+    given_up: Annotated[
+        int, "jobs given up, as counted in memory by the current leaders: a lower bound after a failover"
+    ]
+    partitions: Annotated[list[QueuePartition], "the partitions that were counted, at most 500"]
+    uncounted: Annotated[int, "partitions that are missing from the counts"]
+    dead_letter_topic: Annotated[str | None, "the topic for jobs that are given up"]
+
+
 class GroupResponse(GroupSummary):
     """A group with its members, lag and rebalances."""
 
@@ -110,6 +138,8 @@ class GroupResponse(GroupSummary):
     waits_for: Annotated[list[str], "members that a rebalance waits for"]
     waits_s: Annotated[float | None, "how long it does at most"]
     history: Annotated[LagSeries, "the lag of the last hour"]
+    configs: Annotated[list[ConfigRow], "the configs that apply to its protocol"]
+    queue: Annotated[QueueReport | None, "only for share groups, once the cluster is at level 5"]
 
 
 class TransactionRow(TypedDict):

@@ -9,7 +9,14 @@ from nebula.model import Offset
 Uncommitted = Literal["aborted", "open"]
 
 
-class RecordPart(TypedDict):
+class DecodedPart(TypedDict, total=False):
+    """Additional fields of a key or value that a schema or a decoder has decoded. Downloads omit them."""
+
+    base64: Annotated[str, "the stored bytes of a decoded part, if there are at most 64 KiB"]
+    schema: Annotated[int | str, "the id or GUID of its schema"]
+
+
+class RecordPart(DecodedPart):
     """A key, a value or a header's value."""
 
     kind: Annotated[str, "`json`, `text`, `hex`, `hidden` (not shown here), or the name of a decoder"]

@@ -56,12 +56,12 @@ class TopicReader(TypedDict):
 
 
 class ConfigRow(TypedDict):
-    """A config of a topic."""
+    """A config of a topic or a group."""
 
     name: Annotated[str, "its name"]
-    value: Annotated[str | None, "what holds for the topic"]
+    value: Annotated[str | None, "the value in effect"]
     means: Annotated[str | None, "the value in words: `7 days`"]
-    set: Annotated[bool, "was it set for this topic?"]
+    set: Annotated[bool, "whether it overrides the default"]
     about: Annotated[str, "what it does"]
 
 

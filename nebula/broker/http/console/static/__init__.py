@@ -3,9 +3,10 @@ There is no build step.
 
 - `index.html`, `style.css`: the frame and all looks.
 - `app.js`: navigation, search, keyboard (`keys.js`). `route.js`: the address is the state. `store.js`: what the node tells.
-- `ui.js`: parts that all pages share. `format.js`: numbers and times as people read them.
+- `ui.js`: parts that all pages share. `format.js`: numbers and times as people read them. `exact_json.js`: JSON whose
+  numbers keep their digits.
 - Each page has a module of its own, as `overview.js`, and its first line says what it is for. So have the parts that are large: the map and
-  its past, a search through records, a value that opens, a plot.
+  its past, a search through records, a value that opens, the form that publishes, configs, queues, a plot.
 - `vendor`: Preact with htm, and uPlot, with their licences.
 
 Rule: a text from outside (a record, a name) reaches the page only as text. No module sets HTML, and the policy in `HEADERS` allows no

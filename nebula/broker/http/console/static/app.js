@@ -11,6 +11,7 @@ import { Overview } from "./overview.js";
 import { Raft } from "./raft.js";
 import { Rights } from "./rights.js";
 import { api, route, to, useRoute } from "./route.js";
+import { Schemas } from "./schemas.js";
 import { DENIED, get, hold, live, useNews, useWatch } from "./store.js";
 import { Topics } from "./topics.js";
 import { Window, Wrong, learn } from "./ui.js";
@@ -21,13 +22,14 @@ const PAGES = [
   { page: "raft", name: "Raft", draw: Raft, icon: "M4 4h6v6H4zM14 4h6v6h-6zM4 14h6v6H4zM14 14h6v6h-6z" },
   { page: "topics", name: "Topics", draw: Topics, icon: "M4 6h16M4 12h16M4 18h10" },
   { page: "groups", name: "Groups", draw: Groups, icon: "M8 11a3 3 0 1 0 0-6 3 3 0 0 0 0 6zM2.5 19c.5-3 2.5-5 5.5-5s5 2 5.5 5M16 11a2.5 2.5 0 1 0 0-5M16.5 14c2.5.2 4.5 2 5 5" },
+  { page: "schemas", name: "Schemas", draw: Schemas, icon: "M9 4H8a2 2 0 0 0-2 2v4l-2 2 2 2v4a2 2 0 0 0 2 2h1M15 4h1a2 2 0 0 1 2 2v4l2 2-2 2v4a2 2 0 0 1-2 2h-1" },
   { page: "nodes", name: "Nodes", draw: Nodes, icon: "M4 5h16v5H4zM4 14h16v5H4zM7 7.5h1M7 16.5h1" },
-  { page: "rights", name: "Rights", draw: Rights, icon: "M8 15a4 4 0 1 1 3.5-6H21v4h-3v3h-3v-3h-3.5A4 4 0 0 1 8 15z" },
+  { page: "rights", name: "ACLs", draw: Rights, icon: "M8 15a4 4 0 1 1 3.5-6H21v4h-3v3h-3v-3h-3.5A4 4 0 0 1 8 15z" },
   { page: "chaos", name: "Chaos", draw: Chaos, icon: "M13 2 5 13.5h6L10 22l9-12.5h-6.5z" },
 ];
 
-/** What somebody sees who may not see the cluster: their own topics and groups. */
-const OWN = { pages: PAGES.filter(({ page }) => ["topics", "groups"].includes(page)), cluster: { nodes: [], partitions: { total: 0 }, console: {} } };
+/** What somebody sees who may not see the cluster: their own topics, groups and schemas. */
+const OWN = { pages: PAGES.filter(({ page }) => ["topics", "groups", "schemas"].includes(page)), cluster: { nodes: [], partitions: { total: 0 }, console: {} } };
 
 /** Light, dark, or as the system has it. */
 function useTheme() {
@@ -99,15 +101,15 @@ function Search({ box, nodes }) {
 /** @param {{cluster: any}} props */
 function Seen({ cluster }) {
   const up = cluster.nodes.filter((node) => node.state === "up").length;
-  const told = live.lost ? "not heard" : live.held ? "held" : "live";
-  return html`<button class="bare seen" onClick=${() => hold()} aria-pressed=${live.held ? "true" : "false"} title="Space holds the picture"><i class=${`beat ${live.lost ? "off" : live.held ? "held" : "on"}`}></i>
+  const told = live.lost ? "disconnected" : live.held ? "paused" : "live";
+  return html`<button class="bare seen" onClick=${() => hold()} aria-pressed=${live.held ? "true" : "false"} title="Space pauses and resumes updates"><i class=${`beat ${live.lost ? "off" : live.held ? "held" : "on"}`}></i>
     <span>${told}</span><span class="long">from ${cluster.seen_from}: ${up} of ${cluster.nodes.length}${cluster.console?.user ? `, as ${cluster.console.user}` : ""}</span></button>`;
 }
 
 /** Consoles of other nodes that this browser may reach: those on the same machine. @param {{cluster: any}} props */
 function Others({ cluster }) {
   const near = cluster.nodes.filter(({ node, state }) => node !== cluster.seen_from && state === "up" && doors[node]);
-  return near.length ? html`Go on from ${near.map(({ node }, at) => html`${at ? " or " : ""}<a href=${doors[node] + location.hash}>${node}</a>`)}.` : "Another node's console may tell more: it is on its port P+3000.";
+  return near.length ? html`Continue on ${near.map(({ node }, at) => html`${at ? " or " : ""}<a href=${doors[node] + location.hash}>${node}</a>`)}.` : "Try the console of another node, on its port P+3000.";
 }
 
 /** Where nodes on this machine have their consoles. @type {Record<string, string>} */
@@ -128,6 +130,7 @@ function App() {
   const [theme, turn] = useTheme();
   const [help, setHelp] = useState(false);
   const box = useRef(null);
+  const main = useRef(null);
   const { value: cluster, error } = useWatch("/api/cluster");
   useEffect(() => listen({ search: () => box.current?.focus(), help: () => setHelp(true) }), []);
   const known = cluster?.nodes.length;
@@ -139,21 +142,27 @@ function App() {
   const unknown = cluster && shown.page !== page;
   useEffect(() => void (document.title = `${thing && !unknown ? `${thing} – ` : ""}${shown.name} – Nebula`), [shown, thing, unknown]);
   useEffect(() => void scrollTo(0, 0), [shown]);
+  // A link that opens another page disappears, and would leave the focus on the body.
+  const place = useRef(`${page}/${thing}`);
+  useEffect(() => {
+    if (place.current !== `${page}/${thing}` && document.activeElement === document.body) main.current.focus({ preventScroll: true });
+    place.current = `${page}/${thing}`;
+  }, [page, thing]);
   useEffect(() => void (own && shown.page !== page && location.replace("#/topics")), [own, page]);
   if (cluster) learn(cluster.nodes);
-  const empty = error ? "" : html`<p class="empty">${live.lost && live.heard ? "The node does not answer." : "Asking the nodes…"}</p>`;
-  return html`<header class="top"><a class="brand" href="#/" aria-label="Nebula, overview">${MARK}<b>Nebula</b></a>
+  const empty = error ? "" : html`<p class="empty">${live.lost && live.heard ? "The node does not respond." : "Loading…"}</p>`;
+  return html`<header class="top"><a class="skip" href=${location.hash || "#/"} onClick=${(e) => (e.preventDefault(), main.current.focus())}>Skip to content</a><a class="brand" href="#/" aria-label="Nebula, overview">${MARK}<b>Nebula</b></a>
       <nav class="pages" aria-label="Pages">${pages.map(({ page: one, name, icon }) => html`<a href=${one === "overview" ? "#/" : `#/${one}`} aria-current=${one === shown.page ? "page" : null}>
         <svg viewBox="0 0 24 24" aria-hidden="true"><path d=${icon} /></svg>${name}</a>`)}</nav>
       <${Search} box=${box} nodes=${cluster?.nodes || []} />${cluster && html`<${Seen} cluster=${cluster} />`}
-      <button class="bare" onClick=${turn} aria-label=${`Turn ${theme === "dark" ? "light" : "dark"}`} title=${`Turn ${theme === "dark" ? "light" : "dark"}`}>${theme === "dark" ? "☀" : "☾"}</button></header>
-    ${cluster?.console?.open && html`<aside class="strip"><a href="#/rights">Open cluster</a>: whoever reaches this port sees everything.</aside>`}
-    <main class=${live.lost && cluster ? "stale" : ""}>
-      ${cluster && live.lost && html`<p class="note bad" role="alert" style="margin-bottom:16px"><b>${cluster.seen_from} does not answer.</b> This is how things were at ${clock(cluster.at)}. <${Others} cluster=${cluster} /></p>`}
+      <button class="bare" onClick=${turn} aria-label=${`Switch to the ${theme === "dark" ? "light" : "dark"} theme`} title=${`Switch to the ${theme === "dark" ? "light" : "dark"} theme`}>${theme === "dark" ? "☀" : "☾"}</button></header>
+    ${cluster?.console?.open && html`<aside class="strip"><a href="#/rights">Open cluster</a>: anyone who can reach this port sees everything.</aside>`}
+    <main ref=${main} tabindex="-1" class=${live.lost && cluster ? "stale" : ""}>
+      ${cluster && live.lost && html`<p class="note bad" role="alert" style="margin-bottom:16px"><b>${cluster.seen_from} does not respond.</b> This page shows the state at ${clock(cluster.at)}. <${Others} cluster=${cluster} /></p>`}
       ${own ? html`<p class="soft" style="margin-bottom:16px">${me?.user ? html`Logged in as <b>${me.user}</b>. ` : ""}${error.text}</p>` : error && html`<${Wrong} error=${error} />`}
       ${unknown && html`<p class="note warn" role="status" style="margin-bottom:16px">There is no page “${page}” here. This is the overview.</p>`}
       ${cluster || own ? html`<${shown.draw} cluster=${cluster || OWN.cluster} />` : empty}</main>
-    ${help && html`<${Window} title="Keys" close=${() => setHelp(false)}><table><tbody>${HELP.map(([key, what]) => html`<tr><td><kbd>${key}</kbd></td><td>${what}</td></tr>`)}</tbody></table></${Window}>`}`;
+    ${help && html`<${Window} title="Keyboard shortcuts" close=${() => setHelp(false)}><table><tbody>${HELP.map(([key, what]) => html`<tr><td><kbd>${key}</kbd></td><td>${what}</td></tr>`)}</tbody></table></${Window}>`}`;
 }
 
 render(html`<${App} />`, document.body);

@@ -40,11 +40,11 @@ const WORDS = { kill: "Kill", freeze: "Freeze", thaw: "Thaw", start: "Start", cu
 function Count({ at }) {
   const told = useCount();
   const late = told && at - told.ts > 4;
-  return html`<${Sheet} title="Twenty numbered records a second" more=${late ? `last heard ${span(at - told.ts)} ago: nothing can be published` : "since the demo began"}><dl class="facts" aria-live="off">${told ? html`
-      <${Fact} name="Acknowledged" value=${count(told.acknowledged)} more="a majority had them on disk" />
-      <${Fact} name="Lost" value=${count(told.lost)} bad=${told.lost > 0} more="acknowledged, and not there" />
-      <${Fact} name="Doubled" value=${count(told.doubled)} bad=${told.doubled > 0} more="there more than once" />
-      <${Fact} name="Longest silence" value=${span(told.silence_ms / 1000)} more="between two acknowledgements, lately" />` : html`<p class="soft">The count comes in a moment.</p>`}</dl></${Sheet}><div class="gap"></div>`;
+  return html`<${Sheet} title="Twenty numbered records a second" more=${late ? `last update ${span(at - told.ts)} ago: nothing can be published` : "since the demo began"}><dl class="facts" aria-live="off">${told ? html`
+      <${Fact} name="Acknowledged" value=${count(told.acknowledged)} more="fsynced by a quorum" />
+      <${Fact} name="Lost" value=${count(told.lost)} bad=${told.lost > 0} more="acknowledged but missing" />
+      <${Fact} name="Duplicated" value=${count(told.doubled)} bad=${told.doubled > 0} more="stored more than once" />
+      <${Fact} name="Longest pause" value=${span(told.silence_ms / 1000)} more="between two recent acknowledgements" />` : html`<p class="soft">The count comes in a moment.</p>`}</dl></${Sheet}><div class="gap"></div>`;
 }
 
 /** The page. What comes and goes stands below the buttons, so that they stay under the pointer. @param {{cluster: any}} props */
@@ -62,9 +62,9 @@ export function Chaos({ cluster }) {
     <div class="grid over chaos"><div class="stack"><${Sheet} title="Nodes">${nodes.map((node) => html`<div class="row deeds"><span><${Who} node=${node.node} state=${node.state} /></span><span>${nodeState(node)}</span>
         ${(DEEDS[node.state] || []).filter(can).map((what) => html`<button type="button" class=${what === "kill" ? "grave" : ""} onClick=${order(what, node.node)} aria-label=${`${WORDS[what]} ${node.node}`}>${WORDS[what]}</button>`)}</div>`)}
         ${can("cut") && pairs.length > 0 && pairs.length < 11 && html`<div class="row deeds"><span>Cut one link</span>${pairs.map(([a, b]) => html`<button type="button" onClick=${order("cut", a, b)}>${a} – ${b}</button>`)}</div>`}
-        <p class="soft" style="margin-top:10px">${can("cut") ? "Links and disks" : "Disks"} heal by themselves after a minute.${nodes.length > 1 ? ` You look through ${cluster.seen_from}. If you break it, this page waits: go on with another node's console.` : ""}
+        <p class="soft" style="margin-top:10px">${can("cut") ? "Links and disks" : "Disks"} heal by themselves after a minute.${nodes.length > 1 ? ` This page is served by ${cluster.seen_from}. If you break that node, continue on another node's console.` : ""}
           ${chaos && !can("kill") && html` To kill and freeze nodes, start <code>nebula demo --keep</code>.`}</p>
         ${error && !live.lost && html`<div style="margin-top:10px"><${Wrong} error=${error} /></div>`}
         ${chaos?.mishaps.map((one) => html`<p class="note warn" role="status" style="margin-top:10px">For ${span(Math.max(0, Math.round(one.until - at)))} more, <b>${one.text}</b>.</p>`)}</${Sheet}><${Lately} rows=${(cluster.lately || []).slice(0, 6)} /></div>
-      <${Sheet} title="Who leads">${map && html`<${Map_} data=${map} />`}</${Sheet}></div>`;
+      <${Sheet} title="Partition leaders">${map && html`<${Map_} data=${map} />`}</${Sheet}></div>`;
 }

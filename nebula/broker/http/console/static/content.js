@@ -2,16 +2,36 @@
 /** A key or value as a tree, as text, or as bytes. All of it is text to the browser, whatever it holds. */
 
 import { html, useState } from "./vendor/preact.js";
+import { indented, parse } from "./exact_json.js";
 import { bytes } from "./format.js";
+import { to } from "./route.js";
 import { Copy } from "./ui.js";
 
 /** @typedef {import("./search.js").Content} Content */
 
 const DUMPED = 4096;
 
-/** @param {Content} content */
-const raw = (content) =>
-  content.kind === "hex" ? Uint8Array.from(content.text.match(/../g) || [], (pair) => parseInt(pair, 16)) : new TextEncoder().encode(content.text);
+/** @param {Uint8Array} data */
+export const toHex = (data) => Array.from(data, (byte) => byte.toString(16).padStart(2, "0")).join(" ");
+
+/** The bytes of hex digits, which may have spaces between them; null if the text is anything else. @param {string} text */
+export function fromHex(text) {
+  const digits = text.replace(/\s/g, "");
+  return digits.length % 2 || /[^0-9a-f]/i.test(digits) ? null : Uint8Array.from(digits.match(/../g) || [], (pair) => parseInt(pair, 16));
+}
+
+/** The stored bytes as far as the page has them; null if it has only decoded text. @param {Content} content */
+function knownBytes({ kind, text, base64, schema }) {
+  if (base64 != null) return Uint8Array.from(atob(base64), (letter) => letter.charCodeAt(0));
+  if (kind === "hex") return fromHex(text.split(" ")[0]); // the error of a decoder may follow the digits
+  return schema == null && (kind === "text" || kind === "json") ? new TextEncoder().encode(text) : null;
+}
+
+/** All stored bytes, or null if the page lacks some. @param {Content} content */
+export function storedBytes(content) {
+  const data = knownBytes(content);
+  return data?.length === content.bytes ? data : null;
+}
 
 /** Offsets, bytes and what is readable of them. @param {Uint8Array} data */
 export function dump(data) {
@@ -25,41 +45,45 @@ export function dump(data) {
   return rows.join("\n");
 }
 
-/** @param {any} value */
-const leaf = (value) => html`<span class=${typeof value === "string" ? "s" : typeof value === "number" ? "n" : "b"}>${JSON.stringify(value)}</span>`;
+/** @param {string} source */
+const leaf = (source) => html`<span class=${source[0] === '"' ? "s" : /^[-\d]/.test(source) ? "n" : "b"}>${source}</span>`;
 
-/** A JSON value that opens. @param {{value: any, name?: string, path?: string, only?: (filter: string) => void, deep?: number}} props */
-export function Tree({ value, name, path = "", only, deep = 0 }) {
+/**
+ * A JSON value that opens. `path` is its name in a search, or null if a search cannot name it.
+ * @param {{json: import("./exact_json.js").Json, name?: string, path?: string | null, only?: (filter: string) => void, deep?: number}} props
+ */
+export function Tree({ json, name, path = "", only, deep = 0 }) {
   const label = name == null ? "" : html`<span class="k">${name}: </span>`;
-  if (value === null || typeof value !== "object") {
-    const filter = only && path && !/[=\[]/.test(path) ? `${path}=${value}` : null;
-    return html`<div>${label}${filter ? html`<button type="button" class="leaf" title=${`Only records with ${filter}`} onClick=${() => only?.(filter)}>${leaf(value)}</button>` : leaf(value)}</div>`;
+  const { source, members } = json;
+  if (!members) {
+    const filter = only && path && /^[A-Za-z_]/.test(path) ? `${path}=${source[0] === '"' ? JSON.parse(source) : source}` : null;
+    return html`<div>${label}${filter ? html`<button type="button" class="leaf" title=${`Only records with ${filter}`} onClick=${() => only?.(filter)}>${leaf(source)}</button>` : leaf(source)}</div>`;
   }
-  const rows = Array.isArray(value) ? value.map((one, at) => [String(at), one, `${path}[${at}]`]) : Object.entries(value).map(([key, one]) => [key, one, path ? `${path}.${key}` : key]);
-  const inside = html`<ul>${rows.slice(0, 500).map(([key, one, at]) => html`<li><${Tree} value=${one} name=${key} path=${at} only=${only} deep=${deep + 1} /></li>`)}${rows.length > 500 && html`<li class="soft">… ${rows.length - 500} more</li>`}</ul>`;
+  const member = ([key, value], at) => {
+    const field = key ? JSON.parse(key) : String(at);
+    const searchable = key && path != null && /^[\p{L}\p{N}_-]+$/u.test(field);
+    return html`<li><${Tree} json=${value} name=${field} path=${searchable ? (path ? `${path}.${field}` : field) : null} only=${only} deep=${deep + 1} /></li>`;
+  };
+  const inside = html`<ul>${members.slice(0, 500).map(member)}${members.length > 500 && html`<li class="soft">… ${members.length - 500} more</li>`}</ul>`;
   if (!deep) return inside;
-  return html`<details open=${deep < 4 && rows.length < 50}><summary>${label}<span class="soft">${Array.isArray(value) ? `[${rows.length}]` : `{${rows.length}}`}</span></summary>${inside}</details>`;
+  return html`<details open=${deep < 4 && members.length < 50}><summary>${label}<span class="soft">${source === "[" ? `[${members.length}]` : `{${members.length}}`}</span></summary>${inside}</details>`;
 }
 
-/** @param {string} text */
-function parsed(text) {
-  try {
-    return JSON.parse(text);
-  } catch {
-    return undefined;
-  }
-}
+/** A link to the schema that decoded a key or value. @param {{content: Content | null, subject: string, children: any}} props */
+export const SchemaLink = ({ content, subject, children }) => content?.schema != null && html`<a href=${to(["schemas"], { id: content.schema, subject })}>${children} ${content.schema}</a>`;
 
-/** A value with its views. @param {{content: Content | null, only?: (filter: string) => void}} props */
-export function Opened({ content, only }) {
-  const tree = content && content.kind !== "hex" && !content.cut ? parsed(content.text) : undefined;
-  const can = [tree && typeof tree === "object" && "tree", content?.kind !== "hex" && "text", "hex"].filter(Boolean);
+/** A value with its views. @param {{content: Content | null, topic: string, only?: (filter: string) => void}} props */
+export function Opened({ content, topic, only }) {
   const [chosen, choose] = useState("");
-  const view = can.includes(chosen) ? chosen : can[0];
-  if (!content) return html`<p class="soft">null: in a compacted topic this deletes the key.</p>`;
-  if (content.kind === "hidden") return html`<p class="soft">Values are not shown here: the setting console_values is false.</p>`;
-  return html`<div class="row" style="margin-bottom:6px"><span class="views" role="group" aria-label="Show as">${can.map((one) => html`<button type="button" aria-pressed=${one === view ? "true" : "false"} onClick=${() => choose(String(one))}>${one}</button>`)}</span>
-      <span class="soft">${content.kind}, ${bytes(content.bytes)}${content.cut ? `, of which ${bytes(raw(content).length)} are shown` : ""}</span><${Copy} text=${content.text} /></div>
-    ${view === "tree" ? html`<div class="tree mono"><${Tree} value=${tree} only=${only} /></div>`
-      : html`<pre tabindex="0">${view === "hex" ? dump(raw(content)) : tree && typeof tree === "object" ? JSON.stringify(tree, null, 2) : content.text}</pre>`}`;
+  if (!content) return html`<p class="soft">null: a tombstone, which deletes the key in a compacted topic.</p>`;
+  if (content.kind === "hidden") return html`<p class="soft">Values are hidden because the setting console_values is false.</p>`;
+  const json = content.kind !== "hex" && !content.cut ? parse(content.text) : undefined;
+  const tree = json?.members ? json : undefined;
+  const data = knownBytes(content);
+  const views = [tree && "tree", (content.kind !== "hex" || !data) && "text", data && "hex"].filter(Boolean);
+  const view = views.includes(chosen) ? chosen : views[0];
+  return html`<div class="row" style="margin-bottom:6px"><span class="views" role="group" aria-label="Show as">${views.map((one) => html`<button type="button" aria-pressed=${one === view ? "true" : "false"} onClick=${() => choose(String(one))}>${one}</button>`)}</span>
+      <span class="soft">${content.kind}, ${bytes(content.bytes)}${content.cut ? ", truncated here" : ""}</span><${SchemaLink} content=${content} subject=${`${topic}-value`}>Schema<//><${Copy} text=${content.text} /></div>
+    ${view === "tree" ? html`<div class="tree mono"><${Tree} json=${tree} only=${only} /></div>`
+      : html`<pre tabindex="0">${view === "hex" && data ? dump(data) : tree ? indented(tree) : content.text}</pre>`}`;
 }

@@ -4,11 +4,11 @@
 import { hold } from "./store.js";
 
 /** Second key after `g`. @type {Record<string, string>} */
-export const PAGES = { o: "", r: "raft", t: "topics", g: "groups", n: "nodes", u: "rights", c: "chaos" };
+export const PAGES = { o: "", r: "raft", t: "topics", g: "groups", s: "schemas", n: "nodes", u: "rights", c: "chaos" };
 
 export const HELP = [
-  ["/", "search"], ["g o", "overview"], ["g r", "Raft and gossip"], ["g t", "topics"], ["g g", "groups"], ["g n", "nodes"], ["g u", "rights of users"],
-  ["j  k", "next and previous row"], ["Enter", "open it"], ["Esc", "close, or go up"], ["Space", "hold the picture, go on"], ["?", "this list"],
+  ["/", "search"], ["g o", "overview"], ["g r", "Raft and gossip"], ["g t", "topics"], ["g g", "groups"], ["g s", "schemas"], ["g n", "nodes"], ["g u", "ACLs and users"],
+  ["j  k", "next and previous row"], ["Enter", "open it"], ["Esc", "close, or go up"], ["Space", "pause or resume updates"], ["?", "this list"],
 ];
 
 let waits = 0;

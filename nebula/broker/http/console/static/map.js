@@ -15,7 +15,7 @@ const LINE = 440;
 const NAME = 132;
 const MAX_LABELLED = 1100;
 /** States with a mark: how it looks in the legend, and what it means. @type {Record<string, string[]>} */
-const MARKS = { ".": ["", "a copy is behind"], "-": ["unheard", "a copy is not heard"], "~": ["moves", "a copy moves"] };
+const MARKS = { ".": ["", "under-replicated"], "-": ["unheard", "a replica is unreachable"], "~": ["moves", "being reassigned"] };
 
 /** Topics in trouble come first. A copy may be behind for a moment, and the map is not to jump for that. @param {{states: string}} topic */
 const urgency = ({ states }) => (/[!x]/.test(states) ? 2 : states.includes("-") ? 1 : 0);
@@ -117,7 +117,7 @@ function line(pen, x, y, x2, y2) {
   pen.stroke();
 }
 
-/** A bite out of the corner with a mark in it: a dot while a copy is behind, a ring while one is not heard, a square while one moves. @param {CanvasRenderingContext2D} pen @param {number} edge @param {string} state @param {(name: string) => string} ink */
+/** A bite out of the corner with a mark in it: a dot while under-replicated, a ring while one is not heard, a square while one moves. @param {CanvasRenderingContext2D} pen @param {number} edge @param {string} state @param {(name: string) => string} ink */
 function mark(pen, edge, state, ink) {
   if (!MARKS[state]) return;
   const half = Math.max(1.6, edge * 0.12);
@@ -169,10 +169,10 @@ function fitted(pen, text, room) {
 /** In words, for the label and for hints. @param {MapData} data @param {string} leader @param {string} state */
 export function words(data, leader, state) {
   const place = LETTERS.indexOf(leader);
-  if (leader === "!") return "nobody leads";
+  if (leader === "!") return "no leader";
   if (leader === "?") return "not heard";
-  if (place < 0 || place >= data.nodes.length) return "several nodes claim to lead";
-  const more = { ".": ", a copy is behind", "-": ", a copy is not heard", "~": ", a copy moves" }[state] || "";
+  if (place < 0 || place >= data.nodes.length) return "several leaders";
+  const more = { ".": ", under-replicated", "-": ", a replica is unreachable", "~": ", being reassigned" }[state] || "";
   return `${data.nodes[place]} leads${more}`;
 }
 

@@ -20,7 +20,7 @@ function gone({ since, age_s: age }) {
 /** How a node is, and for how long it was not heard. @param {any} node */
 export const nodeState = (node) =>
   node.state === "up" ? (node.ready === false ? html`<${State} is="behind">not ready</${State}>` : html`<${State} is="up" />`)
-    : html`<${State} is=${node.state}>${node.state}${gone(node)}</${State}>`;
+    : html`<${State} is=${node.state}>${node.state === "away" ? "down" : "unreachable"}${gone(node)}</${State}>`;
 
 /** @param {any} value */
 const ms = (value) => (value == null ? "–" : span(value / 1000));
@@ -29,11 +29,11 @@ const ms = (value) => (value == null ? "–" : span(value / 1000));
 export const COLUMNS = [
   { key: "node", name: "Node", show: (row) => html`<a class="name" href=${to(["nodes", row.node])}><${Who} node=${row.node} state=${row.state} /></a>` },
   { key: "state", name: "State", show: nodeState },
-  { key: "leads", name: "Leads", num: count },
-  { key: "replicas", name: "Copies", num: count, wide: true },
+  { key: "leads", name: "Leader of", num: count },
+  { key: "replicas", name: "Replicas", num: count, wide: true },
   { key: "disk_used", name: "Disk", show: (row) => html`<${Share} of=${row.disk_used} />` },
   { key: "disk_free_bytes", name: "Free", num: bytes, wide: true },
-  { key: "sync_ms", name: "Sync", num: ms, wide: true },
+  { key: "sync_ms", name: "fsync p99", num: ms, wide: true },
   { key: "stall_ms", name: "Longest stall", num: ms, wide: true },
   { key: "memory_bytes", name: "Memory", num: bytes, wide: true },
   { key: "published_per_s", name: "Published/s", num: short, wide: true },
@@ -42,15 +42,15 @@ export const COLUMNS = [
 ];
 
 const WORK = [
-  { name: "node-yield", press: "Give leadership away", about: "Others lead its partitions. Do this before you restart it: clients then wait for nobody." },
-  { name: "node-drain", press: "Drain", about: "Its copies move to the other nodes. Do this before you take the machine away." },
-  { name: "node-remove", press: "Remove", about: "The cluster forgets a node that is drained and stopped.", grave: true },
+  { name: "node-yield", press: "Transfer leadership", about: "Other nodes become the leaders of its partitions. Do this before a restart, so that clients do not wait for an election." },
+  { name: "node-drain", press: "Drain", about: "Its replicas move to the other nodes. Do this before you decommission it." },
+  { name: "node-remove", press: "Remove", about: "Remove a drained and stopped node from the cluster.", grave: true },
 ];
 
 /** How far a drain is, or what comes after it. @param {{row: any}} props */
 const Drained = ({ row }) => {
-  if (row.leaving) return html`<p role="status" style="margin-bottom:7px"><${State} is="moving">${plural(row.leaving, "copy", "copies")} still to move away</${State}></p>`;
-  return row.partitions ? "" : html`<p role="status" style="margin-bottom:7px"><${State} is="ok">It has no copies. ${row.state === "up" ? "You may stop it, and then remove it." : "You may remove it."}</${State}></p>`;
+  if (row.leaving) return html`<p role="status" style="margin-bottom:7px"><${State} is="moving">${plural(row.leaving, "replica")} still to move away</${State}></p>`;
+  return row.partitions ? "" : html`<p role="status" style="margin-bottom:7px"><${State} is="ok">It has no replicas. ${row.state === "up" ? "You may stop it, and then remove it." : "You may remove it."}</${State}></p>`;
 };
 
 /** @param {{row: any, writes: boolean, used: boolean}} props */
@@ -58,11 +58,11 @@ function Node({ row, writes, used }) {
   const [open, setOpen] = useState(null);
   const up = row.state === "up";
   const facts = [["Clients connect to", (row.client_addresses || []).join(", ")], ["Other nodes connect to", row.address], ["Started", row.started && clock(row.started)], ["Version", row.version && `Nebula ${row.version}, Python ${row.python}`],
-    ["Records on disk", row.log_bytes != null && bytes(row.log_bytes)], ["Published here", row.published_per_s != null && `${short(row.published_per_s)} records/s`], ["Long turns", row.long_turns != null && (row.long_turns ? `${count(row.long_turns)} in ten minutes; the longest ${row.longest_turn}` : "none in ten minutes")], ["Read here", row.read_per_s != null && `${short(row.read_per_s)} records/s`]];
+    ["Records on disk", row.log_bytes != null && bytes(row.log_bytes)], ["Published here", row.published_per_s != null && `${short(row.published_per_s)} records/s`], ["Event-loop stalls", row.long_turns != null && (row.long_turns ? `${count(row.long_turns)} in ten minutes; the longest ${row.longest_turn}` : "none in ten minutes")], ["Read here", row.read_per_s != null && `${short(row.read_per_s)} records/s`]];
   return html`<div class="grid parts"><${Sheet} title=${html`<${Who} node=${row.node} state=${row.state} />`}>${up ? html`<dl class="pairs">${facts.map(([name, value]) => html`<dt>${name}</dt><dd>${value || "–"}</dd>`)}</dl>` : html`<p class="note warn"><b>${nodeState(row)}.</b> ${row.todo}</p>`}</${Sheet}>
-    <${Sheet} title="Planned work">${used && html`<${Drained} row=${row} />`}${writes ? WORK.filter((work) => up || work.name !== "node-yield").map((work) => html`<div class="row" style="padding:7px 0;flex-wrap:nowrap"><button type="button" class=${work.grave ? "grave" : ""} onClick=${() => setOpen(work)}>${work.press}…</button><span class="soft">${work.about}</span></div>`)
-      : html`<p class="soft">This console only reads. Start nodes with the setting console = "write" to act from here.</p>`}</${Sheet}>
-    ${up && html`<${Sheet} title="Settings that were given">${Object.keys(row.settings || {}).length ? html`<dl class="pairs mono">${Object.entries(row.settings).map(([name, value]) => html`<dt>${name}</dt><dd>${String(value)}</dd>`)}</dl>` : html`<p class="soft">None.</p>`}</${Sheet}>`}</div>
+    <${Sheet} title="Maintenance">${used && html`<${Drained} row=${row} />`}${writes ? WORK.filter((work) => up || work.name !== "node-yield").map((work) => html`<div class="row" style="padding:7px 0;flex-wrap:nowrap"><button type="button" class=${work.grave ? "grave" : ""} onClick=${() => setOpen(work)}>${work.press}…</button><span class="soft">${work.about}</span></div>`)
+      : html`<p class="soft">This console is read-only. To enable actions, start the node with --console write.</p>`}</${Sheet}>
+    ${up && html`<${Sheet} title="Configured settings">${Object.keys(row.settings || {}).length ? html`<dl class="pairs mono">${Object.entries(row.settings).map(([name, value]) => html`<dt>${name}</dt><dd>${String(value)}</dd>`)}</dl>` : html`<p class="soft">None.</p>`}</${Sheet}>`}</div>
     ${open && html`<${Ask} title=${`${open.press}: ${row.node}`} name=${open.name} press=${open.press} grave=${open.grave} body=${{ node: row.node }} close=${() => setOpen(null)} done=${() => open.name === "node-remove" && (location.hash = "#/nodes")} />`}`;
 }
 
@@ -71,7 +71,7 @@ export function Nodes({ cluster }) {
   const { parts: [name] } = useRoute();
   const { value, error } = useWatch("/api/nodes");
   if (error) return html`<${Wrong} error=${error} />`;
-  if (!value) return html`<p class="empty">Asking the nodes…</p>`;
+  if (!value) return html`<p class="empty">Loading…</p>`;
   const row = value.nodes.find((node) => node.node === name);
   return html`<div class="title"><h1>Nodes</h1><small>${count(value.nodes.filter((node) => node.state === "up").length)} of ${count(value.nodes.length)} up</small></div>
     <${Table} caption="Nodes" columns=${COLUMNS} rows=${value.nodes} id=${(one) => one.node} at=${name} />

@@ -30,9 +30,9 @@ function Rates({ cluster }) {
   return html`<${Sheet} title="Traffic" more=${past}><dl class="facts">
     <${Fact} name="Published" value=${short(rates.published_per_s)} unit="records/s" values=${history.published_per_s} large=${large("Published", history.published_per_s)} />
     <${Fact} name="Read" value=${short(rates.read_per_s)} unit="records/s" values=${history.read_per_s} large=${large("Read", history.read_per_s)} />
-    <${Fact} name="Until acknowledged" value=${rates.ack_ms == null ? "–" : span(rates.ack_ms / 1000)} values=${history.ack_ms} large=${large("Until acknowledged", history.ack_ms, (ms) => span((ms ?? 0) / 1000))} />
-    <${Fact} name="Furthest behind" value=${worst ? (worst.seconds == null ? short(worst.records) : span(worst.seconds)) : cluster.groups_incomplete ? "–" : "none"}
-      more=${worst ? html`<a href=${to(["groups", worst.group])}>${worst.group}</a>, ${plural(worst.records, "record")}` : cluster.groups_incomplete || "No group is behind."} />
+    <${Fact} name="Produce latency" value=${rates.ack_ms == null ? "–" : span(rates.ack_ms / 1000)} values=${history.ack_ms} large=${large("Produce latency", history.ack_ms, (ms) => span((ms ?? 0) / 1000))} />
+    <${Fact} name="Highest lag" value=${worst ? (worst.seconds == null ? short(worst.records) : span(worst.seconds)) : cluster.groups_incomplete ? "–" : "none"}
+      more=${worst ? html`<a href=${to(["groups", worst.group])}>${worst.group}</a>, ${plural(worst.records, "record")}` : cluster.groups_incomplete || "No group has lag."} />
   </dl></${Sheet}>`;
 }
 
@@ -56,7 +56,7 @@ function MayStop({ nodes }) {
       html`<label class="row" style="min-height:32px"><input type="checkbox" style="min-height:0" checked=${chosen.includes(node)} onChange=${() => toggle(node)} /><${Who} node=${node} /></label>`)}</div>
     <div aria-live="polite" style="margin-top:8px">${error ? html`<${Wrong} error=${error} />` : answer
       ? html`<p class=${`note ${answer.ok ? "ok" : "warn"}`}><b>${answer.text}</b>${answer.first ? ` First: ${answer.first}` : ""}</p>`
-      : html`<p class="soft">Choose the nodes that you want to stop, for an update say.</p>`}</div></${Sheet}>`;
+      : html`<p class="soft">Select the nodes that you plan to stop, for example for an upgrade.</p>`}</div></${Sheet}>`;
 }
 
 const GRAVE = /lost|away|leaderless|full|fail|refused|dead/i;
@@ -75,10 +75,10 @@ function Timeline({ name, close }) {
 /** @param {{rows: any[]}} props */
 export function Lately({ rows }) {
   const { query } = useRoute();
-  return html`<${Sheet} title="Lately">${rows.length
+  return html`<${Sheet} title="Recent events">${rows.length
   ? html`<ol class="events">${rows.map((row) => html`<li key=${`${row.ts}${row.text}`}><time datetime=${new Date(row.ts * 1000).toISOString()}>${clock(row.ts)}</time>
       <${Sign} is=${GRAVE.test(row.text) ? "warn" : "note"} word="" /><p>${row.events > 1 || row.kind === "group" ? html`<button type="button" class="linked" onClick=${() => ask({ line: `${row.ts}~${row.node}` })}>${row.text}</button>` : row.text}</p></li>`)}</ol>`
-  : html`<p class="soft">Nothing happened since the nodes started.</p>`}${query.line && html`<${Timeline} name=${query.line} close=${() => ask({ line: null })} />`}</${Sheet}>`;
+  : html`<p class="soft">Nothing has happened since the nodes started.</p>`}${query.line && html`<${Timeline} name=${query.line} close=${() => ask({ line: null })} />`}</${Sheet}>`;
 }
 
 /** What somebody does first. @param {{cluster: any}} props */
@@ -96,8 +96,8 @@ export function Overview({ cluster }) {
     <div class="stack"><${Rates} cluster=${cluster} />
       <${Sheet} title="Nodes" more=${`${cluster.nodes.filter((node) => node.state === "up").length} of ${cluster.nodes.length} up`}>
         <${Table} caption="Nodes" columns=${NODES} rows=${cluster.nodes} id=${(row) => row.node} /></${Sheet}><${Lately} rows=${cluster.lately || []} /></div>
-    ${partitions.total === 0 ? html`<${First} cluster=${cluster} />` : html`<${Sheet} title=${html`<a href="#/raft">Who leads</a>`} more=${condition(partitions)}>
-      ${map ? html`<${Map_} data=${map} pick=${pick} />` : html`<p class="soft">Asking the nodes…</p>`}</${Sheet}>`}
+    ${partitions.total === 0 ? html`<${First} cluster=${cluster} />` : html`<${Sheet} title=${html`<a href="#/raft">Partition leaders</a>`} more=${condition(partitions)}>
+      ${map ? html`<${Map_} data=${map} pick=${pick} />` : html`<p class="soft">Loading…</p>`}</${Sheet}>`}
     <${MayStop} nodes=${cluster.nodes} /></div>`;
 }
 

@@ -25,11 +25,11 @@ function Replica({ row, replica }) {
   const end = Math.max(...row.replicas.map((one) => one.end ?? 0));
   const told = heard ? replica : last || {};
   return html`<li class=${`copy ${heard ? "" : "unheard"}`}><${Cell} node=${node} state=${heard ? "up" : "away"} />
-    <div><p><b>${node}</b> ${heard ? (role === "leader" ? html`<b>leads</b>` : role === "follower" ? (replica.follows ? `follows ${replica.follows}` : "follows nobody") : `is a ${role}`) : `not heard for ${span(replica.age_s)}`}
+    <div><p><b>${node}</b> ${heard ? (role === "leader" ? html`<b>leads</b>` : role === "follower" ? (replica.follows ? `follows ${replica.follows}` : "has no leader") : `is a ${role}`) : `unreachable for ${span(replica.age_s)}`}
         ${heard && html`<span class="soft"> term ${replica.term}</span>`}</p>
       ${heard && html`<${Reach} of=${replica.end} end=${end} start=${row.start} />`}
-      <p class="soft">${heard ? `has ${count(replica.end)}, committed ${count(replica.commit)}${replica.end < end ? `, ${count(end - replica.end)} behind` : ""}`
-        : last ? `said last: ${told.role} in term ${told.term}, had ${count(told.end)}` : "keeps silent since this node looks"}</p></div></li>`;
+      <p class="soft">${heard ? `log end ${count(replica.end)}, committed ${count(replica.commit)}${replica.end < end ? `, ${count(end - replica.end)} behind` : ""}`
+        : last ? `last report: ${told.role} in term ${told.term}, log end ${count(told.end)}` : "no report so far"}</p></div></li>`;
 }
 
 /** One partition, as each of its replicas tells. @param {{name: string}} props */
@@ -40,12 +40,12 @@ function Partition({ name }) {
     .filter((event, at, all) => event.type !== "leaderless" || all[at - 1]?.type !== "leaderless").slice(-8).reverse();
   return html`<section class="sheet" aria-label=${name}><h2 style="font-size:17px"><span>${name}</span><button class="bare" data-close onClick=${() => ask({ open: null })} aria-label="Close">✕</button></h2>
     ${error && html`<${Wrong} error=${error} />`}${value && !row && html`<p class="soft">There is no ${name} any more.</p>`}
-    ${row && html`<p style="margin-bottom:8px"><${State} is=${row.state}>${{ ok: "in step", behind: "a copy is behind", silent: "a copy is not heard", moving: "moving", leaderless: "nobody leads",
+    ${row && html`<p style="margin-bottom:8px"><${State} is=${row.state}>${{ ok: "in sync", behind: "under-replicated", silent: "a replica is unreachable", moving: "moving", leaderless: "no leader",
         disputed: row.leaders.map((one) => `${one.node} claims term ${one.term}`).join(", ") }[/** @type {string} */ (row.state)] || row.state}</${State}></p>
       <ul>${row.replicas.map((replica) => html`<${Replica} row=${row} replica=${replica} />`)}</ul>
       ${row.topic && html`<p class="row" style="margin-top:10px"><a class="button" href=${`#/topics/${encodeURIComponent(row.topic)}?partition=${row.partition}`}>Records</a></p>`}`}
     ${happened.length > 0 && html`<ol class="events" style="margin-top:12px">${happened.map((event) => html`<li><time>${new Date(event.ts * 1000).toTimeString().slice(0, 8)}</time><${Sign} is=${event.type === "leaderless" ? "warn" : "note"} word="" />
-      <p>${event.type === "leaderless" ? "No leader" : event.type === "elected" ? `${event.to} leads` : event.type === "publishes" ? "Records are taken" : `${event.node}: ${event.type} ${event.to || ""}`} <span class="soft">term ${event.term}</span></p></li>`)}</ol>`}</section>`;
+      <p>${event.type === "leaderless" ? "No leader" : event.type === "elected" ? `${event.to} leads` : event.type === "publishes" ? "Accepts writes" : `${event.node}: ${event.type} ${event.to || ""}`} <span class="soft">term ${event.term}</span></p></li>`)}</ol>`}</section>`;
 }
 
 /** What one node says of another. @param {any} link */
@@ -66,7 +66,7 @@ function Gossip({ nodes, links }) {
       ${pairs.map((pair) => { const [[x, y], [x2, y2]] = [spot(pair.i), spot(pair.j)]; return html`<line class=${worst(pair.a, pair.b)} x1=${x} y1=${y} x2=${x2} y2=${y2} />`; })}
       ${nodes.map(({ node, state }, at) => { const [x, y] = spot(at); const up = state === "up"; return html`<g transform=${`translate(${x} ${y})`}><rect x="-15" y="-15" width="30" height="30" rx="5" class=${up ? `f${placeOf(node) % 8}` : "gone"} />
         <text y="5" class=${up ? "" : "gone"}>${letterOf(node)}</text><text class="name" y=${y < high / 2 ? -21 : 30}>${node}</text></g>`; })}</svg>
-    <p class="soft">${bad.length ? bad.slice(0, 6).map((pair) => `${pair.names.join(" and ")}: ${{ cut: "no connection", suspect: "suspected", unknown: "neither is heard" }[worst(pair.a, pair.b)]}`).join(". ") : "All nodes hear each other, over Raft's connections and by gossip."}</p>`;
+    <p class="soft">${bad.length ? bad.slice(0, 6).map((pair) => `${pair.names.join(" and ")}: ${{ cut: "no connection", suspect: "suspected", unknown: "both are unreachable" }[worst(pair.a, pair.b)]}`).join(". ") : "All Raft and gossip connections are up."}</p>`;
 }
 
 /** @type {import("./ui.js").Column[]} */
@@ -76,15 +76,15 @@ const COLUMNS = [
   { key: "state", name: "State", show: (row) => html`<${State} is=${row.state} />` },
   { key: "term", name: "Term", num: count, wide: true },
   { key: "commit", name: "Committed", num: count, wide: true },
-  { key: "replicas", name: "Copies", wide: true, sorts: false, show: (row) => html`<span class="row" style="gap:2px">${row.replicas.map((one) => html`<${Cell} node=${one.node} state=${one.heard ? "up" : "away"} />`)}
-    <span class="aside">${row.replicas.map((one) => `${one.node}${one.heard ? "" : " not heard"}`).join(", ")}</span></span>` },
+  { key: "replicas", name: "Replicas", wide: true, sorts: false, show: (row) => html`<span class="row" style="gap:2px">${row.replicas.map((one) => html`<${Cell} node=${one.node} state=${one.heard ? "up" : "away"} />`)}
+    <span class="aside">${row.replicas.map((one) => `${one.node}${one.heard ? "" : " unreachable"}`).join(", ")}</span></span>` },
 ];
 
 /** @param {{nodes: any[], data: any}} props */
 const Legend = ({ nodes, data }) => {
   const all = Object.values(data.topics).map((topic) => topic.leaders + topic.states).join("");
   return html`<div class="legend" style="margin-top:12px">${nodes.map(({ node }) => html`<span><${Who} node=${node} state="up" /></span>`)}
-    ${all.includes("!") && html`<span class="who"><span class="cell none">!</span>nobody leads</span>`}${all.includes("?") && html`<span class="who"><span class="cell off">?</span>not heard</span>`}</div>`;
+    ${all.includes("!") && html`<span class="who"><span class="cell none">!</span>no leader</span>`}${all.includes("?") && html`<span class="who"><span class="cell off">?</span>unreachable</span>`}</div>`;
 };
 
 /** The page. @param {{cluster: any}} props */
@@ -97,9 +97,9 @@ export function Raft({ cluster }) {
   const data = rewind.map || map;
   const { partitions } = cluster;
   return html`<div class="title"><h1>Raft and gossip</h1><small>${condition(partitions)}</small></div>
-    <div class="grid beside"><div class="stack"><${Sheet} title="Who leads" more=${rewind.at ? "as it was" : "as the replicas say themselves"}>
+    <div class="grid beside"><div class="stack"><${Sheet} title="Partition leaders" more=${rewind.at ? "in the past" : "as reported by the replicas"}>
         ${data && (partitions.total ? html`<${Map_} data=${data} chosen=${query.open} pick=${(topic, at) => ask({ open: `${topic}-${at}` })} />
           <${Legend} nodes=${cluster.nodes} data=${data} /><${Rewind} rewind=${rewind} />` : html`<p class="empty">There are no partitions yet.</p>`)}</${Sheet}>
-        <${Sheet} title="As a table"><${List} path="/api/raft" columns=${COLUMNS} id=${(row) => row.name} sort="name" what="Raft groups" at=${query.open} /></${Sheet}></div><div class="stack">${query.open && html`<${Partition} key=${query.open} name=${query.open} />`}
-        <${Sheet} title="Who hears whom">${some && html`<${Gossip} nodes=${cluster.nodes} links=${some.links} />`}</${Sheet}></div></div>`;
+        <${Sheet} title="Partitions"><${List} path="/api/raft" columns=${COLUMNS} id=${(row) => row.name} sort="name" what="Raft groups" at=${query.open} /></${Sheet}></div><div class="stack">${query.open && html`<${Partition} key=${query.open} name=${query.open} />`}
+        <${Sheet} title="Connections between nodes">${some && html`<${Gossip} nodes=${cluster.nodes} links=${some.links} />`}</${Sheet}></div></div>`;
 }

@@ -2,12 +2,13 @@
 /** A topic's records: the address is the filter, and the node searches. */
 
 import { html, useEffect, useState } from "./vendor/preact.js";
-import { Opened } from "./content.js";
+import { Opened, SchemaLink } from "./content.js";
 import { bytes, clock, count, local, short } from "./format.js";
+import { isComplete } from "./publish.js";
+import { isDeadLetter } from "./queues.js";
 import { api, ask, useRoute } from "./route.js";
 import { filterOf, useSearch } from "./search.js";
-import { act } from "./store.js";
-import { Command, Window, Wrong } from "./ui.js";
+import { Wrong } from "./ui.js";
 
 /** @typedef {import("./search.js").Found} Found */
 
@@ -51,69 +52,56 @@ function Marked({ text, find }) {
 /** @param {Found} record */
 const nameOf = (record) => `${record.partition}/${record.offset}`;
 
-/** @param {{record: Found, again?: (record: Found) => void}} props */
-const Details = ({ record, again }) => html`<div class="opened">
-  <${Opened} content=${record.value} only=${(filter) => ask({ value: filter, open: null })} />
-  ${record.headers.length > 0 && html`<table style="width:auto;margin-top:8px"><caption class="aside">Headers</caption><tbody>${record.headers.map(({ name, value }) => html`<tr><td class="soft">${name}</td><td>${value?.text ?? "null"}</td></tr>`)}</tbody></table>`}
-  <p class="row" style="margin-top:8px;font-family:var(--text)"><span class="soft">${clock(record.ts, true)}, partition ${record.partition}, offset ${count(record.offset)}, ${record.key ? `key of ${bytes(record.key.bytes)}` : "no key"}</span>
-    ${record.key && html`<button type="button" onClick=${() => ask({ key: `=${record.key?.text}`, open: null })}>Only this key</button>`}${again && html`<button type="button" onClick=${() => again(record)}>Publish again, changed</button>`}</p></div>`;
+/** @typedef {{again?: (record: Found) => void, resend?: () => void}} Writes What the user may do with a record. */
 
-/** @param {{record: Found, query: Record<string, string>, again?: (record: Found) => void}} props */
-function Row({ record, query, again }) {
+/** @param {{record: Found} & Writes} props */
+const Details = ({ record, again, resend }) => html`<div class="opened">
+  <${Opened} content=${record.value} topic=${record.topic} only=${(filter) => ask({ value: filter, open: null })} />
+  ${record.headers.length > 0 && html`<table class="headers"><caption class="aside">Headers</caption><tbody>${record.headers.map(({ name, value }) => html`<tr><td class="soft">${name}</td><td>${value?.text ?? "null"}${value?.kind === "hex" && html` <span class="tag">hex</span>`}</td></tr>`)}</tbody></table>`}
+  <p class="row" style="margin-top:8px;font-family:var(--text)"><span class="soft">${clock(record.ts, true)}, partition ${record.partition}, offset ${count(record.offset)}, ${record.key ? `key of ${bytes(record.key.bytes)}${record.key.kind === "hex" ? ", shown as hex" : ""}` : "no key"}</span>
+    <${SchemaLink} content=${record.key} subject=${`${record.topic}-key`}>Key schema<//>
+    ${record.key && !record.key.cut && !["hex", "hidden"].includes(record.key.kind) && html`<button type="button" onClick=${() => ask({ key: `=${record.key?.text}`, open: null })}>Only this key</button>`}
+    ${again && (isComplete(record) ? html`<button type="button" onClick=${() => again(record)}>Publish again…</button>` : html`<span class="soft">This page does not have the whole record, so it cannot publish it again.</span>`)}
+    ${resend && isDeadLetter(record) && html`<button type="button" onClick=${resend}>Send all dead letters back…</button>`}</p></div>`;
+
+/** @param {{record: Found, query: Record<string, string>} & Writes} props */
+function Row({ record, query, again, resend }) {
   const name = nameOf(record);
   const open = query.open === name;
   const { key, value } = record;
   return html`<tr data-open=${open ? "" : null} class=${open ? "at" : ""} onClick=${(e) => e.target.closest("button") || ask({ open: open ? null : name })}><td class="nowrap"><button type="button" class="name" data-close=${open ? "" : null} aria-expanded=${open ? "true" : "false"} onClick=${() => ask({ open: open ? null : name })}>${clock(record.ts, true)}</button></td>
       <td class="num wide">${record.partition}</td><td class="num wide">${record.offset}</td><td class="key">${key ? html`<${Marked} text=${key.text} find=${query.key} />` : html`<span class="soft">null</span>`}</td>
       <td class="value">${record.transaction && html`<b class="warn">${record.transaction === "open" ? "not committed yet" : "aborted"}</b> `}${value ? html`<${Marked} text=${value.text} find=${query.value} />` : html`<span class="soft">null</span>`}</td></tr>
-    ${open && html`<tr class="at"><td colspan="5"><${Details} record=${record} again=${again} /></td></tr>`}`;
+    ${open && html`<tr class="at"><td colspan="5"><${Details} record=${record} again=${again} resend=${resend} /></td></tr>`}`;
 }
 
 /** @param {{found: number, searched: any, oldest: boolean, busy: boolean, live: boolean, uncommitted: boolean, stop: () => void}} props */
 const Progress = ({ found, searched, oldest, busy, live, uncommitted, stop }) => html`<div class="row" style="min-height:40px"><span role="status" class="soft">
-    ${searched ? `Searched ${short(searched.records)} of ${short(searched.of_records)} records, ${bytes(searched.bytes)}: ${busy && !found ? "nothing yet" : searched.why === "limit" ? `the ${oldest ? "oldest" : "newest"} ${count(found)} are here` : `${count(found)} found`}` : busy ? "Searching…" : `${count(found)} found`}${live && busy ? ", waiting for new ones" : ""}</span>
+    ${searched ? `Searched ${short(searched.records)} of ${short(searched.of_records)} records, ${bytes(searched.bytes)}: ${busy && !found ? "nothing yet" : searched.why === "limit" ? `the ${oldest ? "oldest" : "newest"} ${count(found)} are shown` : `${count(found)} found`}` : busy ? "Searching…" : `${count(found)} found`}${live && busy ? ", waiting for new ones" : ""}</span>
   ${busy && html`<button type="button" onClick=${stop}>Stop</button>`}
-  <label class="row end soft"><input type="checkbox" style="min-height:0" checked=${uncommitted} onChange=${() => ask({ uncommitted: uncommitted ? null : 1 })} />Aborted and open transactions too</label></div>`;
+  <label class="row end soft"><input type="checkbox" style="min-height:0" checked=${uncommitted} onChange=${() => ask({ uncommitted: uncommitted ? null : 1 })} />Include aborted and open transactions</label></div>`;
 
-/** Keep what somebody looks at while other things change. @param {{topic: string, partitions: number, again?: (record: Found) => void}} props */
-export function Records({ topic, partitions, again }) {
+/** Keep what somebody looks at while other things change. @param {{topic: string, partitions: number} & Writes} props */
+export function Records({ topic, partitions, again, resend }) {
   const { query } = useRoute();
   const filter = filterOf(query);
   const { found, searched, busy, error, stop } = useSearch(topic, filter);
   const narrow = ["key", "value", "header", "from", "to", "partition"].some((name) => filter[name]);
   const more = !busy && searched?.why === "limit";
   const limit = Number(filter.limit || 100);
-  return html`<form class="filter" onSubmit=${(e) => e.preventDefault()}><${Filter} name="key" label="Key contains" hint="k12, or =k12" />
-      <${Filter} name="value" label="Value contains" hint="status=failed" big /><${Filter} name="header" label="Header" hint="trace=4bf9" />
+  const [expanded, setExpanded] = useState(false);
+  const others = ["key", "header", "from", "to", "partition", "live", "uncommitted"].filter((name) => filter[name]).length;
+  return html`<form class=${`filter search ${expanded ? "" : "folded"}`} onSubmit=${(e) => e.preventDefault()}><${Filter} name="value" label="Value contains" hint="status=failed" big />
+      <button type="button" class="narrow" aria-expanded=${expanded ? "true" : "false"} onClick=${() => setExpanded(!expanded)}>Filters${others ? ` (${others})` : ""}</button>
+      <${Filter} name="key" label="Key contains" hint="k12, or =k12" /><${Filter} name="header" label="Header" hint="trace=4bf9" />
       <${When} name="from" label="From" choices=${SINCE} /><${When} name="to" label="To" choices=${[["", "now"]]} />
       <label class="field"><span>Partition</span><select value=${query.partition || ""} onChange=${(e) => ask({ partition: e.target.value, open: null })}><option value="">all</option>${Array.from({ length: partitions }, (_, at) => html`<option value=${at}>${at}</option>`)}</select></label>
       <button type="button" aria-pressed=${query.live ? "true" : "false"} onClick=${() => ask({ live: query.live ? null : 1 })}>Live</button></form>
     <${Progress} found=${found.length} searched=${searched} oldest=${filter.order === "oldest"} busy=${busy} live=${!!query.live} uncommitted=${!!query.uncommitted} stop=${stop} />
     ${error && html`<${Wrong} error=${error} />`}${searched?.done && searched.why && !["end", "limit"].includes(searched.why) && html`<p class="note warn">${searched.why}</p>`}
     ${found.length > 0 && html`<div class="wrap"><table class="records"><caption class="aside">Records of ${topic}</caption><thead><tr><th scope="col">Time</th><th scope="col" class="num wide">Part.</th><th scope="col" class="num wide">Offset</th><th scope="col">Key</th><th scope="col" class="value">Value</th></tr></thead>
-      <tbody>${found.map((record) => html`<${Row} key=${nameOf(record)} record=${record} query=${query} again=${again} />`)}</tbody></table></div>
+      <tbody>${found.map((record) => html`<${Row} key=${nameOf(record)} record=${record} query=${query} again=${again} resend=${resend} />`)}</tbody></table></div>
       <p class="row" style="margin-top:12px">${more && html`<button type="button" onClick=${() => ask({ limit: Math.min(10000, limit * 3) })}>Show more</button>`}
-        ${[["csv", "a table (CSV)"], ["json", "lines of JSON"]].map(([form, said]) => html`<a class="button" download href=${api("/api/records", { topic, ...filter, limit: null, live: null, uncommitted: null, download: form }).slice(1)}>Download as ${said}</a>`)}</p>`}
-    ${!found.length && !busy && !error && html`<p class="empty">${narrow ? "No record fits. Is the time range long enough?" : searched?.records ? "None of its records is committed." : "This topic has no records yet."}</p>`}`;
-}
-
-/** @param {{topic: string, partitions: number, like?: Found | null, close: () => void}} props */
-export function Publish({ topic, partitions, like, close }) {
-  const [said, setSaid] = useState(null);
-  const [error, setError] = useState(null);
-  const send = (event) => {
-    event.preventDefault();
-    const { key, value, headers, partition, none } = event.target.elements;
-    const pairs = headers.value.split("\n").filter((line) => line.includes("=")).map((line) => ({ name: line.slice(0, line.indexOf("=")), value: line.slice(line.indexOf("=") + 1) }));
-    act("publish", { topic, key: key.value || null, value: none.checked ? null : value.value, headers: pairs, partition: partition.value === "" ? null : Number(partition.value) }).then(
-      (answer) => (setSaid(answer), setError(null)), (wrong) => setError(wrong));
-  };
-  return html`<${Window} title=${`Publish to ${topic}`} close=${close}><form onSubmit=${send}>
-    <div class="filter"><label class="field big"><span>Key</span><input name="key" defaultValue=${like?.key?.text || ""} spellcheck=${false} autocapitalize="off" /></label>
-      <label class="field"><span>Partition</span><select name="partition"><option value="">by key</option>${Array.from({ length: partitions }, (_, at) => html`<option value=${at}>${at}</option>`)}</select></label></div>
-    <label class="field"><span>Value</span><textarea name="value" rows="8" class="mono" spellcheck=${false} defaultValue=${like?.value?.text || ""} /></label>
-    <label class="row"><input type="checkbox" name="none" style="min-height:0" />No value: deletes the key in a compacted topic</label>
-    <label class="field"><span>Headers, name=value, one a line</span><textarea name="headers" rows="2" class="mono" spellcheck=${false} defaultValue=${(like?.headers || []).map(({ name, value }) => `${name}=${value?.text ?? ""}`).join("\n")} /></label>
-    ${error && html`<${Wrong} error=${error} />`}${said && html`<p class="note ok" role="status">${said.text}</p>${said.command && html`<${Command} text=${said.command} />`}`}
-    <div class="row"><button class="main">Publish</button><button type="button" onClick=${close}>Close</button></div></form></${Window}>`;
+        ${[["csv", "CSV"], ["json", "JSON lines"]].map(([form, said]) => html`<a class="button" download href=${api("/api/records", { topic, ...filter, limit: null, live: null, uncommitted: null, download: form }).slice(1)}>Download ${said}</a>`)}</p>`}
+    ${!found.length && !busy && !error && html`<p class="empty">${narrow ? "No record matches. Check the time range." : searched?.records ? "None of its records is committed." : "This topic has no records yet."}</p>`}`;
 }

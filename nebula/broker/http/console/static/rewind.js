@@ -102,5 +102,5 @@ export function Rewind({ rewind }) {
     ${error && at != null && html`<${Wrong} error=${error} />`}
     ${at != null && past && html`<ol class="events">${events.filter((event) => event.ts <= at).slice(-4).reverse().map((event) =>
       html`<li><time>${clock(event.ts)}</time><${Sign} is=${event.type === "leaderless" ? "warn" : "note"} word="" /><p>${told(event)}</p></li>`)}</ol>`}
-    ${gaps.map((gap) => html`<p class="note warn">${gap.node} keeps no memory of ${clock(gap.from)} to ${clock(gap.until)}. What only it knew is missing.</p>`)}`;
+    ${gaps.map((gap) => html`<p class="note warn">${gap.node} has no history from ${clock(gap.from)} to ${clock(gap.until)}, so its events are missing.</p>`)}`;
 }

@@ -15,7 +15,7 @@ const Asked = ({ value, change, more }) => {
   const set = (name) => (event) => change(name, event.target.value);
   const choice = (name, label, all) => html`<label class="field"><span>${label}</span><select value=${value[name]} onChange=${set(name)}>${all.map((one) => html`<option value=${one}>${one}</option>`)}</select></label>`;
   return html`<div class="filter"><label class="field"><span>User</span><input value=${value.user} placeholder="alice" autocapitalize="off" spellcheck=${false} onInput=${set("user")} /></label>
-    ${choice("do", "may", DO)}${choice("kind", "this kind", KINDS)}
+    ${choice("do", "Operation", DO)}${choice("kind", "Resource type", KINDS)}
     ${value.kind !== "cluster" && html`<label class="field"><span>Name</span><input value=${value.name} placeholder="orders" autocapitalize="off" spellcheck=${false} onInput=${set("name")} /></label>`}${more}</div>`;
 };
 
@@ -25,10 +25,10 @@ function May() {
   const value = { user: query.user || "", do: query.do || "read", kind: query.kind || "topic", name: query.name || "" };
   const whole = value.user && (value.name || value.kind === "cluster");
   const { value: said, error } = useWatch(whole ? api("/api/may", value) : null);
-  return html`<${Sheet} title="May they?"><${Asked} value=${value} change=${(name, to) => ask({ [name]: to })} />
+  return html`<${Sheet} title="Check access"><${Asked} value=${value} change=${(name, to) => ask({ [name]: to })} />
     <div aria-live="polite" style="margin-top:10px">${error ? html`<${Wrong} error=${error} />` : said && whole
       ? html`<p class=${`note ${said.allowed ? "ok" : "warn"}`} style="margin-bottom:8px"><b>${said.allowed ? "Yes." : "No."} ${said.text}</b> ${said.why}</p>${said.command && html`<${Command} text=${said.command} />`}`
-      : html`<p class="soft">Name a user and a thing, to see which rule decides.</p>`}</div></${Sheet}>`;
+      : html`<p class="soft">Enter a user and a resource to see which ACL decides.</p>`}</div></${Sheet}>`;
 }
 
 /** @param {{close: () => void}} props */
@@ -37,8 +37,8 @@ function Add({ close }) {
   const change = (name, value) => setRule({ ...rule, [name]: value });
   const whole = rule.user && (rule.name || rule.kind === "cluster");
   const tick = (name, on, said) => html`<label class="row"><input type="checkbox" checked=${rule[name] === on} onChange=${(e) => change(name, e.target.checked === on)} />${said}</label>`;
-  return html`<${Ask} title="Add a right" name="right-add" press="Add" body=${whole ? rule : null} close=${close}><${Asked} value=${rule} change=${change} />
-    <div class="row">${rule.kind !== "cluster" && tick("prefix", true, "all names that begin so")}${tick("allow", false, "forbid it")}</div></${Ask}>`;
+  return html`<${Ask} title="Add an ACL" name="right-add" press="Add" body=${whole ? rule : null} close=${close}><${Asked} value=${rule} change=${change} />
+    <div class="row">${rule.kind !== "cluster" && tick("prefix", true, "Match the name as a prefix")}${tick("allow", false, "Deny")}</div></${Ask}>`;
 }
 
 /** @param {{writes: boolean}} props */
@@ -47,20 +47,20 @@ function Rules({ writes }) {
   const [open, setOpen] = useState(/** @type {any} */ (null));
   /** @type {import("./ui.js").Column[]} */
   const columns = [
-    { key: "right", name: "Right", show: (row) => html`<${Sign} is=${row.allow ? "ok" : "bad"} word=${row.allow ? "" : "forbidden"} /> <a class="name" href=${to(["rights"], { user: row.user, do: row.do, kind: row.kind, name: row.name })}>${row.right}</a>` },
-    { key: "used", name: "Needed", show: (row) => (row.used ? "yes" : row.used == null ? "not known" : html`<b>never</b>`) },
+    { key: "right", name: "ACL", show: (row) => html`<${Sign} is=${row.allow ? "ok" : "bad"} word=${row.allow ? "" : "denied"} /> <a class="name" href=${to(["rights"], { user: row.user, do: row.do, kind: row.kind, name: row.name })}>${row.right}</a>` },
+    { key: "used", name: "Used", show: (row) => (row.used ? "yes" : row.used == null ? "unknown" : html`<b>never</b>`) },
     ...(writes ? [{ key: "x", name: html`<span class="aside">Remove</span>`, num: true, sorts: false, show: (row) => html`<button type="button" class="bare" onClick=${() => setOpen(row)} aria-label=${`Remove: ${row.right}`}>Remove…</button>` }] : []),
   ];
   const { value } = useWatch("/api/rights?rows=1");
-  return html`<div class="row"><label class="row"><input type="checkbox" checked=${!!query.unused} onChange=${() => ask({ unused: query.unused ? null : 1, page: null })} />Only those that nobody needs</label>
-      ${writes && html`<button type="button" class="main end" onClick=${() => setOpen("add")}>Add a right</button>`}</div>
-    <${List} path="/api/rights" more=${{ unused: query.unused }} columns=${columns} id=${(row) => row.right} sort="right" what="rights" empty="No rules: only super users may do anything." />
-    <p class="soft" style="margin-top:12px">${value?.used_since ? `“Never” means that no node needed the rule to decide anything since ${clock(value.used_since)}.` : "While a node is not heard, nobody knows which rules it needs."}</p>
+  return html`<div class="row"><label class="row"><input type="checkbox" checked=${!!query.unused} onChange=${() => ask({ unused: query.unused ? null : 1, page: null })} />Only unused ACLs</label>
+      ${writes && html`<button type="button" class="main end" onClick=${() => setOpen("add")}>Add an ACL</button>`}</div>
+    <${List} path="/api/rights" more=${{ unused: query.unused }} columns=${columns} id=${(row) => row.right} sort="right" what="ACLs" empty="There are no ACLs, so only super users have access." />
+    <p class="soft" style="margin-top:12px">${value?.used_since ? `“Never” means that the ACL has not decided any request since ${clock(value.used_since)}.` : "While a node is unreachable, it is unknown which ACLs it uses."}</p>
     ${open === "add" ? html`<${Add} close=${() => setOpen(null)} />`
-      : open && html`<${Ask} title="Remove a right" name="right-remove" press="Remove" grave body=${open} close=${() => setOpen(null)} />`}`;
+      : open && html`<${Ask} title="Remove an ACL" name="right-remove" press="Remove" grave body=${open} close=${() => setOpen(null)} />`}`;
 }
 
-const UNITS = { producer_byte_rate: "bytes/s published", consumer_byte_rate: "bytes/s read", request_percentage: "% of a node's time", controller_mutation_rate: "partitions/s made", connection_creation_rate: "connections/s" };
+const UNITS = { producer_byte_rate: "bytes/s published", consumer_byte_rate: "bytes/s read", request_percentage: "% of a node's time", controller_mutation_rate: "partitions/s created", connection_creation_rate: "connections/s" };
 
 /** @param {Record<string, number> | null} quotas */
 const limits = (quotas) => (quotas ? Object.entries(quotas).map(([name, value]) => `${count(value)} ${UNITS[name] || name}`).join(", ") || "none" : "–");
@@ -68,15 +68,15 @@ const limits = (quotas) => (quotas ? Object.entries(quotas).map(([name, value]) 
 /** @type {import("./ui.js").Column[]} */
 const USERS = [
   { key: "user", name: "User", show: (row) => html`<a class="name" href=${to(["rights"], { q: `${row.user} may` })}>${row.user}</a>` },
-  { key: "rights", name: "Rights", num: true, show: (row) => (row.super ? "all" : count(row.rights)) },
-  { key: "password", name: "Logs in with", wide: true, show: (row) => (row.password ? "password" : "certificate") },
-  { key: "quotas", name: "Quotas on each node", sorts: false, show: (row) => limits(row.quotas) },
+  { key: "rights", name: "ACLs", num: true, show: (row) => (row.super ? "all" : count(row.rights)) },
+  { key: "password", name: "Authentication", wide: true, show: (row) => (row.password ? "password" : "certificate") },
+  { key: "quotas", name: "Quotas per node", sorts: false, show: (row) => limits(row.quotas) },
 ];
 
 function Users() {
   const { value } = useWatch("/api/users?rows=1");
   return html`<${List} path="/api/users" columns=${USERS} id=${(row) => row.user} sort="user" what="users" />
-    ${value?.other_quotas.length > 0 && html`<div class="gap"></div><${Sheet} title="Quotas of others"><dl class="pairs">${value.other_quotas.map((row) => html`<dt>${row.for}</dt><dd>${limits(row.quotas)}</dd>`)}</dl></${Sheet}>`}
+    ${value?.other_quotas.length > 0 && html`<div class="gap"></div><${Sheet} title="Other quotas"><dl class="pairs">${value.other_quotas.map((row) => html`<dt>${row.for}</dt><dd>${limits(row.quotas)}</dd>`)}</dl></${Sheet}>`}
     <p class="soft" style="margin-top:14px">These commands change users and quotas:</p><${Command} text="nebula user --help; nebula quota --help" />`;
 }
 
@@ -85,10 +85,10 @@ export function Rights({ cluster }) {
   const { parts: [tab = "rules"] } = useRoute();
   const { writes, open } = cluster.console;
   if (open) {
-    return html`<div class="title"><h1>Rights</h1></div><p class="note warn"><b>This cluster is open: whoever reaches its ports may do everything.</b> Clients do not log in, so there are no rights to show.
+    return html`<div class="title"><h1>ACLs</h1></div><p class="note warn"><b>This cluster is open: anyone who can reach its ports may do everything.</b> Authentication is disabled, so ACLs have no effect.
       That is fine on your own machine. The manual's page “Secure a cluster” says how to change that.</p>`;
   }
-  return html`<div class="title"><h1>Who may do what</h1></div><div class="grid beside"><div>
-      <${Tabs} label="Rights" at=${tab} tabs=${[["rules", "Rights", to(["rights"])], ["users", "Users", to(["rights", "users"])]]} />
+  return html`<div class="title"><h1>ACLs and users</h1></div><div class="grid beside"><div>
+      <${Tabs} label="ACLs and users" at=${tab} tabs=${[["rules", "ACLs", to(["rights"])], ["users", "Users", to(["rights", "users"])]]} />
       ${tab === "users" ? html`<${Users} />` : html`<${Rules} writes=${!!writes} />`}</div><${May} /></div>`;
 }

@@ -6,7 +6,7 @@ import { api } from "./route.js";
 import { live } from "./store.js";
 
 /**
- * @typedef {{kind: string, text: string, bytes: number, cut: boolean}} Content
+ * @typedef {{kind: string, text: string, bytes: number, cut: boolean, base64?: string, schema?: number | string}} Content
  * @typedef {{topic: string, partition: number, offset: number, ts: number, key: Content | null, value: Content | null,
  *   headers: {name: string, value: Content | null}[], transaction?: string | null}} Found
  * @typedef {{records: number, bytes: number, of_records: number, found: number, done: boolean, why: string | null}} Searched
@@ -21,7 +21,7 @@ export const filterOf = (query) => Object.fromEntries(FILTER.filter((name) => qu
 /** @param {string} path @param {AbortSignal} signal @param {(line: any) => void} tell */
 export async function lines(path, signal, tell) {
   const response = await fetch(path.slice(1), { signal });
-  if (!response.ok || !response.body) throw (await response.json().catch(() => null))?.error || { text: `The node answers ${response.status}.` };
+  if (!response.ok || !response.body) throw (await response.json().catch(() => null))?.error || { text: `The node responded with status ${response.status}.` };
   const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
   for (let rest = ""; ; ) {
     const { done, value } = await reader.read();
@@ -60,7 +60,7 @@ export function useSearch(topic, filter) {
     const timer = setInterval(show, 200);
     const end = (wrong) => {
       [busy, fresh] = [false, true];
-      if (wrong && wrong.name !== "AbortError") error = wrong.text ? wrong : { text: "The search was cut off.", todo: "Is the node still there?" };
+      if (wrong && wrong.name !== "AbortError") error = wrong.text ? wrong : { text: "The search was interrupted.", todo: "Check that the node is running." };
       show();
     };
     const wait = setTimeout(() => {

@@ -53,7 +53,7 @@ function heard() {
   }
 }
 
-/** The node does not answer: what is on the page may not be so any more. */
+/** The node does not respond: what is on the page may not be so any more. */
 function silent() {
   if (live.lost) return;
   live.lost = true;
@@ -166,12 +166,12 @@ export function useWatch(path) {
 async function read(response) {
   const body = await response.json().catch(() => null);
   if (response.ok) return body;
-  throw body?.error || { text: `The node answers ${response.status}.`, todo: "Its log says why." };
+  throw body?.error || { text: `The node responded with status ${response.status}.`, todo: "Check its log." };
 }
 
 const unreachable = () => {
   silent();
-  throw { text: "This node does not answer.", todo: "Open the console of another node: its port P+3000." };
+  throw { text: "This node does not respond.", todo: "Open the console of another node: its port P+3000." };
 };
 
 /** @param {string} path @param {AbortSignal} [signal] */

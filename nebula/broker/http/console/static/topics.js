@@ -2,8 +2,11 @@
 /** Topics, and one topic with its records, partitions, groups and settings. */
 
 import { html, useState } from "./vendor/preact.js";
+import { Configs } from "./configs.js";
 import { bytes, clock, count, plural, quoted, short, span } from "./format.js";
-import { Publish, Records } from "./records.js";
+import { Publish } from "./publish.js";
+import { Resend, holdsDeadLetters } from "./queues.js";
+import { Records } from "./records.js";
 import { ask, to, useRoute } from "./route.js";
 import { useWatch } from "./store.js";
 import { Ask, Command, List, State, Table, Tabs, Troubles, Who, Window, Wrong, NoRight } from "./ui.js";
@@ -18,7 +21,7 @@ const COLUMNS = [
   { key: "published_per_s", name: "Published/s", num: short },
   { key: "read_per_s", name: "Read/s", num: short, wide: true },
   { key: "last_record", name: "Last record", num: true, wide: true, show: (row) => (row.last_record == null ? "–" : clock(row.last_record)) },
-  { key: "lag", name: "Furthest behind", num: true, wide: true, show: (row) => (row.groups ? short(row.lag) : html`<span class="soft">no group</span>`) },
+  { key: "lag", name: "Highest lag", num: true, wide: true, show: (row) => (row.groups ? short(row.lag) : html`<span class="soft">no group</span>`) },
 ];
 
 /** @param {{close: () => void}} props */
@@ -27,7 +30,7 @@ function Create({ close }) {
   const topic = typed.trim();
   const [partitions, setPartitions] = useState("");
   const fields = html`<div class="filter"><label class="field big"><span>Name</span><input value=${typed} onInput=${(e) => setTyped(e.target.value)} spellcheck=${false} autocapitalize="off" autofocus /></label>
-    <label class="field"><span>Partitions</span><input type="number" min="1" value=${partitions} placeholder="as usual" onInput=${(e) => setPartitions(e.target.value)} /></label></div>`;
+    <label class="field"><span>Partitions</span><input type="number" min="1" value=${partitions} placeholder="default" onInput=${(e) => setPartitions(e.target.value)} /></label></div>`;
   // One window from the first letter on: another one would bring a new field, and what is typed meanwhile would be lost.
   return html`<${Ask} title="Create a topic" name="topic-create" press=${`Create ${topic}`} close=${close} done=${() => (location.hash = to(["topics", topic]))}
     body=${topic ? { topic, ...(Number(partitions) > 0 ? { partitions: Number(partitions) } : {}) } : null}>${fields}
@@ -39,39 +42,31 @@ const Partitions = ({ topic }) => html`<${Table} caption=${`Partitions of ${topi
   { key: "partition", name: "Partition", show: (row) => html`<a class="name" href=${to(["raft"], { open: `${topic.topic}-${row.partition}` })}>${row.partition}</a>` },
   { key: "leader", name: "Leader", show: (row) => html`<${Who} node=${row.leader} />` },
   { key: "state", name: "State", show: (row) => html`<${State} is=${row.state} />` },
-  { key: "replicas", name: "Copies on", wide: true, show: (row) => row.replicas.join(", ") },
-  { key: "start", name: "First offset", num: count, wide: true },
-  { key: "end", name: "End", num: count },
+  { key: "replicas", name: "Replicas", wide: true, show: (row) => row.replicas.join(", ") },
+  { key: "start", name: "Start offset", num: count, wide: true },
+  { key: "end", name: "End offset", num: count },
   { key: "bytes", name: "Size", num: bytes, wide: true },
   { key: "published_per_s", name: "Published/s", num: short, wide: true }]} />`;
 
 /** @param {{topic: any}} props */
 const Groups = ({ topic }) => topic.groups.length ? html`<${Table} caption=${`Groups that read ${topic.topic}`} rows=${topic.groups} id=${(row) => row.group} columns=${[
   { key: "group", name: "Group", show: (row) => html`<a class="name" href=${to(["groups", row.group])}>${row.group}</a>` },
-  { key: "lag", name: "Records behind", num: count },
-  { key: "seconds", name: "Time behind", num: span }]} />`
+  { key: "lag", name: "Lag", num: count },
+  { key: "seconds", name: "Time lag", num: span }]} />`
   : html`<div class="empty"><p>No group reads this topic.</p><${Command} text=${`nebula topic consume ${quoted(topic.topic)} -g my-group`} /></div>`;
 
 /** @param {{topic: any, writes: boolean}} props */
 function Settings({ topic, writes }) {
-  const [open, setOpen] = useState(null);
-  const [value, setValue] = useState("");
   const [away, setAway] = useState(false);
-  const change = (row) => (setOpen(row), setValue(row.value ?? ""));
-  return html`<${Table} caption=${`Settings of ${topic.topic}`} rows=${topic.configs} id=${(row) => row.name} columns=${[
-      { key: "name", name: "Setting", show: (row) => writes ? html`<button type="button" class="name linked" onClick=${() => change(row)}>${row.name}</button>` : html`<b>${row.name}</b>` },
-      { key: "value", name: "Value", show: (row) => html`<span class="mono">${row.value ?? "–"}</span>${row.means ? html` <span class="soft nowrap">${row.means}</span>` : ""}${row.set ? html` <span class="soft">set here</span>` : ""}` },
-      { key: "about", name: "What it does", wide: true, show: (row) => html`<span class="soft">${row.about}</span>` }]} />
+  return html`<${Configs} kind="topic" name=${topic.topic} configs=${topic.configs} writes=${writes} />
     ${writes && !topic.internal && html`<p class="row" style="margin-top:20px"><button type="button" class="grave" onClick=${() => setAway(true)}>Delete this topic</button></p>`}
-    ${open && html`<${Ask} title=${open.name} name="topic-configure" press="Change" close=${() => setOpen(null)} body=${{ topic: topic.topic, configs: { [open.name]: value === "" ? null : value } }}>
-      <p class="soft">${open.about}</p><label class="field"><span>Value, as 3d or 1g; empty for the usual one</span><input value=${value} onInput=${(e) => setValue(e.target.value)} /></label></${Ask}>`}
     ${away && html`<${Ask} title=${`Delete ${topic.topic}`} name="topic-delete" press="Delete all its records" grave close=${() => setAway(false)} body=${{ topic: topic.topic }} done=${() => (location.hash = "#/topics")} />`}`;
 }
 
 /** The same search elsewhere. @param {{topic: string, query: Record<string, string>, close: () => void}} props */
 function CopyAs({ topic, query, close }) {
   const { value: me } = useWatch("/api/me");
-  if (!me) return html`<${Window} title="Read this elsewhere" close=${close}><p class="empty">Asking the nodes…</p></${Window}>`;
+  if (!me) return html`<${Window} title="Read this elsewhere" close=${close}><p class="empty">Loading…</p></${Window}>`;
   const where = me.addresses.join(",");
   const part = query.partition ? ` -p ${query.partition}` : "";
   const since = Number(query.from) ? new Date((Number(query.from) < 0 ? Date.now() / 1000 + Number(query.from) : Number(query.from)) * 1000) : null;
@@ -81,6 +76,7 @@ function CopyAs({ topic, query, close }) {
     <div class="field"><span>nebula</span><${Command} text=${`${login}nebula topic consume ${quoted(topic)} -b ${where} -e${part}${since ? ` -s @${since.getTime()}` : ""} -f '%p %o %k %s\\n'${grep}`} /></div>
     <div class="field"><span>kcat</span><${Command} text=${`kcat -b ${where}${kcat} -t ${quoted(topic)} -C -e${part}${since ? ` -o s@${since.getTime()}` : ""} -f '%p %o %k %s\\n'${grep}`} /></div>
     <div class="field"><span>Python</span><${Command} text=${`${me.tls ? "import ssl\n\n" : ""}from nebula import NebulaClient\n\nwith NebulaClient(${JSON.stringify(where)}${python}) as client:\n    for record in client.consume(${JSON.stringify(topic)}, until_end=True):\n        print(record.partition, record.offset, record.key, record.value)`} /></div>
+    <div class="field"><span>SQL, with a column for each field (needs the extra tables)</span><${Command} text=${`${login}nebula sql ${quoted(`select * from "${topic}" limit 100`)} -b ${where}`} /></div>
     ${(login || me.tls) && html`<p class="soft">${!me.open && html`<code>${me.user}.password</code> is a file with your password. `}${me.tls && html`<code>ca.pem</code> is the certificate that clients trust: <code>nebula secret certificate</code> prints it.`}</p>`}</div></${Window}>`;
 }
 
@@ -96,7 +92,7 @@ function entry({ open, tls, user }) {
   };
 }
 
-const TABS = [["records", "Records"], ["partitions", "Partitions"], ["groups", "Groups"], ["settings", "Settings"]];
+const TABS = [["records", "Records"], ["partitions", "Partitions"], ["groups", "Groups"], ["settings", "Configs"]];
 
 /** @param {{name: string, tab: string, cluster: any}} props */
 function Topic({ name, tab, cluster }) {
@@ -107,15 +103,16 @@ function Topic({ name, tab, cluster }) {
   const writes = !!cluster.console?.writes;
   const publishes = !!topic?.may_publish;
   if (error) return html`<div class="title"><h1>${name}</h1></div><${Wrong} error=${error} /><p style="margin-top:12px"><a href="#/topics">All topics</a></p>`;
-  if (!topic) return html`<div class="title"><h1>${name}</h1></div><p class="empty">Asking the nodes…</p>`;
+  if (!topic) return html`<div class="title"><h1>${name}</h1></div><p class="empty">Loading…</p>`;
   const sum = (key) => topic.partitions.reduce((all, one) => (all == null || one[key] == null ? null : all + one[key]), 0);
   const count_ = topic.partitions.length;
   return html`<div class="title"><h1>${name}</h1><small>${plural(count_, "partition")} on ${plural(topic.replicas, "node")}, ${sum("records") === 1 ? "1 record" : `${short(sum("records"))} records`}, ${bytes(sum("bytes"))}, ${short(sum("published_per_s"))} published/s</small>
-      ${topic.state !== "ok" && html`<${State} is=${topic.state} />`}<span class="row" style="margin-left:auto">${publishes && html`<button type="button" class="main" onClick=${() => (setLike(null), setOpen("publish"))}>Publish</button>`}<button type="button" onClick=${() => setOpen("copy")}>Copy as…</button></span></div>
+      ${topic.state !== "ok" && html`<${State} is=${topic.state} />`}<span class="row" style="margin-left:auto">${publishes && html`<button type="button" class="main" onClick=${() => (setLike(null), setOpen("publish"))}>Publish</button>`}${writes && holdsDeadLetters(name) && html`<button type="button" onClick=${() => setOpen("resend")}>Send back…</button>`}<button type="button" onClick=${() => setOpen("copy")}>Copy as…</button></span></div>
     ${cluster.troubles && html`<${Troubles} rows=${cluster.troubles.filter(({ kind, about }) => (kind === "restore" ? about === name : kind === "transaction" && about.replace(/-\d+$/, "") === name))} />`}
     <${Tabs} label=${name} at=${tab} tabs=${TABS.map(([one, said]) => [one, said, to(["topics", name, ...(one === "records" ? [] : [one])])])} />
     ${tab === "partitions" ? html`<${Partitions} topic=${topic} />` : tab === "groups" ? html`<${Groups} topic=${topic} />` : tab === "settings" ? html`<${Settings} topic=${topic} writes=${writes} />`
-      : html`<${Records} key=${name} topic=${name} partitions=${count_} again=${publishes ? (record) => (setLike(record), setOpen("publish")) : undefined} />`}
+      : html`<${Records} key=${name} topic=${name} partitions=${count_} again=${publishes ? (record) => (setLike(record), setOpen("publish")) : undefined} resend=${writes ? () => setOpen("resend") : undefined} />`}
+    ${open === "resend" && html`<${Resend} topic=${name} close=${() => setOpen("")} />`}
     ${open === "publish" && html`<${Publish} topic=${name} partitions=${count_} like=${like} close=${() => setOpen("")} />`}${open === "copy" && html`<${CopyAs} topic=${name} query=${query} close=${() => setOpen("")} />`}`;
 }
 
@@ -125,7 +122,7 @@ export function Topics({ cluster }) {
   const { value: me } = useWatch("/api/me");
   if (name) return html`<${Topic} key=${name} name=${name} tab=${tab || "records"} cluster=${cluster} />`;
   const writes = cluster.console?.writes;
-  return html`<div class="title"><h1>Topics</h1><span class="row" style="margin-left:auto"><label class="row"><input type="checkbox" style="min-height:0" checked=${!!query.internal} onChange=${() => ask({ internal: query.internal ? null : 1, page: null })} />Internal ones too</label>
+  return html`<div class="title"><h1>Topics</h1><span class="row" style="margin-left:auto"><label class="row"><input type="checkbox" style="min-height:0" checked=${!!query.internal} onChange=${() => ask({ internal: query.internal ? null : 1, page: null })} />Include internal topics</label>
       ${writes && html`<button type="button" class="main" onClick=${() => ask({ create: 1 })}>Create a topic</button>`}</span></div>
     <${List} path="/api/topics" more=${{ internal: query.internal }} columns=${COLUMNS} id=${(row) => row.topic} sort="topic" what="topics"
       empty=${me && !me.sees_topics ? html`<${NoRight} user=${me.user} kind="topic" />` : !cluster.nodes.length || cluster.partitions.total ? "There are no topics that you may see." : html`<p>There are no topics yet. A topic begins with its first record:</p><${Command} text=${'echo "k1=Hello, Nebula!" | nebula topic produce greetings -K ='} />`} />

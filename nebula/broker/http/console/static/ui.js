@@ -27,14 +27,14 @@ export const letterOf = (node) => LETTERS[placeOf(node)] ?? "·";
 
 /** A node's square, with its letter and colour; hatched while the node is not heard. @param {{node: string | null, state?: string}} props */
 export function Cell({ node, state }) {
-  if (!node) return html`<span class="cell none" title="nobody leads">!</span>`;
+  if (!node) return html`<span class="cell none" title="no leader">!</span>`;
   const place = places.get(node);
   const off = (state ?? place?.state ?? "up") !== "up";
   return html`<span class=${`cell ${off ? "off" : `c${(place?.at ?? 7) % 8}`}`} aria-hidden="true">${letterOf(node)}</span>`;
 }
 
 /** The square and the name. @param {{node: string | null, state?: string}} props */
-export const Who = ({ node, state }) => html`<span class="who"><${Cell} node=${node} state=${state} />${node || "nobody"}</span>`;
+export const Who = ({ node, state }) => html`<span class="who"><${Cell} node=${node} state=${state} />${node || "none"}</span>`;
 
 const SHAPES = {
   ok: "M12 1a11 11 0 1 0 0 22 11 11 0 0 0 0-22zm-1.6 16.2-4.6-4.6 1.9-1.9 2.7 2.7 6-6 1.9 1.9z",
@@ -43,7 +43,7 @@ const SHAPES = {
   off: "M12 1a11 11 0 1 0 0 22 11 11 0 0 0 0-22zm0 2.6a8.4 8.4 0 1 1 0 16.8 8.4 8.4 0 0 1 0-16.8zM6.5 10.7h11v2.6h-11z",
   note: "M12 7a5 5 0 1 0 0 10 5 5 0 0 0 0-10z",
 };
-const WORDS = { ok: "fine", warn: "needs attention", bad: "broken", off: "not heard", note: "" };
+const WORDS = { ok: "healthy", warn: "needs attention", bad: "failing", off: "unreachable", note: "" };
 
 /** A state as shape, colour and, for those who do not see it, a word. @param {{is: string, word?: string}} props */
 export function Sign({ is, word }) {
@@ -60,7 +60,7 @@ export const SIGNS = {
 };
 
 /** States of partitions and groups in words, where their names do not say enough. @type {Record<string, string>} */
-const MEANING = { behind: "a copy is behind", silent: "a copy is not heard", leaderless: "nobody leads", disputed: "several claim to lead", PreparingRebalance: "rebalancing", CompletingRebalance: "rebalancing" };
+const MEANING = { behind: "under-replicated", silent: "a replica is unreachable", leaderless: "no leader", disputed: "several leaders", PreparingRebalance: "rebalancing", CompletingRebalance: "rebalancing" };
 
 /** A state with its sign. @param {{is: string, children?: any}} props */
 export const State = ({ is, children }) =>
@@ -68,8 +68,8 @@ export const State = ({ is, children }) =>
 
 /** How many partitions there are, and how they are. @param {any} partitions as /api/cluster has them */
 export function condition({ total, leaderless, behind, moving }) {
-  const wrong = [[leaderless, "without a leader"], [behind, "with a copy behind or not heard"], [moving, "moving"]].filter(([number]) => number);
-  return `${plural(total, "partition")}${wrong.length ? `: ${wrong.map(([number, how]) => `${number === total ? "all" : count(number)} ${how}`).join(", ")}` : ", all in step"}`;
+  const wrong = [[leaderless, "without a leader"], [behind, "under-replicated"], [moving, "moving"]].filter(([number]) => number);
+  return `${plural(total, "partition")}${wrong.length ? `: ${wrong.map(([number, how]) => `${number === total ? "all" : count(number)} ${how}`).join(", ")}` : ", all in sync"}`;
 }
 
 /** What a graph is high. A peak of half a minute, as at a start, leaves the graph: all else would be flat beside it. @param {(number | null)[]} values */
@@ -143,7 +143,7 @@ export const worded = (text) => text.split("`").map((part, at) => (at % 2 ? html
 export function Troubles({ rows }) {
   const [all, setAll] = useState(false);
   if (!rows.length) return "";
-  return html`<ul class="troubles" aria-label="Troubles">${rows.slice(0, all ? undefined : 4).map((row) => html`<li class=${`note ${row.status}`}><${Sign} is=${row.status} /> <b>${row.text}</b> ${worded(row.todo)}</li>`)}
+  return html`<ul class="troubles" aria-label="Health problems">${rows.slice(0, all ? undefined : 4).map((row) => html`<li class=${`note ${row.status}`}><${Sign} is=${row.status} /> <b>${row.text}</b> ${worded(row.todo)}</li>`)}
     ${!all && rows.length > 4 && html`<li><button type="button" onClick=${() => setAll(true)}>Show ${count(rows.length - 4)} more</button></li>`}</ul>`;
 }
 
@@ -171,13 +171,14 @@ export function Window({ title, close, children }) {
 
 /**
  * Ask before something is changed: what it would do comes from the node, and the command that does the same.
- * `body` is null while something is missing.
- * @param {{title: string, name: string, body: object | null, press: string, grave?: boolean, not?: boolean, close: () => void, done?: (answer: any) => void, children?: any}} props
+ * `body` is null while something is missing. With `stays` the window shows the result instead of closing.
+ * @param {{title: string, name: string, body: object | null, press: string, grave?: boolean, not?: boolean, stays?: boolean, close: () => void, done?: (answer: any) => void, children?: any}} props
  */
-export function Ask({ title, name, body, press, grave, not, close, done, children }) {
+export function Ask({ title, name, body, press, grave, not, stays, close, done, children }) {
   const [seen, setSeen] = useState(null);
   const [error, setError] = useState(null);
   const [busy, setBusy] = useState(false);
+  const [result, setResult] = useState(null);
   const said = JSON.stringify(body);
   useEffect(() => {
     let late = false;
@@ -189,16 +190,17 @@ export function Ask({ title, name, body, press, grave, not, close, done, childre
   const go = (event) => {
     event.preventDefault();
     setBusy(true);
-    act(name, body || {}).then((answer) => (done?.(answer), close()), (wrong) => (setError(wrong), setBusy(false)));
+    act(name, body || {}).then((answer) => (done?.(answer), stays ? setResult(answer) : close()), (wrong) => (setError(wrong), setBusy(false)));
   };
+  if (result) return html`<${Window} title=${title} close=${close}><div class="form"><p class="note ok" role="status">${result.text}</p><div class="row"><button type="button" onClick=${close}>Done</button></div></div></${Window}>`;
   return html`<${Window} title=${title} close=${close}><form onSubmit=${go}>
     ${children}
     ${error && html`<${Wrong} error=${error} />`}
-    ${seen && !error && html`<p aria-live="polite">${seen.text}</p>
-      ${seen.changes?.length > 0 && html`<div class="wrap" style="max-height:230px;overflow:auto" tabindex="0"><table><thead><tr><th>What</th><th class="num">now</th><th class="num">then</th></tr></thead>
+    ${seen && !error && html`${seen.warning && html`<p class="note warn" role="alert"><${Sign} is="warn" word="" /> ${seen.warning}</p>`}<p aria-live="polite">${seen.text}</p>
+      ${seen.changes?.length > 0 && html`<div class="wrap" style="max-height:230px;overflow:auto" tabindex="0"><table><thead><tr><th>Name</th><th class="num">Current</th><th class="num">New</th></tr></thead>
         <tbody>${seen.changes.map((row) => html`<tr><td>${row.what}</td><td class="num">${row.from ?? "–"}</td><td class="num">${row.to ?? "–"}</td></tr>`)}</tbody></table></div>`}
       ${seen.command && html`<${Command} text=${seen.command} />`}`}
-    <div class="row"><button class=${grave ? "grave" : "main"} disabled=${busy || not || !seen || !!error}>${press}</button>
+    <div class="row"><button class=${grave || seen?.warning ? "grave" : "main"} disabled=${busy || not || !seen || !!error}>${press}</button>
       <button type="button" onClick=${close}>Cancel</button></div>
   </form></${Window}>`;
 }
@@ -222,6 +224,10 @@ export function Table({ columns, rows, id, sort, order, at, caption }) {
     <tbody>${rows.map((row) => html`<tr key=${id(row)} class=${at === id(row) ? "at" : ""}>${columns.map((column) => html`<td class=${look(column)}>${column.show ? column.show(row) : /** @type {any} */ (column.num)(row[column.key])}</td>`)}</tr>`)}</tbody></table></div>`;
 }
 
+/** Buttons for the pages of a list, whose number is in the address. @param {{page: number, pages: number}} props */
+export const Pager = ({ page, pages }) => pages > 1 && html`<nav class="row end" aria-label="Pages of the list"><button type="button" disabled=${page <= 1} onClick=${() => ask({ page: page - 1 })}>Back</button>
+  <span>${page} of ${pages}</span><button type="button" disabled=${page >= pages} onClick=${() => ask({ page: page + 1 })}>Next</button></nav>`;
+
 const ROWS = 30;
 
 /**
@@ -236,7 +242,7 @@ export function List({ path, columns, id, sort, what, more = {}, empty, at }) {
   if (value) kept.current = value;
   const seen = value || kept.current;
   if (error) return html`<${Wrong} error=${error} />`;
-  if (!seen) return html`<p class="empty">Asking the nodes…</p>`;
+  if (!seen) return html`<p class="empty">Loading…</p>`;
   const pages = Math.max(1, Math.ceil(seen.found / ROWS));
   const page = Number(query.page || 1);
   if (!seen.total && seen.incomplete) return html`<p class="note warn" role="status">${seen.incomplete}</p>`;
@@ -245,8 +251,7 @@ export function List({ path, columns, id, sort, what, more = {}, empty, at }) {
       <input type="search" aria-label=${`Only ${what} whose name contains`} placeholder="Name contains" value=${query.q || ""}
         onInput=${(e) => ask({ q: e.target.value, page: null })} />
       <span class="soft" role="status">${seen.found === seen.total ? plural(seen.total, what.replace(/s$/, "")) : `${count(seen.found)} of ${count(seen.total)} ${what}`}</span>
-      ${pages > 1 && html`<nav class="row end" aria-label="Pages of the list"><button type="button" disabled=${page <= 1} onClick=${() => ask({ page: page - 1 })}>Back</button>
-        <span>${page} of ${pages}</span><button type="button" disabled=${page >= pages} onClick=${() => ask({ page: page + 1 })}>Next</button></nav>`}
+      <${Pager} page=${page} pages=${pages} />
     </div>
     ${seen.incomplete && html`<p class="note warn" role="status" style="margin-bottom:8px">${seen.incomplete} There may be more than these.</p>`}
     ${seen.found ? html`<${Table} columns=${columns} rows=${seen.rows} id=${id} sort=${by} at=${at} caption=${what} order=${(next) => ask({ sort: next, page: null })} />`

@@ -1,0 +1,213 @@
+"""Records, schemas, queues, offsets, configs and transactions in a browser, with a real broker."""
+
+from __future__ import annotations
+
+import atexit
+import os
+from functools import cache
+
+from longtests.console.browser import BrowserTestCase, Looked
+from nebula.errors.client import ProducerFenced, TransactionAborted
+from nebula.testing.processes import eventually
+from tests.broker.http.console.test_workflows import ConsoleBroker
+
+AVRO = '{"type": "record", "name": "Payment", "fields": [{"name": "cents", "type": "long"}%s]}'
+CURRENCY = ', {"name": "currency", "type": "string", "default": "EUR"}'
+SCREENS = (("light", 1366, 768), ("dark", 1366, 768), ("light", 390, 844), ("dark", 390, 844))
+
+
+@cache
+def broker() -> ConsoleBroker:
+    started = ConsoleBroker(1)
+    atexit.register(started.start().stop)
+    return started
+
+
+class WorkflowTests(BrowserTestCase):
+    """Set NEBULA_SCREENSHOTS to a directory to keep a picture of each view in both themes and sizes."""
+
+    def setUp(self) -> None:
+        self.client = broker().client()
+        self.looked = Looked(broker().registry_url)
+        self.page = self.looked.page
+        self.dialog = self.page.locator("dialog")
+        self.addCleanup(self.page.close)
+
+    def see(self, text: str) -> None:
+        self.page.locator("main, dialog").get_by_text(text).first.wait_for()
+
+    def press(self, name: str) -> None:
+        self.page.get_by_role("button", name=name, exact=True).last.click()
+
+    def check_view(self, name: str) -> None:
+        """The view is accessible in both themes, and fits a phone."""
+        for theme, width, height in SCREENS:
+            self.page.emulate_media(color_scheme=theme)
+            self.page.set_viewport_size({"width": width, "height": height})
+            self.page.locator(f"html[data-theme={theme}]").wait_for()
+            self.assertLessEqual(self.page.evaluate("document.documentElement.scrollWidth - innerWidth"), 0, name)
+            if (theme == "light") == (width > 400):
+                self.assertEqual(self.looked.violations(), [], name)
+            if directory := os.environ.get("NEBULA_SCREENSHOTS"):
+                self.page.screenshot(path=f"{directory}/{name}-{theme}-{width}.png")
+        self.page.set_viewport_size({"width": 1366, "height": 768})
+        self.assertEqual([error for error in self.looked.wrong if "Failed to load resource" not in error], [])
+
+    def register(self, subject: str, schema: str) -> bytes:
+        """Returns the prefix of records that have this schema."""
+        return b"\0" + broker().request(f"/subjects/{subject}/versions", {"schema": schema})["id"].to_bytes(4)
+
+    def test_numbers(self) -> None:
+        """Broken: an opened record shows other digits or another order than it has, or a number cannot be searched for."""
+        text = '{"id": 1234567890123456789, "price": 10.10, "7": 1e400, "id2": 1, "id2": "a\\"}"}'
+        self.client.create_topic("ids", 1)
+        self.client.publish_many("ids", [(None, text), (None, '{"id": 1234567890123456788, "price": 10.2}')])
+        self.looked.go("#/topics/ids?open=0%2F0")
+        lines = ["id: 1234567890123456789", "price: 10.10", "7: 1e400", "id2: 1", 'id2: "a\\"}"']
+        self.assertEqual(self.page.locator(".tree").inner_text().splitlines(), lines)
+        self.press("text")
+        self.assertEqual("".join(self.page.locator(".opened pre").inner_text().split()), "".join(text.split()))
+        for number in ("1234567890123456789", "10.10"):
+            self.looked.go("#/topics/ids?open=0%2F0")
+            self.see("2 found")
+            self.press("tree")
+            self.press(number)
+            self.see("1 found")
+
+    def test_publish_again(self) -> None:
+        """Broken: a record that is published again without an edit differs from the original in a byte or in its partition."""
+        self.client.create_topic("again", 3)
+        avro = self.register("again-value", AVRO % "") + b"\x54"
+        records = [
+            (b"k", avro, (("a=b", b"line\nbreak"), ("none", None))),
+            (b"\x00\xff", b"\x08\x96\x01\xff", (("h", b"\xff\x00"),)),
+            (b"", b"crlf\r\n", ()),
+            (b"two\nlines", None, ()),
+            (None, "\ufeffgrößer".encode(), ()),
+        ]
+        for key, value, headers in records:
+            offset = self.client.publish("again", key, value, headers=headers, partition=2)["offset"]
+            self.looked.go(f"#/topics/again?partition=2&offset={offset}&open=2%2F{offset}")
+            self.press("Publish again…")
+            if value == avro:
+                self.check_view("publish")
+            self.press("Publish")
+            self.see(f"Published to again-2 at offset {offset + 1}")
+            self.page.keyboard.press("Escape")
+            self.dialog.wait_for(state="detached")
+        stored = [(each.key, each.value, tuple(each.headers)) for each in self.client.consume("again", until_end=True)]
+        self.assertEqual(stored, [record for record in records for _ in range(2)])
+        self.client.publish("again", None, "x" * 70_000, partition=0)
+        self.looked.go("#/topics/again?open=0%2F0")
+        self.see("cannot publish it again")
+
+    def test_schemas(self) -> None:
+        """Broken: a decoded record does not lead to its schema, or the difference between two versions is wrong."""
+        self.client.create_topic("payments", 1)
+        self.client.publish("payments", "k1", self.register("payments-value", AVRO % "") + b"\x54")
+        self.register("payments-value", AVRO % CURRENCY)
+        self.looked.go("#/schemas?q=pay")
+        self.see("Avro, version 2")
+        self.check_view("subjects")
+        self.looked.go("#/topics/payments?open=0%2F0")
+        self.press("hex")
+        self.assertRegex(self.page.locator(".opened pre").inner_text(), r"00 00 00 00 0\d 54")
+        self.check_view("record")
+        self.page.locator(".opened").get_by_role("link", name="Schema").click()
+        self.page.get_by_role("link", name="payments-value, version 1").click()
+        self.page.get_by_role("heading", name="Version 1").wait_for()
+        self.check_view("schema")
+        self.page.get_by_label("Compare with").select_option("2")
+        self.see("5 lines added, 0 removed")
+        self.assertIn('"currency"', " ".join(self.page.locator(".diff ins").all_inner_texts()))
+        self.check_view("diff")
+        diff = "async () => (await import('./console/schemas.js')).diff([...'abcde'], [...'xacdyf']).flat().join('')"
+        self.assertEqual(self.page.evaluate(diff), "+x a-b c d-e+y+f")
+        self.looked.go("#/schemas/missing")
+        self.see("Subject 'missing' not found")
+
+    def test_queue(self) -> None:
+        """Broken: a queue with delayed jobs looks stuck, or its dead letters cannot be sent back."""
+        broker().stuck_queue("mails").close()
+        self.looked.go("#/groups/mails")
+        self.see("the next is due in 60 min")
+        self.see("holds 1 dead letter")
+        self.assertEqual(self.page.locator(".fact dd:not(.more)").all_inner_texts(), ["0", "0", "1", "1"])
+        self.check_view("queue")
+        self.press("Send back…")
+        self.see("1 record would go back to mails")
+        self.check_view("resend")
+        self.press("Send back")
+        self.see("1 record went back to mails")
+        self.press("Done")
+        self.page.locator(".fact", has_text="Ready").get_by_text("1", exact=True).wait_for()
+        self.page.get_by_role("link", name="Configs").click()
+        self.press("share.delivery.count.limit")
+        self.dialog.get_by_label("Value").fill("9")
+        self.see("share.delivery.count.limit=9")
+        self.press("Change")
+        self.page.get_by_role("row", name="share.delivery.count.limit 9 override").wait_for()
+
+    def test_reset_one_partition(self) -> None:
+        """Broken: nobody can skip one bad record from the console, or doing so moves other partitions."""
+        self.client.create_topic("orders", 2)
+        for partition in (0, 1, 1):
+            self.client.publish("orders", None, "order", partition=partition)
+        self.client.reset_group("billing", "orders", "earliest")
+        self.looked.go("#/groups/billing")
+        self.press("Set the offset of orders-1")
+        self.press("Skip one record")
+        self.see("billing would skip 1 record of orders")
+        self.check_view("reset")
+        self.press("Reset")
+        self.dialog.wait_for(state="detached")
+        self.assertEqual([row["committed"] for row in broker().request("/api/groups/billing")["partitions"]], [0, 1])
+
+    def test_configs(self) -> None:
+        """Broken: retention is hard to find among the configs, or lowering it deletes records without a warning."""
+        self.client.publish("logs", None, "line")
+        self.looked.go("#/topics/logs/settings")
+        self.assertEqual(self.page.locator("td .name").first.inner_text(), "retention.ms")
+        self.check_view("configs")
+        self.page.get_by_label("Filter configs").fill("retention.ms")
+        self.page.get_by_role("button", name="cleanup.policy").wait_for(state="detached")
+        self.press("retention.ms")
+        self.dialog.get_by_label("Value").fill("1h")
+        self.see("This deletes records older than 1 hour")
+        self.assertEqual(self.dialog.locator("tbody td").all_inner_texts(), ["retention.ms", "604800000", "3600000"])
+        self.check_view("retention")
+
+    def test_transaction(self) -> None:
+        """Broken: a transaction that has blocked consumers for minutes looks healthy, or a phone cannot abort it."""
+        self.client.create_topic("bills", 1)
+        producer = broker().client(transactional_id="bills-1", transaction_timeout=900)
+        six_minutes_later = """() => {
+            const parse = JSON.parse;
+            JSON.parse = (text) => parse(text, (key, value) => (key === "open_s" ? value + 360 : value));
+        }"""
+        self.page.evaluate(six_minutes_later)
+        with self.assertRaises((ProducerFenced, TransactionAborted)), producer.transaction():
+            producer.publish("bills", None, "bill")
+            self.looked.go("#/groups?view=transactions")
+            self.page.get_by_role("row", name="Blocking").locator(".sign.bad").wait_for()
+            self.check_view("transactions")
+            self.page.set_viewport_size({"width": 390, "height": 844})
+            self.press("Abort bills-1")
+            self.press("Abort")
+            self.see("No transaction is open")
+        self.assertEqual(self.client.open_transactions(), [])
+
+    def test_focus_and_phone(self) -> None:
+        """Broken: keyboard users start each page at its top, or the filters push the records off a phone's screen."""
+        self.client.publish("news", None, "hello")
+        self.see("Nodes")
+        self.page.keyboard.press("Tab")
+        self.assertEqual(self.page.evaluate("document.activeElement.textContent"), "Skip to content")
+        self.looked.go("#/topics?q=news")
+        self.page.get_by_role("link", name="news").press("Enter")
+        self.see("hello")
+        eventually("the focus", lambda: self.page.evaluate("document.activeElement.tagName") == "MAIN")
+        self.page.set_viewport_size({"width": 390, "height": 844})
+        self.assertLess(self.page.locator("table.records").bounding_box()["y"], 844 / 2)
+        self.press("Filters")
+        self.page.get_by_label("Key contains").wait_for()

@@ -1,0 +1,130 @@
+"""The state of a share group's jobs. Each partition's leader counts them, and the console's node adds the counts to the group's page."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
+from typing import NamedTuple
+
+from twisted.internet.defer import Deferred, TimeoutError, gatherResults
+
+from nebula.broker.control.view import ClusterView
+from nebula.broker.coordinators.led_share_partitions import LedSharePartitions
+from nebula.broker.http.console.responses.groups import GroupPartition, QueuePartition, QueueReport
+from nebula.broker.process.clock import DatedClock
+from nebula.broker.replicas.replica import Replica
+from nebula.broker.replicas.replicas import Replicas
+from nebula.cluster.group_configs import LETTERS_TO
+from nebula.cluster.shares import RecordState, SharePartition, ShareRefused
+from nebula.cluster.shares.partition import GIVEN_UP
+from nebula.cluster.shares.records import UNKNOWN, ShareKey
+from nebula.levels import FIFTH
+from nebula.model import NebulaError, NodeName, TopicPartition
+
+CALL = "queue"
+FORM = (str, str, str, [int])
+"""The parameters of the peer call: the group, a topic's name and id, and partitions of that topic."""
+MAX_PARTITIONS = 500
+"""Partitions of one group that are counted. A page that is open asks once a second."""
+
+
+class JobCounts(NamedTuple):
+    """The jobs of one partition."""
+
+    partition: int
+    ready: int
+    running: int
+    delayed: int
+    next_due_s: float | None
+
+
+class QueueCounter:
+    """Answers the peer call for the partitions that this node leads."""
+
+    def __init__(self, shares: LedSharePartitions, replicas: Replicas, clock: DatedClock) -> None:
+        self._shares = shares
+        self._replicas = replicas
+        self._clock = clock
+
+    async def count(self, group: str, topic: str, topic_id: str, partitions: list[int]) -> tuple[list[JobCounts], int]:
+        """The counts of each partition that is led here, and the number of jobs that are known to be given up."""
+        rows: list[JobCounts] = []
+        stored_given_up = 0
+        for partition in partitions[:MAX_PARTITIONS]:
+            key = ShareKey(group, topic_id, partition)
+            replica = self._replicas.by_name.get(TopicPartition(topic, partition))
+            if replica is None or not replica.serving or (state := await self._state(key, replica)) is None:
+                continue
+            rows.append(self._counts(partition, state, replica))
+            stored_given_up += sum(span.size for span in state.spans if span.state in GIVEN_UP and span.deliveries)
+        return rows, max(stored_given_up, self._shares.given_up(group, topic_id))
+
+    async def _state(self, key: ShareKey, replica: Replica) -> SharePartition | None:
+        """The live state if members are reading, or else the stored one. Looking must not keep an idle partition loaded."""
+        led = self._shares.known(key)
+        if led is not None and led.alive and not (led.used_at < 0 and led.quiet):
+            return led.machine
+        with suppress(ShareRefused):
+            stored = await self._shares.states.read(key, replica.term)
+            if stored.start != UNKNOWN:
+                state = SharePartition(stored.start, stored.spans, None, self._clock.seconds(), self._clock.wall_ms())
+                state.trim(replica.log_start)
+                return state
+        return None
+
+    def _counts(self, partition: int, state: SharePartition, replica: Replica) -> JobCounts:
+        delayed = [span for span in state.spans if span.delayed]
+        released = sum(span.size for span in state.spans if span.state is RecordState.AVAILABLE and not span.delayed)
+        unread = max(0, replica.high_watermark - max(state.end, replica.log_start))
+        due_s = min((round(max(0.0, span.until - self._clock.seconds()), 1) for span in delayed), default=None)
+        return JobCounts(partition, released + unread, state.out, sum(span.size for span in delayed), due_s)
+
+
+async def queue_report(
+    cluster: ClusterView,
+    ask: Callable[[NodeName, str, object], Awaitable[tuple[list[JobCounts], int]]],
+    group: str,
+    partitions: Sequence[GroupPartition],
+) -> QueueReport | None:
+    """The jobs of a share group in these partitions. None until all nodes know the peer call."""
+    if not cluster.finalized(FIFTH):
+        return None
+    by_leader: dict[tuple[NodeName, str, str], list[int]] = {}
+    for row in partitions[:MAX_PARTITIONS]:
+        topic = cluster.topic(row["topic"])
+        if topic is not None and row["partition"] < len(topic.partitions):
+            leader = cluster.live_leader(topic.partitions[row["partition"]].group)[0]
+            if leader is not None:
+                by_leader.setdefault((leader, topic.name, topic.topic_id), []).append(row["partition"])
+    rows: list[QueuePartition] = []
+    totals = Counter[str]()
+
+    async def ask_leader(leader: NodeName, topic: str, topic_id: str) -> None:
+        with suppress(NebulaError, TimeoutError):
+            counts, given_up = await ask(leader, CALL, [group, topic, topic_id, by_leader[leader, topic, topic_id]])
+            for partition, ready, running, delayed, next_due_s in counts:
+                rows.append(
+                    QueuePartition(
+                        topic=topic,
+                        partition=partition,
+                        ready=ready,
+                        running=running,
+                        delayed=delayed,
+                        next_due_s=next_due_s,
+                    )
+                )
+                totals.update(ready=ready, running=running, delayed=delayed)
+            totals.update(given_up=given_up)
+
+    await gatherResults([Deferred.fromCoroutine(ask_leader(*each)) for each in by_leader])
+    return {
+        "ready": totals["ready"],
+        "running": totals["running"],
+        "delayed": totals["delayed"],
+        "given_up": totals["given_up"],
+        "next_due_s": min((row["next_due_s"] for row in rows if row["next_due_s"] is not None), default=None),
+        "partitions": sorted(rows, key=lambda row: (row["topic"], row["partition"])),
+        "uncounted": len(partitions) - len(rows),
+        "dead_letter_topic": cluster.state.group_configs.get(group, {}).get(LETTERS_TO.name) or None,
+    }

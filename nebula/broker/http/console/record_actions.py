@@ -1,0 +1,243 @@
+"""The console's actions that write records: publishing one, and sending dead letters back to their topics."""
+
+from __future__ import annotations
+
+import json
+import shlex
+from base64 import b64decode, b64encode
+from collections import Counter
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from typing import NamedTuple, Protocol
+
+from nebula.broker.http.console.cluster_snapshot import ClusterSnapshot
+from nebula.broker.http.console.partition_search import RAW, SearchedPiece
+from nebula.broker.http.console.responses.records import RecordPart, RecordRow
+from nebula.broker.http.console.tables import ActionBody, ActionOutcome, BadQuestion, text
+from nebula.broker.http.console.topics import no_topic
+from nebula.broker.kafka.connection import Caller
+from nebula.broker.kafka.publish import InProcessPublisher
+from nebula.cluster.access.acls import Operation, Resource
+from nebula.cluster.topics import INTERNAL, Topic
+from nebula.errors.words import counted
+from nebula.model import NebulaError, Offset
+from nebula.records.letters import MAX_CLOCK_SKEW_MS, origin_of
+from nebula.records.lines import BASE64
+from nebula.records.record import HeaderPair
+
+MAX_LETTERS, MAX_LETTER_BYTES = 1000, 16 << 20
+"""Limits of one action, whose records are held in memory and published one by one."""
+ReadRaw = Callable[[str, int, Offset, Offset], Awaitable[SearchedPiece]]
+"""Reads the first piece of an offset range from the leader of a partition, without decoding it."""
+
+
+class GroupOffsetCalls(Protocol):
+    """Reads and writes the offsets of a consumer group in one topic, by partition."""
+
+    async def committed(self, group: str, topic: str) -> dict[int, Offset]: ...
+    async def commit(self, group: str, topic: str, offsets: Mapping[int, Offset], reader: Caller) -> None: ...
+
+
+class OutgoingRecord(NamedTuple):
+    """The arguments of `InProcessPublisher.publish`."""
+
+    topic: str
+    key: bytes | None
+    value: bytes | None
+    headers: Sequence[HeaderPair]
+    partition: int | None
+
+
+class PendingLetter(NamedTuple):
+    """A record in a dead letter topic that has not been sent back yet."""
+
+    partition: int
+    offset: Offset
+    record: OutgoingRecord | None
+    """The record to publish. None if its origin is unknown or gone."""
+
+
+class RecordActions:
+    """Each action takes its parameters, the user, and whether to carry it out or only to describe it."""
+
+    def __init__(
+        self,
+        snapshot: ClusterSnapshot,
+        publisher: InProcessPublisher,
+        read: ReadRaw,
+        offsets: GroupOffsetCalls,
+        check: Callable[[Caller, Operation, Resource, str], None],
+    ) -> None:
+        self._snapshot = snapshot
+        self._publisher = publisher
+        self._read = read
+        self._offsets = offsets
+        self._check = check
+        self._resending: set[str] = set()
+
+    def _topic(self, name: str, reader: Caller, operation: Operation) -> Topic:
+        self._check(reader, operation, Resource.TOPIC, name)
+        topic = self._snapshot.state.topics.topics.get(name)
+        if topic is None:
+            raise no_topic(name, self._snapshot)
+        return topic
+
+    async def publish(self, body: ActionBody, reader: Caller, doing: bool) -> ActionOutcome:
+        topic = text(body, "topic")
+        count = len(self._topic(topic, reader, Operation.WRITE).partitions)
+        partition = body.get("partition")
+        if partition is not None and (type(partition) is not int or partition not in range(count)):
+            raise BadQuestion(f"{topic} has no partition {partition!r}.", f"It has 0 to {count - 1}.")
+        rows = body.get("headers") or []
+        if not isinstance(rows, list) or not all(isinstance(row, Mapping) for row in rows):
+            raise BadQuestion(f"headers is {rows!r}.", 'It is a list: [{"name": "trace", "value": "4bf9"}].')
+        headers = tuple((text(row, "name"), _parameter(row, "value")) for row in rows)
+        record = OutgoingRecord(topic, _parameter(body, "key"), _parameter(body, "value"), headers, partition)
+        if not doing:
+            return ActionOutcome(f"One record would be published to {topic}.", _produce_command(record))
+        place = await self._publisher.publish(*record)
+        done = f"Published to {topic}-{place['partition']} at offset {place['offset']:,}."
+        return ActionOutcome(done, _produce_command(record))
+
+    async def resend(self, body: ActionBody, reader: Caller, doing: bool) -> ActionOutcome:
+        """Publish dead letters to their original topics. The group TOPIC-resent records the progress, as for `nebula topic resend`."""
+        topic = self._topic(text(body, "topic"), reader, Operation.READ)
+        self._check(reader, Operation.READ, Resource.GROUP, f"{topic.name}-resent")
+        if not doing:
+            return _resend_outcome(topic.name, *await self._pending(topic, reader), doing)
+        if topic.name in self._resending:
+            raise BadQuestion(f"The dead letters of {topic.name} are being sent back.", "Wait until that ends.", 409)
+        self._resending.add(topic.name)
+        try:
+            letters, more = await self._pending(topic, reader)
+            await self._send(topic.name, letters, reader)
+        finally:
+            self._resending.remove(topic.name)
+        return _resend_outcome(topic.name, letters, more, doing)
+
+    async def _pending(self, topic: Topic, reader: Caller) -> tuple[list[PendingLetter], bool]:
+        """The next letters, and whether a limit was reached before the end of the topic."""
+        committed = await self._offsets.committed(f"{topic.name}-resent", topic.name)
+        letters: list[PendingLetter] = []
+        size = 0
+        for partition in range(len(topic.partitions)):
+            offset = committed.get(partition, 0)
+            while (piece := SearchedPiece(*await self._read(topic.name, partition, offset, 1 << 62))).until > offset:
+                for row in piece.records:
+                    if row["transaction"] == "open":
+                        break
+                    if len(letters) >= MAX_LETTERS or size >= MAX_LETTER_BYTES:
+                        return letters, True
+                    if row["transaction"] is None:
+                        letters.append(PendingLetter(partition, row["offset"], await self._original(row, reader)))
+                        size += _size(letters[-1].record)
+                else:
+                    offset = piece.until
+                    continue
+                break  # the transaction may still commit, so the group must not pass it
+        return letters, False
+
+    async def _original(self, row: RecordRow, reader: Caller) -> OutgoingRecord | None:
+        """The record that a dead letter stands for."""
+        letter = _as_stored(row)
+        origin = origin_of(letter.key, letter.value, letter.headers)
+        if origin is None:
+            return None
+        self._check(reader, Operation.WRITE, Resource.TOPIC, origin.topic)
+        target = self._snapshot.state.topics.topics.get(origin.topic)
+        if target is None or target.name in INTERNAL:
+            return None
+        partition = origin.partition if origin.partition in range(len(target.partitions)) else None
+        offset = origin.offset_to_read
+        if offset is None:
+            return OutgoingRecord(target.name, origin.key, letter.value, origin.headers, partition)
+        self._check(reader, Operation.READ, Resource.TOPIC, target.name)
+        if partition is None:
+            return None
+        rows = SearchedPiece(*await self._read(target.name, partition, offset, offset + 1)).records
+        return _as_stored(rows[0]) if rows and rows[0]["ts"] <= row["ts"] + MAX_CLOCK_SKEW_MS / 1000 else None
+
+    async def _send(self, topic: str, letters: list[PendingLetter], reader: Caller) -> None:
+        group = f"{topic}-resent"
+        progress: dict[int, Offset] = {}
+        try:
+            for letter in letters:
+                if letter.record is not None:
+                    await self._publisher.publish(*letter.record)
+                progress[letter.partition] = letter.offset + 1
+        except NebulaError as error:
+            where = f"offset {letter.offset} of {topic}-{letter.partition}"
+            remedy = f"Earlier letters were sent back. Fix the cause, or reset the group {group} to skip this one."
+            raise BadQuestion(f"The dead letter at {where} was not accepted: {error}", remedy, 409) from error
+        finally:
+            if progress:
+                await self._offsets.commit(group, topic, progress, reader)
+
+
+def _size(record: OutgoingRecord | None) -> int:
+    parts = () if record is None else (record.key, record.value, *(value for _name, value in record.headers))
+    return sum(len(part or b"") for part in parts)
+
+
+def _as_stored(row: RecordRow) -> OutgoingRecord:
+    def raw(part: RecordPart | None) -> bytes | None:
+        if part is not None and part["kind"] != RAW:
+            raise BadQuestion("The partition's leader runs an older release.", "Upgrade all nodes first.", 409)
+        return None if part is None else b64decode(part["text"])
+
+    headers = [(each["name"], raw(each["value"])) for each in row["headers"]]
+    return OutgoingRecord(row["topic"], raw(row["key"]), raw(row["value"]), headers, row["partition"])
+
+
+def _resend_outcome(topic: str, letters: list[PendingLetter], more: bool, doing: bool) -> ActionOutcome:
+    targets = Counter(each.record.topic for each in letters if each.record is not None)
+    verb = "went" if doing else "would go"
+    sentences = [f"{counted(count, 'record')} {verb} back to {name}." for name, count in sorted(targets.items())]
+    if not targets:
+        sentences.append(f"{topic} has no dead letters to send back.")
+    if skipped := len(letters) - targets.total():
+        sentences.append(f"Skipped: {counted(skipped, 'record')} whose original topic or record is unknown or gone.")
+    if more:
+        sentences.append("More are waiting: repeat this action for the next ones.")
+    command = shlex.join(["nebula", "topic", "resend", topic, "--yes"])
+    warning = "Every group that reads the original topic receives these records again." if targets else None
+    return ActionOutcome(" ".join(sentences), command, warning=warning)
+
+
+def _parameter(body: ActionBody, name: str) -> bytes | None:
+    """A key or value, given as a string, as {"base64": …} or as null."""
+    given = body.get(name)
+    if not isinstance(given, Mapping):
+        return None if given is None else text(body, name).encode()
+    try:
+        return b64decode(text(given, "base64"), validate=True)
+    except ValueError as error:
+        raise BadQuestion(f"{name} is not valid base64.", 'Send bytes as {"base64": "AP8="}.') from error
+
+
+def _is_plain(data: bytes | None) -> bool:
+    """Whether `echo` and a command's argument carry these bytes unchanged."""
+    try:
+        return data is not None and data.decode().isprintable() and b"\\" not in data and not data.startswith(b"-")
+    except UnicodeDecodeError:
+        return False
+
+
+def _produce_command(record: OutgoingRecord) -> str:
+    words = ["nebula", "topic", "produce", record.topic]
+    partition = [] if record.partition is None else ["-p", str(record.partition)]
+    key, value = record.key, record.value
+    if (
+        (key is None or (key and _is_plain(key)))
+        and (value is None or (value and _is_plain(value)))
+        and all(_is_plain(part) and name and "=" not in name for name, part in record.headers)
+    ):
+        words += [*(["-k", key.decode()] if key else []), *partition]
+        words += [word for name, part in record.headers for word in ("-H", f"{name}={bytes(part or b'').decode()}")]
+        return f"echo {shlex.quote((value or b'').decode())} | {shlex.join(words + ['-Z'] * (value is None))}"
+
+    def encoded(data: bytes | None) -> str | None:
+        return None if data is None else BASE64 + b64encode(data).decode()
+
+    headers = [[name, encoded(part)] for name, part in record.headers]
+    line = json.dumps({"key": encoded(key), "value": encoded(value), "headers": headers})
+    return shlex.join([*words, *partition, "-J", "-m", line])

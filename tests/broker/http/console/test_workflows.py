@@ -1,0 +1,142 @@
+"""Queues, dead letters, transactions and exact records through the console's API, on three real nodes."""
+
+from __future__ import annotations
+
+import json
+import shlex
+import time
+import urllib.error
+import urllib.request
+from typing import Any
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.broker.http.console import actions, record_actions
+from nebula.cli.main import root
+from nebula.cli.running import run
+from nebula.errors.client import ProducerFenced, TransactionAborted
+from nebula.model import TopicPartition
+from nebula.records.batch import read_header
+from nebula.records.record import build_batch
+from nebula.testing import Broker
+from nebula.testing.processes import eventually
+from tests.broker.http.responses import unlike
+
+
+class ConsoleBroker(Broker):
+    """A test broker whose console may write."""
+
+    def __init__(self, nodes: int) -> None:
+        super().__init__(nodes, console="write")
+
+    def request(self, path: str, body: object = None) -> Any:
+        headers = {"content-type": "application/json", "x-nebula-console": "1"}
+        data = None if body is None else json.dumps(body).encode()
+        try:
+            with urllib.request.urlopen(urllib.request.Request(self.registry_url + path, data, headers)) as response:
+                return json.loads(response.readline())
+        except urllib.error.HTTPError as refused:
+            with refused:
+                return json.load(refused)
+
+    def act(self, name: str, **body: Any) -> Any:
+        return self.request(f"/api/actions/{name}", body)
+
+    def stuck_queue(self, name: str) -> Any:
+        """A queue with three jobs: one done, one rejected and one delayed. Returns the worker."""
+        client = self.client()
+        client.create_topic(name, 1)
+        client.create_topic(f"dlq.{name}", 1, configs={"errors.deadletterqueue.group.enable": "true"})
+        client.alter_group_configs(name, {"errors.deadletterqueue.topic.name": f"dlq.{name}"})
+        client.publish_many(name, [(None, job) for job in ("done", "rejected", "delayed")])
+        jobs = client.consume(name, group=name, protocol="share", timeout=60)
+        for job in jobs:
+            if job.text() == "rejected":
+                jobs.reject(job)
+            elif job.text() == "delayed":
+                jobs.release(job, delay=3600)
+                return jobs
+        raise AssertionError("the jobs did not arrive")
+
+
+class WorkflowTests(SynchronousTestCase):
+    """The node that serves the console is not the leader or coordinator of everything."""
+
+    def setUp(self) -> None:
+        self.broker = self.enterContext(ConsoleBroker(3))
+        self.client = self.broker.client()
+
+    def records(self, topic: str) -> list[tuple[Any, ...]]:
+        return [(each.key, each.value, tuple(each.headers)) for each in self.client.consume(topic, until_end=True)]
+
+    def test_queue(self) -> None:
+        """Broken: delayed jobs look like lag, a dead letter cannot be sent back or goes twice, or a queue cannot be reset."""
+        self.broker.stuck_queue("mails").close()
+        self.client.publish("mails", None, "ready")
+
+        def counted() -> Any:
+            group = self.broker.request("/api/groups/mails")
+            return group if (group.get("queue") or {}).get("partitions") and not group["members"] else None
+
+        group = eventually("the job counts", counted)
+        self.assertEqual(unlike("groups/NAME", group), [])
+        self.assertEqual([group["queue"][name] for name in ("ready", "running", "delayed", "given_up")], [1, 0, 1, 1])
+        self.assertApproximates(group["queue"]["next_due_s"], 3600, 120)
+        eventually("the dead letter", lambda: self.records("dlq.mails"))
+        preview = self.broker.act("topic-resend", topic="dlq.mails", preview=True)
+        self.assertEqual((preview["text"], len(self.records("mails"))), ("1 record would go back to mails.", 4))
+        self.assertEqual(self.broker.act("topic-resend", topic="dlq.mails")["text"], "1 record went back to mails.")
+        self.assertIn("no dead letters", self.broker.act("topic-resend", topic="dlq.mails")["text"])
+        self.assertEqual(self.client.resend_dead_letters("dlq.mails").topics, {})
+        self.assertEqual(self.records("mails")[4:], [(None, b"rejected", ())])
+        changed = self.broker.act("group-configure", group="mails", configs={"share.delivery.count.limit": 9})
+        self.assertEqual(changed["changes"], [{"what": "share.delivery.count.limit", "from": "5", "to": "9"}])
+        self.assertIn("error", self.broker.act("group-configure", group="mails", configs={"share.limit": 9}))
+        self.assertTrue(self.broker.act("group-reset", group="mails", topic="mails", to="earliest").get("done"))
+        eventually("the reset", lambda: self.broker.request("/api/groups/mails")["queue"]["ready"] == 5)
+
+    def test_records(self) -> None:
+        """Broken: bytes change on their way through an action or its command, or one action sends an unbounded number of letters."""
+        self.client.create_topic("bytes", 3)
+        self.client.create_topic("bytes-dead", 3)
+        headers = [{"name": "a=b", "value": {"base64": "/wA="}}, {"name": "none", "value": None}]
+        done = self.broker.act("publish", topic="bytes", key={"base64": "AP8="}, value="two\nlines", headers=headers)
+        self.assertEqual(run(root, [*shlex.split(done["command"])[1:], "-b", self.broker.bootstrap]), 0)
+        record = (b"\x00\xff", b"two\nlines", (("a=b", b"\xff\x00"), ("none", None)))
+        self.assertEqual(self.records("bytes"), [record] * 2)
+        self.assertIn("error", self.broker.act("publish", topic="bytes", value={"base64": "?"}))
+        for partition, origin in enumerate(("bytes", "bytes", "gone")):
+            letter = [*record[2], ("dead.topic", origin), ("dead.partition", "2")]
+            self.client.publish("bytes-dead", *record[:2], headers=letter, partition=partition)
+        self.patch(record_actions, "MAX_LETTERS", 1)
+        texts = [self.broker.act("topic-resend", topic="bytes-dead")["text"] for _ in range(3)]
+        self.assertEqual(
+            [("went back" in text, "More" in text) for text in texts], [(True, True)] * 2 + [(False, False)]
+        )
+        self.assertIn("Skipped: 1 record", texts[2])
+        self.assertEqual(self.records("bytes"), [record] * 4)
+
+    def test_transactions(self) -> None:
+        """Broken: an open or a hanging transaction cannot be aborted, or a young one is ended behind its coordinator's back."""
+        self.client.create_topic("bills", 1)
+        producer = self.broker.client(transactional_id="bills-1")
+        with self.assertRaises((ProducerFenced, TransactionAborted)), producer.transaction():
+            producer.publish("bills", None, "aborted")
+            eventually(
+                "the preview",
+                lambda: "text" in self.broker.act("transaction-abort", transaction="bills-1", preview=True),
+            )
+            self.assertEqual(len(self.client.open_transactions()), 1)
+            self.assertTrue(self.broker.act("transaction-abort", transaction="bills-1").get("done"))
+        ids: dict[str, Any] = {"producer_id": 77, "producer_epoch": 0, "base_sequence": 0, "attributes": 0x10}
+        batch = build_batch([(None, b"hanging", [], int(time.time() * 1000))], **ids)
+        replicas = [node.replicas.by_name[TopicPartition("bills", 0)] for node in self.broker.cluster.nodes.values()]
+        self.broker._call(lambda: next(each for each in replicas if each.leads).append(batch, read_header(batch)))
+        self.client.publish("bills", None, "visible")
+        eventually(
+            "the list", lambda: [row["producer"] for row in self.broker.request("/api/transactions")["rows"]] == [77]
+        )
+        self.assertIn("error", self.broker.act("transaction-abort", transaction="77"))
+        self.patch(actions, "HANGS_S", 0)
+        eventually("the abort", lambda: self.broker.act("transaction-abort", transaction="77").get("done"))
+        self.assertEqual(self.records("bills"), [(None, b"visible", ())])
