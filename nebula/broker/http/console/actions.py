@@ -36,6 +36,7 @@ TIMEOUT_MS = 10_000
 TOPICS, GROUPS = 2, 32
 """Kafka's numbers for the resources that have configs."""
 MAX_COUNTED_PARTITIONS = 200
+CONSUMED = "nebula.retention.consumed"
 DELETING_CONFIGS = {
     "retention.ms": "delete",
     "retention.bytes": "delete",
@@ -144,6 +145,8 @@ class Actions:
             sentences.append("Compaction will delete records whose key has a newer record.")
         if new["delete.retention.ms"] < old["delete.retention.ms"] < math.inf:
             sentences.append("Compaction will delete tombstones earlier.")
+        if after[CONSUMED] != before[CONSUMED] and after[CONSUMED].lower() == "true":
+            sentences.append("This deletes records as soon as all consumer groups of the topic have read them.")
         return " ".join([*sentences, "Deleted records cannot be recovered."]) if sentences else None
 
     async def _older(self, topic: Topic, age_ms: float) -> str:
