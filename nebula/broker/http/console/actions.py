@@ -37,9 +37,11 @@ TOPICS, GROUPS = 2, 32
 """Kafka's numbers for the resources that have configs."""
 MAX_COUNTED_PARTITIONS = 200
 CONSUMED = "nebula.retention.consumed"
+GROUP_IDLE = "nebula.retention.group.idle.ms"
 DELETING_CONFIGS = {
     "retention.ms": "delete",
     "retention.bytes": "delete",
+    "nebula.retention.segments": "delete",
     "min.compaction.lag.ms": "compact",
     "delete.retention.ms": "compact",
 }
@@ -141,6 +143,10 @@ class Actions:
         if new["retention.bytes"] < old["retention.bytes"]:
             size = in_words("retention.bytes", after["retention.bytes"]) or f"{after['retention.bytes']} bytes"
             sentences.append(f"This deletes the oldest records of each partition that exceeds {size}.")
+        if new["nebula.retention.segments"] < old["nebula.retention.segments"]:
+            sentences.append("This deletes the oldest segments of each partition that has more.")
+        if _protected_bytes(after) < _protected_bytes(before) or int(after[GROUP_IDLE]) < int(before[GROUP_IDLE]):
+            sentences.append("This deletes expired records that are kept only because a group has not read them.")
         if new["min.compaction.lag.ms"] < old["min.compaction.lag.ms"]:
             sentences.append("Compaction will delete records whose key has a newer record.")
         if new["delete.retention.ms"] < old["delete.retention.ms"] < math.inf:
@@ -283,10 +289,17 @@ def _edited(own: Mapping[str, str], changes: Mapping[str, str | None]) -> dict[s
 def _limits(configs: Mapping[str, str]) -> dict[str, float]:
     """The configs that delete a topic's records. Infinite if there is no limit, or if the cleanup policy ignores it."""
     policy = configs["cleanup.policy"].lower()
-    return {
-        name: int(configs[name]) if needed in policy and int(configs[name]) >= 0 else math.inf
-        for name, needed in DELETING_CONFIGS.items()
-    }
+    limits: dict[str, float] = {}
+    for name, needed in DELETING_CONFIGS.items():
+        lowest = 1 if name.endswith(".segments") else 0
+        limits[name] = int(configs[name]) if needed in policy and int(configs[name]) >= lowest else math.inf
+    return limits
+
+
+def _protected_bytes(configs: Mapping[str, str]) -> float:
+    """The bytes that a partition keeps beyond its retention for groups that have not read them."""
+    limit = int(configs["nebula.retention.group.bytes"])
+    return 0 if configs["nebula.retention.groups"].lower() != "true" else limit if limit >= 0 else math.inf
 
 
 def _configured(

@@ -429,6 +429,8 @@ class ActionTests(ConsoleCase):
 
         self.assertIn("deletes records older than 1 second: 1 record right now", warning(retention_ms="1s"))
         self.assertIn("have read them", warning(nebula_retention_consumed="true"))
+        self.assertIn("has not read them", warning(nebula_retention_groups="false"))
+        self.assertIn("oldest segments", warning(nebula_retention_segments=2))
         self.assertIn("exceeds 1 GiB", warning(retention_bytes="1g"))
         self.assertIn("whose key has a newer record", warning(cleanup_policy="compact"))
         self.assertEqual([warning(retention_ms="30d"), warning(retention_ms=-1), warning(segment_ms="1h")], [""] * 3)

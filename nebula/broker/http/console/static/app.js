@@ -11,10 +11,11 @@ import { Overview } from "./overview.js";
 import { Raft } from "./raft.js";
 import { Rights } from "./rights.js";
 import { api, route, to, useRoute } from "./route.js";
-import { Schemas } from "./schemas.js";
 import { DENIED, get, hold, live, useNews, useWatch } from "./store.js";
 import { Topics } from "./topics.js";
-import { Window, Wrong, learn } from "./ui.js";
+import { Window, Wrong, lazy, learn } from "./ui.js";
+
+const Schemas = lazy(() => import("./schemas.js").then((module) => module.Schemas));
 
 /** @type {{page: string, name: string, draw: (props: any) => any, icon: string}[]} */
 const PAGES = [

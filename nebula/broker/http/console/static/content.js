@@ -33,6 +33,10 @@ export function storedBytes(content) {
   return data?.length === content.bytes ? data : null;
 }
 
+/** Whether the page has all bytes of a record. @param {import("./search.js").Found} record */
+export const isComplete = ({ key, value, headers }) =>
+  [key, value, ...headers.map((header) => header.value)].every((part) => !part || storedBytes(part));
+
 /** Offsets, bytes and what is readable of them. @param {Uint8Array} data */
 export function dump(data) {
   const rows = [];

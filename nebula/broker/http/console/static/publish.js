@@ -11,10 +11,6 @@ import { Command, Window, Wrong } from "./ui.js";
  * @typedef {{format: string, text: string}} Draft A key or value in the form. Its format is "text", "hex" or "null".
  */
 
-/** Whether the page has all bytes of a record. @param {Found} record */
-export const isComplete = ({ key, value, headers }) =>
-  [key, value, ...headers.map((header) => header.value)].every((part) => !part || storedBytes(part));
-
 /** Text fields change line breaks, so text that has such breaks is edited as hex. @param {import("./search.js").Content | null} content @param {RegExp} unsafe @returns {Draft} */
 function draftOf(content, unsafe) {
   if (!content) return { format: "null", text: "" };

@@ -2,9 +2,8 @@
 /** A topic's records: the address is the filter, and the node searches. */
 
 import { html, useEffect, useState } from "./vendor/preact.js";
-import { Opened, SchemaLink } from "./content.js";
+import { Opened, SchemaLink, isComplete } from "./content.js";
 import { bytes, clock, count, local, short } from "./format.js";
-import { isComplete } from "./publish.js";
 import { isDeadLetter } from "./queues.js";
 import { api, ask, useRoute } from "./route.js";
 import { filterOf, useSearch } from "./search.js";

@@ -4,12 +4,13 @@
 import { html, useState } from "./vendor/preact.js";
 import { Configs } from "./configs.js";
 import { bytes, clock, count, plural, quoted, short, span } from "./format.js";
-import { Publish } from "./publish.js";
 import { Resend, holdsDeadLetters } from "./queues.js";
 import { Records } from "./records.js";
 import { ask, to, useRoute } from "./route.js";
 import { useWatch } from "./store.js";
-import { Ask, Command, List, State, Table, Tabs, Troubles, Who, Window, Wrong, NoRight } from "./ui.js";
+import { Ask, Command, List, State, Table, Tabs, Troubles, Who, Window, Wrong, NoRight, lazy } from "./ui.js";
+
+const Publish = lazy(() => import("./publish.js").then((module) => module.Publish));
 
 /** @type {import("./ui.js").Column[]} */
 const COLUMNS = [

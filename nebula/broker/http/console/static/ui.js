@@ -136,6 +136,13 @@ export const Command = ({ text }) => html`<div class="command"><code tabindex="0
 export const Wrong = ({ error }) =>
   html`<p class="note bad" role="alert"><b>${error.text}</b> ${error.todo || ""} ${error.code ? html`<span class="soft">${error.code}</span>` : ""}</p>`;
 
+/** A component whose module is fetched when it is first shown, so that the console opens quickly. @param {() => Promise<any>} load */
+export const lazy = (load) => (props) => {
+  const [{ component, error }, set] = useState(/** @type {any} */ ({}));
+  useEffect(() => void load().then((component) => set({ component }), () => set({ error: { text: "This part could not be loaded.", todo: "Reload the page." } })), []);
+  return component ? html`<${component} ...${props} />` : error && html`<${Wrong} error=${error} />`;
+};
+
 /** A sentence of the node, with what it has in backticks as code. @param {string} text */
 export const worded = (text) => text.split("`").map((part, at) => (at % 2 ? html`<code>${part}</code>` : part));
 
