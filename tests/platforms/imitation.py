@@ -1,4 +1,4 @@
-"""Removes from Python what macOS or Windows lacks. Tests install this file as the module sitecustomize, so that child processes load it too.
+"""Removes from Python what macOS or Windows lacks. Tests install it as the module sitecustomize, which child processes load too.
 
 It imitates missing names and limits. It does not imitate kqueue, APFS or Winsock.
 """
