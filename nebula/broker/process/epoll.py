@@ -1,15 +1,9 @@
-"""An EPollReactor with a lean poll and a hook at the end of each turn. Linux only; `process/reactor.py` installs it.
-
-Rules: A hook runs before the reactor next waits for anything, wherever it was registered, in a timed call too. A hook that raises is
-logged and does not stop the others. Hooks that register hooks cannot keep the reactor from its sockets.
-"""
+"""An EPollReactor with a lean poll and a hook at the end of each turn. Linux only; `process/reactor.py` installs it."""
 
 from __future__ import annotations
 
 import errno
 import sys
-import time
-from collections.abc import Callable
 from select import EPOLLIN
 from typing import Protocol
 
@@ -19,9 +13,8 @@ from twisted.python import log
 from twisted.python.failure import Failure
 
 from nebula import native
+from nebula.broker.process.turns import TurnEndHooks
 
-MAX_PASSES = 8
-"""How often hooks registered by hooks still run in the same turn: drain -> responses -> flush takes three."""
 MAX_WAIT_S = 3600.0
 EVENTS = 256
 """Most events of one turn, so that thousands of clients do not make it a long one. epoll tells the others next."""
@@ -36,14 +29,10 @@ class WorkingWait(Protocol):
     def wait(self, epoll_fd: int, seconds: float) -> list[tuple[int, int]]: ...
 
 
-class TurnReactor(EPollReactor):
+class TurnReactor(TurnEndHooks, EPollReactor):
     """EPollReactor whose `at_turn_end` callables run once everything that was readable in this turn has been read."""
 
-    seconds = staticmethod(time.monotonic)
-    """Timers go by a clock that nobody sets. Twisted's go by the wall clock: if that is set back, they stand still for as long."""
-
     def __init__(self) -> None:
-        self._turn_end: list[Callable[[], None]] = []
         self.fast_path: WorkingWait | None = None
         super().__init__()  # type: ignore[no-untyped-call]
 
@@ -54,10 +43,6 @@ class TurnReactor(EPollReactor):
 
     def wait_in(self, fast_path: WorkingWait) -> None:
         self.fast_path = fast_path
-
-    def at_turn_end(self, call: Callable[[], None]) -> None:
-        """Run `call` once, at the end of this turn; from a timed call, before the reactor waits again."""
-        self._turn_end.append(call)
 
     def doPoll(self, timeout: float | None) -> None:
         """One turn. Plain reads skip Twisted's log context and dispatch, which cost more than the reads themselves."""
@@ -100,14 +85,3 @@ class TurnReactor(EPollReactor):
             log.err()  # type: ignore[no-untyped-call]
         if why:
             self._disconnectSelectable(selectable, why, True)  # type: ignore[no-untyped-call]
-
-    def _run_turn_end(self) -> None:
-        for _ in range(MAX_PASSES):
-            calls, self._turn_end = self._turn_end, []
-            for call in calls:
-                try:
-                    call()
-                except BaseException:  # as Twisted does for timed calls
-                    log.err(None, "a call at the end of a reactor turn failed")  # type: ignore[no-untyped-call]
-            if not self._turn_end:
-                return

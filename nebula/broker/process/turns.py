@@ -9,18 +9,52 @@ that come back at once would hold the reactor a hundred slices long. A job of th
 
 from __future__ import annotations
 
+import time
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterable
 from typing import TypeVar
 
 from twisted.internet.defer import Deferred
 from twisted.logger import Logger
+from twisted.python import log
 
 from nebula.broker.process.clock import Clock
 
 T = TypeVar("T")
+MAX_PASSES = 8
+"""How often hooks registered by hooks still run in the same turn: drain -> responses -> flush takes three."""
 AT_ONCE = 64
 """Waiting requests that are answered in one turn, a quarter of a millisecond each. One record may wake thousands."""
+
+
+class TurnEndHooks:
+    """What the broker adds to a Twisted reactor: a monotonic clock, and hooks that the reactor runs at the end of each turn.
+
+    Rules: A hook runs before the reactor next waits for anything, wherever it was registered, in a timed call too. A hook that raises is
+    logged and does not stop the others. Hooks that register hooks cannot keep the reactor from its sockets.
+    """
+
+    seconds = staticmethod(time.monotonic)
+    """Twisted's timers use the wall clock, and stand still when that is set back."""
+
+    def __init__(self) -> None:
+        self._turn_end: list[Callable[[], None]] = []
+        super().__init__()
+
+    def at_turn_end(self, call: Callable[[], None]) -> None:
+        """Run `call` once, at the end of this turn; from a timed call, before the reactor waits again."""
+        self._turn_end.append(call)
+
+    def _run_turn_end(self) -> None:
+        for _ in range(MAX_PASSES):
+            calls, self._turn_end = self._turn_end, []
+            for call in calls:
+                try:
+                    call()
+                except BaseException:  # as Twisted does for timed calls
+                    log.err(None, "a call at the end of a reactor turn failed")
+            if not self._turn_end:
+                return
 
 
 def at_turn_end(reactor: Clock, call: Callable[[], object]) -> None:

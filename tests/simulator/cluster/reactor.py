@@ -14,7 +14,7 @@ from twisted.internet.interfaces import IReactorPluggableNameResolver, IReactorT
 from zope.interface import directlyProvides
 
 from nebula import native
-from nebula.broker.process.epoll import MAX_PASSES
+from nebula.broker.process.turns import MAX_PASSES
 from nebula.broker.replicas.fast_path import FastPath
 from tests.simulator.clock import SimulatedTimer
 from tests.simulator.cluster.network import Connector, Datagrams, End, Listening
