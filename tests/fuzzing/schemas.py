@@ -10,7 +10,7 @@ from nebula.broker.http.source import HttpCall
 from nebula.schemas import RegistryRefusal, SchemaText, parsed
 from nebula.schemas.__main__ import do
 from nebula.schemas.store import SchemaStore
-from nebula.schemas.values import decoded, framing, jsonable
+from nebula.schemas.values import decoded_json, framing
 from tests.fuzzing.inputs import Parser
 from tests.schemas.test_api import FIRST, FOREIGN, RegistryInHand
 from tests.schemas.test_kinds import CHANGES, EVERY_PROTO, TREE
@@ -56,8 +56,9 @@ def schemas(kind: str, texts: list[str]) -> Parser:
 
 def value(data: bytes) -> None:
     framed = framing(data[20:], [("__value_schema_id", data[:20].strip())])
-    for schema in (SchemaText("AVRO", json.dumps(FIRST)), SchemaText("PROTOBUF", EVERY_PROTO[2])) if framed else ():
-        json.dumps(jsonable(decoded(parsed(schema), framed[1])))
+    if framed is not None:  # an id names the Protobuf schema, and a GUID the Avro one
+        schema = ("PROTOBUF", EVERY_PROTO[2]) if isinstance(framed[0], int) else ("AVRO", json.dumps(FIRST))
+        decoded_json(parsed(SchemaText(*schema)), framed[1])
 
 
 def lines(data: bytes) -> None:
