@@ -450,7 +450,7 @@ OTHERS = (
            (Test("cluster.test_acls.DecisionTests.test_the_order_of_the_decision"),)),
     Mutant("a login goes on with a password that was changed meanwhile",
            ScramExchange._finish, "self._credential(self._user, self._mechanism) != self._known", "False",
-           (Test("broker.kafka.login"),)),
+           (Test("broker.kafka.auth"),)),
 )
 # fmt: on
 

@@ -8,6 +8,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.control.membership import REOPENED_A_TURN
 from nebula.broker.replicas.host import TICK_CALM, TICK_IDLE
+from tests.simulator.cluster import reactor
 from tests.simulator.cluster.files import SYNC_S
 from tests.simulator.cluster.member import Member
 from tests.simulator.cluster.scene import Scene
@@ -53,6 +54,7 @@ class DurabilityTests(SynchronousTestCase):
 
     def test_slow_disks(self) -> None:
         """If this failed, a record would be acknowledged that a power cut can take from a majority."""
+        self.patch(reactor, "WITH_LANES", 0.0)  # the fast path has a test of its own
         with Scene() as scene:
             topic = scene.create("t")
             leader = scene.leader_of(topic)

@@ -246,6 +246,21 @@ class CheckpointTests(JournalTestCase):
         self.assertEqual((node.journal.checkpoints, node.journal.ring.used), (1, BLOCK_BYTES))
         self.assert_survives(node)
 
+    def test_the_reactor_touches_no_file(self) -> None:
+        """If this failed, a checkpoint of thousands of partitions would stall the reactor."""
+        background = ByHand()
+        node = Follower(self.disk, 20, background=background)
+        background.run()
+        node.write(*node.sent)
+        before = self.disk.count
+        node.journal.checkpoint()
+        while background.queue:
+            self.assertEqual(self.disk.count, before)
+            job = background.work()
+            before = self.disk.count
+            job.done(None)
+        self.assertEqual((self.disk.count, node.journal.checkpoints), (before, 1))
+
     def test_it_waits_for_rounds_in_flight(self) -> None:
         """If this failed, a bypass could consume the error of a segment, and the checkpoint would take that segment for synced."""
         rounds = SyncsWhenTold()
