@@ -178,6 +178,8 @@ class NodeJournal:
         self._checkpointing = False
         self._oldest_at = 0.0
         """When the first frame was written that no checkpoint has noted."""
+        self._logs_checkpointed = 0
+        """Logs in the latest checkpoint. That estimates those of the next one, which a foreign writer reports late."""
         self._stopped = False
         self.failed = False
         """A write or sync on this disk has failed, so the ring's start must not move any more (rule 7)."""
@@ -322,7 +324,8 @@ class NodeJournal:
             self._unsynced.close()
             return
         settings = self._settings
-        age_s = min(max(settings.min_age_s, settings.age_per_log_s * len(self._unsynced.groups)), settings.max_age_s)
+        logs = max(len(self._unsynced.groups), self._logs_checkpointed)
+        age_s = min(max(settings.min_age_s, settings.age_per_log_s * logs), settings.max_age_s)
         if urgent or self._clock() - self._oldest_at >= age_s:
             self.checkpoint()
 
@@ -342,6 +345,7 @@ class NodeJournal:
         header = JournalHeader(self._salt, self._number)
         head, used = self.ring.head, self.ring.used
         self._oldest_at = self._clock()
+        self._logs_checkpointed = len(segments.groups)
 
         def segments_synced(error: BaseException | None) -> None:
             if self._goes_on(error, has_none_left(error)):

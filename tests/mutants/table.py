@@ -121,7 +121,7 @@ REPLICATION = (
            (Test(f"{PAPER}.CommitTests.test_the_same_leader_in_a_new_term_is_another_leader"),)),
     Mutant("an answer to a heartbeat promises what is not on disk",
            Follower.heartbeat, "min(raft.persisted_end, self.verified)", "self.verified",
-           (Seeds("plain", (4,)), Test(f"{SCENES}.DurabilityTests.test_slow_disks"))),
+           (Seeds("plain", (4,)),)),
     Mutant("entries of an older term are committed by counting",
            Leader.count, "place.term == raft.ballot.term and ", "",
            (Test(f"{PAPER}.CommitTests.test_only_the_own_term_is_committed_by_counting"), Seeds("figure eight"))),

@@ -287,6 +287,17 @@ class CheckpointTests(JournalTestCase):
         node.drain.tick()
         self.assertEqual(log.compaction.candidates(log.end()), log.rows()[:-1])
 
+    def test_many_logs_are_checkpointed_less_often(self) -> None:
+        """If this failed, a node would sync all segments every second while the fast path has not yet reported its logs."""
+        node = Follower(self.disk, 30)
+        node.write(*node.sent)
+        node.journal.checkpoint()
+        node.write(1)
+        for seconds, checkpoints in ((2.0, 1), (1.5, 2)):
+            node.now += seconds
+            node.drain.tick()
+            self.assertEqual(node.journal.checkpoints, checkpoints)
+
     def test_a_failed_checkpoint_is_final(self) -> None:
         """If this failed, a second sync would succeed without the dropped pages, and the journal would be freed (durability rule 3)."""
         node = Follower(self.disk)
