@@ -54,7 +54,7 @@ class DurabilityTests(SynchronousTestCase):
 
     def test_slow_disks(self) -> None:
         """If this failed, a record would be acknowledged that a power cut can take from a majority."""
-        self.patch(reactor, "WITH_LANES", 0.0)  # the fast path has a test of its own
+        self.patch(reactor, "WITH_FAST_PATH", 0.0)  # the fast path has a test of its own
         with Scene() as scene:
             topic = scene.create("t")
             leader = scene.leader_of(topic)
