@@ -259,6 +259,23 @@ class ReadingTests(SynchronousTestCase):
             table.drop_columns("until").to_pylist(), [{"span": "P1M1DT0.001S", "event": {"-type": "Gone", "id": 1}}]
         )
 
+    def test_avro_times_keep_their_unit(self) -> None:
+        """If this failed, a time that Avro decodes as a number would be read in the unit of a later schema, or of a stated type."""
+        for topic, unit, count in (
+            ("far", "millis", 253402300800000),
+            ("far", "micros", 1),
+            ("fine", "nanos", 1_000_001),
+        ):
+            field = {"name": "at", "type": {"type": "long", "logicalType": f"timestamp-{unit}"}}
+            schema = json.dumps({"type": "record", "name": "R", "fields": [field]})
+            value = io.BytesIO()
+            fastavro.schemaless_writer(value, "long", count)
+            self.client.publish(topic, "k", self.register(f"{topic}-value", "AVRO", schema) + value.getvalue())
+        for types in (None, {"at": "timestamp"}):
+            for topic, unit, counts in (("far", "us", [253402300800000_000, 1]), ("fine", "ns", [1_000_001])):
+                column = self.client.table(topic, types=types)["at"]
+                self.assertEqual((column.type.unit, column.cast("int64").to_pylist()), (unit, counts))
+
     def test_defaults_and_aliases(self) -> None:
         """If this failed, a renamed field would be two columns, and old rows would lack the default that any Avro consumer sees."""
         day = {"name": "day", "type": [{"type": "int", "logicalType": "date"}, "null"], "default": 1}

@@ -23,13 +23,14 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import NebulaClient
 from nebula.errors import InvalidArgument
+from nebula.records.lines import parse_line
 from nebula.testing.processes import eventually
 from tests.cli.running import nebula
 from tests.interop.shared import fresh, shared
 from tests.schemas.asking import LINES, NodePort, events
 
-SEEDS = (1, 2)
-COUNT = 40
+SEEDS = (1,)
+COUNT = 80
 TEXTS = [
     "",
     " ",
@@ -218,12 +219,15 @@ class RoundTripTests(SynchronousTestCase):
         self.command(*query, str(file))
         with self.port.begin("GET", f"{self.path}?format=events&from=0&limit={count}") as stream:
             streamed = [row for _id, row in events(stream) if row]
+        download = self.port("GET", f"/api/records?topic={self.topic}&download=json").body.splitlines()
+        download.sort(key=lambda line: json.loads(line)["offset"])  # the console orders by time
         consumed = self.client.consume(self.topic, until_end=True)
         return {
             "client": [Sent(each.key, each.value, list(each.headers), each.timestamp) for each in consumed],
             "client.table": from_table(self.client.table(self.topic, values="bytes")),
             "consume -J": from_lines(map(json.loads, self.command("consume", self.topic, "-eJ").encode().splitlines())),
             "HTTP lines": from_lines(map(json.loads, self.get("").splitlines())),
+            "console download": [Sent(*each[:3], each.timestamp_ms or 0) for each in map(parse_line, download) if each],
             "HTTP events": from_lines(streamed),
             "HTTP arrow": from_table(pa.ipc.open_stream(self.get("format=arrow&values=bytes")).read_all()),
             "HTTP parquet": from_table(parquet.read_table(io.BytesIO(self.get("format=parquet&values=bytes")))),

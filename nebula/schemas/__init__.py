@@ -134,7 +134,7 @@ def read_json(text: str | bytes, parse_float: Callable[[str], Any] | None = None
     level = [found]
     for _ in range(MAX_DEPTH):
         level = [part for each in level if isinstance(each, dict | list) for part in _parts(each)]
-        if not level:
+        if not any(isinstance(each, dict | list) for each in level):
             return found
     raise ValueError("it is nested too deeply")
 

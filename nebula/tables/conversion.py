@@ -38,6 +38,12 @@ class Mismatch(ValueError):
     """A field does not fit its column. The message names the field."""
 
 
+class TimeCount(int):
+    """A time that a schema's decoder returns as a number, because a datetime cannot hold it. The column may have another unit."""
+
+    unit_ns: int
+
+
 def as_cell_text(value: Any) -> str:
     """A value in a text column: text as it is, and anything else as JSON."""
     if isinstance(value, JsonNumber):
@@ -182,8 +188,7 @@ def _boolean(value: Any) -> bool:
 def _timestamp(unit_ns: int, stated: bool, value: Any) -> int:
     """A time as a count of the column's units.
 
-    In a stated column a number means milliseconds, unless it is a time between the years 2001 and 2286 in the column's own unit. In
-    other columns it comes from a schema, and has the column's unit.
+    In a stated column a plain number means milliseconds, unless it is a time between the years 2001 and 2286 in the column's own unit.
     """
     if type(value) is int and (not stated or 10**18 <= value * unit_ns < 10**19):
         return value
@@ -198,6 +203,8 @@ def nanoseconds(value: Any) -> int:
 
     :raises ValueError, TypeError, ArithmeticError: the value is not a time.
     """
+    if isinstance(value, TimeCount):
+        return value * value.unit_ns
     fraction = 0
     if isinstance(value, str) and not MILLISECONDS.fullmatch(value):
         if digits := FRACTION.search(value):

@@ -23,7 +23,7 @@ from nebula.errors.client import InvalidArgument, OddRecord
 from nebula.records.json_text import JsonNumber, fits_double
 from nebula.schemas import ParsedSchema, RegistryRefusal, UndecodableValue
 from nebula.schemas.values import BRANCH_KEY, NanosecondTime, decoded, framing, is_repeated
-from nebula.tables.conversion import MAX_COLUMNS, MAX_EXACT_INT, as_cell_text, nanoseconds, row_converter
+from nebula.tables.conversion import MAX_COLUMNS, MAX_EXACT_INT, TimeCount, as_cell_text, nanoseconds, row_converter
 from nebula.tables.json_reading import leaves, read_batch, read_object, read_value
 from nebula.tables.writing import NANOSECONDS
 
@@ -119,6 +119,7 @@ class Shape:
         self._plain = {"key": TEXT, "header": TEXT, "value": BYTES if values == "bytes" else TEXT}
         self._keys_have_schemas = False
         self._evolutions: dict[object, tuple[dict[str, str], dict[str, Any]]] = {}
+        self._time_fields: dict[object, dict[str, Any]] = {}
         self._protobuf_times: set[str] = set()
         """The fields that have a Timestamp of Protobuf somewhere. Only their values tell whether they need nanoseconds."""
         self._far_times: set[str] = set()
@@ -188,10 +189,21 @@ class Shape:
             found = decoded(schema, framed[1])
         except UndecodableValue as wrong:
             raise ValueError(str(wrong)) from None
+        if schema.kind == "AVRO" and isinstance(found, dict):
+            for name, kind in self._avro_times(schema).items():
+                if name in found:
+                    found[name] = _with_units(kind, found[name])
         renamed, defaults = self._evolution(schema) if part == "value" else ({}, {})
         if renamed or defaults:
             found = {renamed.get(name, name): each for name, each in found.items()} | defaults
         return found, self._declare(schema, framed[1]) if widen else ()
+
+    def _avro_times(self, schema: Any) -> dict[str, Any]:
+        """The kinds of an Avro schema's fields that contain timestamps."""
+        if schema not in self._time_fields:
+            kinds = DeclaredKinds().fields(schema.definition, None)
+            self._time_fields[schema] = {name: kind for name, kind in kinds.items() if _has_times(kind)}
+        return self._time_fields[schema]
 
     @cached_property
     def _newest(self) -> Any:
@@ -603,7 +615,23 @@ def _with_large_ints(kind: Any, columns: Iterator[pa.ChunkedArray]) -> Any:
 
 def _has_times(kind: Any) -> bool:
     inner = kind.values() if isinstance(kind, dict) else kind if isinstance(kind, list | tuple) else ()
-    return kind is FOUND[datetime] or any(map(_has_times, inner))
+    return isinstance(kind, pa.TimestampType) or any(map(_has_times, inner))
+
+
+def _with_units(kind: Any, value: Any) -> Any:
+    """A decoded value with a `TimeCount` in place of each number that its kind declares as a timestamp."""
+    if isinstance(kind, pa.TimestampType) and type(value) is int:
+        count = TimeCount(value)
+        count.unit_ns = NANOSECONDS[kind.unit]
+        return count
+    if isinstance(value, dict) and isinstance(kind, dict | tuple):
+        return {
+            name: _with_units(kind.get(name) if isinstance(kind, dict) else kind[1], each)
+            for name, each in value.items()
+        }
+    if isinstance(value, list) and isinstance(kind, list):
+        return [_with_units(kind[0], each) for each in value]
+    return value
 
 
 def _has_long_numbers(kind: Any) -> bool:

@@ -177,6 +177,12 @@ class KindTests(SynchronousTestCase):
         self.assertEqual(new.cannot_read(old), [])
         self.assertLess(time.process_time() - began, 5 * parsing)
 
+    def test_depth_limit(self) -> None:
+        """If this failed, the documented limit of 200 levels would be off by one."""
+        deepest = '{"not":' * 199 + '{"type": "string"}' + "}" * 199
+        self.assertEqual(parsed(SchemaText("JSON", deepest)).kind, "JSON")
+        self.assertRaises(RegistryRefusal, parsed, SchemaText("JSON", f'{{"not": {deepest}}}'))
+
     def test_invalid(self) -> None:
         """If this failed, a schema would be taken that no client can use, or people would not hear what is wrong with it."""
         for kind, text, said in [
