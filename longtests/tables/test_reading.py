@@ -317,6 +317,14 @@ class ReadingTests(SynchronousTestCase):
             self.both_ways(topic)
             self.assertEqual(self.client.table(topic)["_key"].to_pylist(), [named + b"\xff\xff\xff"])
 
+    def test_copy_of_a_topic(self) -> None:
+        """If this failed, a copy's values would stay bytes without a word, or although the caller says that they have schemas."""
+        self.client.publish("copy", None, self.register("paid-value", "AVRO", '"int"') + b"\2")
+        with self.assertLogs("nebula.client") as logs:
+            self.assertEqual(self.client.table("copy").column_names[5:], ["_value"])
+        self.assertIn("under the subject copy-value", "".join(logs.output))
+        self.assertEqual(self.client.table("copy", values="schema")["value"].to_pylist(), [1])
+
     def test_schema_that_spells_out_millions(self) -> None:
         """If this failed, a short schema would keep a reader busy for hours."""
         kind: Any = "int"

@@ -43,6 +43,8 @@ class TableBatches:
     def __init__(self, host: ClientHost, topic: str, timeout: float | None, **shape: Any) -> None:
         self._host, self._topic, self._timeout = host, topic, timeout
         self._shape = Shape(topic, **shape)
+        self._trusts_ids = shape.get("values") == "schema"
+        """The caller says that the values name schemas, so those of other topics decode them too."""
         self._spans: Spans = {}
         self._reported: set[str] = set()
         self.failure: ClientError | None = None
@@ -117,7 +119,20 @@ class TableBatches:
                 log.warning(f"{self._topic} is read without its schemas: {refused}")
             return None
         decoder = SchemaDecoder(lambda offset: () if offset else rows)
-        return lambda name, subject: decoder.latest(subject) if name is None else decoder.schema(name, subject)
+
+        def registered(name: int | str | None, subject: str) -> Any:
+            if name is None:
+                return decoder.latest(subject)
+            found = decoder.schema(name, subject)
+            if found is None and subject.endswith("-value"):
+                if self._trusts_ids:
+                    return decoder.schema(name)
+                if "foreign schema" not in self._reported and (why := decoder.why_foreign(name, subject)):
+                    self._reported.add("foreign schema")
+                    log.warning(f'values of {self._topic} are not decoded: {why}, or pass values="schema"')
+            return found
+
+        return registered
 
     async def _raw(self, spans: Spans, size: int = FETCHED) -> AsyncIterator[pa.RecordBatch]:
         """The records as they are stored, partition by partition. The next answer is under way while the caller works on one."""
