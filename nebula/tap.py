@@ -107,7 +107,8 @@ class Options(usage.Options):  # type: ignore[misc]
         try:
             require_posix("The broker")
             self.settings = self._of_worker(load_settings(flags, os.environ))
-            import_module("nebula.native")  # refuses a kernel that is not there
+            import_module("nebula.native")  # refuses to go on if the C extension is required and missing
+            import_module("nebula.broker.network.private_names").require_private_names()
         except StartRefused as refused:
             raise usage.UsageError(str(refused)) from refused
         self._pidfile()

@@ -166,6 +166,7 @@ class World:
             "since": self.began - 86_000,
             "version": "0.1.0",
             "kernel": "C",
+            "fast_path": "on",
             "kernel_reason": "compiled when Nebula was installed",
             "ready": True,
             "leads": leads,

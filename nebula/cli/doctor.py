@@ -315,7 +315,7 @@ def _node(
     if node.get("long_turns"):
         turns = f"computed for more than 50 ms at once {counted(node['long_turns'], 'time')} in ten minutes"
         yield Finding("unknown", "turns", name, f"{turns}; at most {node['longest_turn']}")
-    yield _kernel(node)
+    yield _fast_path(node)
     stop = "may be stopped" if node["may_stop"] else "must not be stopped now: partitions would lose their majority"
     yield Finding("ok" if node["may_stop"] else "unknown", "stopping", name, stop)
 
@@ -340,13 +340,14 @@ def _unreached(name: str, why: ClientError) -> Finding:
     return Finding("bad", "address", name, text, f"Correct --advertise of {name}.")
 
 
-def _kernel(node: dict[str, Any]) -> Finding:
-    """Which kernel the node runs. Python was not meant if nobody asked for it."""
-    language, reason = node.get("kernel"), node.get("kernel_reason") or ""
+def _fast_path(node: dict[str, Any]) -> Finding:
+    """Report whether the node's fast path is on. It is worth a line in the summary if it is off and nobody has asked for that."""
+    language = node.get("kernel")
+    status = node.get("fast_path") or ("on" if language == "C" else f"off: {node.get('kernel_reason')}")
     if not language:
-        return Finding("ok", "kernel", node["node"], "an older release does not say which kernel it runs")
-    meant = language == "C" or reason.startswith("NEBULA_KERNEL")
-    return Finding("ok" if meant else "unknown", "kernel", node["node"], f"kernel in {language}: {reason}")
+        return Finding("ok", "kernel", node["node"], "an older release does not report its fast path")
+    is_intended = status == "on" or status.endswith(("=py", "=false"))
+    return Finding("ok" if is_intended else "unknown", "kernel", node["node"], f"fast path is {status}")
 
 
 def _ready(client: Any, node: dict[str, Any]) -> Finding:

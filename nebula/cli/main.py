@@ -56,11 +56,11 @@ ALIASES = {
 
 
 def _version(context: click.Context, _option: click.Parameter, asked: bool) -> None:
-    """Print the version, and which kernel runs."""
+    """Print the version, and whether the C extension is used."""
     if asked:
         from nebula import __version__, native
 
-        click.echo(f"nebula, version {__version__}\nkernel in {native.LANGUAGE}: {native.REASON}")
+        click.echo(f"nebula, version {__version__}\nbatches are handled in {native.LANGUAGE}: {native.REASON}")
         context.exit()
 
 

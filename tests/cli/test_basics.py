@@ -37,7 +37,9 @@ class BasicsTests(SynchronousTestCase):
     def test_version(self) -> None:
         """If this failed, scripts could not read the version, or nobody would learn that a machine runs without compiled code."""
         ran = nebula("--version")
-        self.assertEqual(ran.out, f"nebula, version {__version__}\nkernel in {native.LANGUAGE}: {native.REASON}\n")
+        self.assertEqual(
+            ran.out, f"nebula, version {__version__}\nbatches are handled in {native.LANGUAGE}: {native.REASON}\n"
+        )
 
     def test_every_command_has_help(self) -> None:
         """If this failed, a command in the table would not exist, or not say what it does."""

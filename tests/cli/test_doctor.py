@@ -6,8 +6,7 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula import native
-from nebula.cli.doctor import Finding, _kernel, _unreached, consistent, lasting, steady, summary
+from nebula.cli.doctor import Finding, _fast_path, _unreached, consistent, lasting, steady, summary
 from nebula.errors.client import CertificateRefused, ConnectionRefused
 from tests.cli.live import Live
 
@@ -95,15 +94,22 @@ class SteadyTests(SynchronousTestCase):
             ["Do: start n1.", "Details: nebula doctor -v"],
         )
 
-    def test_the_kernel(self) -> None:
+    def test_the_fast_path(self) -> None:
         """If this failed, a cluster that is slow because nothing was compiled would not say so, or one that is meant to be would nag."""
         well = Finding("ok", "cluster", None, "Everything works.")
 
-        def said(language: str | None, reason: str | None) -> list[str]:
-            rows = [_kernel({"node": name, "kernel": language, "kernel_reason": reason}) for name in ("n1", "n2")]
+        def said(language: str | None, reason: str | None, status: str | None = None) -> list[str]:
+            rows = [
+                _fast_path({"node": name, "kernel": language, "kernel_reason": reason, "fast_path": status})
+                for name in ("n1", "n2")
+            ]
             return list(summary([well, *rows]))[1:]
 
-        self.assertEqual(said("Python", "no C compiler was there"), ["kernel in Python: no C compiler was there"])
+        self.assertEqual(said("Python", "no C compiler was there"), ["fast path is off: no C compiler was there"])
+        self.assertEqual(
+            said("C", "", "on, but not for TLS connections: x"), ["fast path is on, but not for TLS connections: x"]
+        )
+        self.assertEqual(said("C", "", "off: the setting fast_path=false"), [])
         self.assertEqual(said("Python", "NEBULA_KERNEL=py"), [])
         self.assertEqual(said("C", "compiled when Nebula was installed"), [])
         self.assertEqual(said(None, None), [], "an older release says nothing")
@@ -138,7 +144,7 @@ class DoctorTests(Live):
         rows = await self.settled(
             lambda rows: [row["node"] for row in rows if row["status"] == "bad"] == ["n1"], "doctor"
         )
-        ours = f"kernel in {native.LANGUAGE}: {native.REASON}"
+        ours = f"fast path is {self.cluster.nodes['n2'].fast_path_status}"
         self.assertEqual([row["text"] for row in rows if row["check"] == "kernel"], [ours, ours])
         self.assertIn("BAD", (await self.ran("doctor", "-v")).out)
 

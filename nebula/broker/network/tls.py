@@ -11,6 +11,7 @@ from twisted.protocols.tls import TLSMemoryBIOFactory, TLSMemoryBIOProtocol
 from twisted.python.failure import Failure
 
 from nebula import native
+from nebula.broker.network.private_names import FOR_TLS_ON_THE_FAST_PATH, describe_missing
 from nebula.native.boundary import Endpoint, TlsFunctions
 
 
@@ -30,7 +31,7 @@ class TLSProtocol(TLSMemoryBIOProtocol):
 
     def endpoint(self) -> Endpoint | None:
         """Return the descriptor and the addresses of OpenSSL's objects, for the fast path; None if it cannot use them."""
-        if not (self._handshakeDone and hasattr(self.transport, "is_writable")) or why_not_on_fast_path():
+        if why_not_on_fast_path() or not (self._handshakeDone and hasattr(self.transport, "is_writable")):
             return None
         connection: Any = self._tlsConnection
         pointers = connection._ssl, connection._into_ssl, connection._from_ssl
@@ -48,6 +49,8 @@ def _address(pointer: Any) -> int:
 @cache
 def why_not_on_fast_path() -> str:
     """Give the fast path the functions of pyOpenSSL's own OpenSSL. Return why it cannot use TLS connections, or nothing if it can."""
+    if missing := describe_missing(FOR_TLS_ON_THE_FAST_PATH):
+        return missing
     try:
         ffi = import_module("OpenSSL._util").ffi
         library = import_module("cryptography.hazmat.bindings._rust")._openssl.lib
@@ -55,9 +58,11 @@ def why_not_on_fast_path() -> str:
         connection: Any = SSL.Connection(SSL.Context(SSL.TLS_METHOD))
         for pointer in (connection._ssl, connection._into_ssl, connection._from_ssl):
             _address(pointer)
-        native.EXTENSION.use_tls(functions)
     except (ImportError, AttributeError, TypeError) as error:
         return f"the installed pyOpenSSL or cryptography lacks a name that it needs ({error})"
+    if not hasattr(native.EXTENSION, "use_tls"):
+        return "the C extension has no TLS here"
+    native.EXTENSION.use_tls(functions)
     return ""
 
 

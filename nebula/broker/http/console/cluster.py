@@ -87,6 +87,7 @@ class ClusterHandlers:
         turns, longest = now.get("long_turns", (None, None))
         return {
             "version": news.about["version"], "kernel": news.about.get("kernel"), "kernel_reason": news.about.get("kernel_reason"),
+            "fast_path": news.about.get("fast_path") or None,
             "ready": now["ready"], "leads": snapshot.totals.leads[name],
             "replicas": len(news.replicas) - len(news.replicas.keys() & snapshot.internal()),
             "disk_used": seen.disk_used, "disk_free_bytes": now["disk_free"], "disk_full": now["disk_full"],

@@ -238,6 +238,7 @@ class NodeAbout(TypedDict):
     version: str
     kernel: str
     kernel_reason: str
+    fast_path: NotRequired[str]
     python: str
     started: float
     address: str
@@ -325,13 +326,13 @@ class NodeAccount(TypedDict):
 PRODUCE = wire.NUMBERS["Produce"]
 
 
-def about(settings: NodeSettings, addresses: list[str]) -> NodeAbout:
+def about(settings: NodeSettings, addresses: list[str], fast_path: str = "") -> NodeAbout:
     """What does not change while the process lives. `addresses`: where clients connect."""
     shadowed = {ALIASES[name] for name in settings.given & ALIASES.keys()}  # shown as the operator spelled them
     given = {name: _text(getattr(settings, name)) for name in settings.given - shadowed}
     shared = (each.name for each in SETTABLE if each.name not in PERSONAL)
     return {
-        "version": __version__, "kernel": native.LANGUAGE, "kernel_reason": native.REASON,
+        "version": __version__, "kernel": native.LANGUAGE, "kernel_reason": native.REASON, "fast_path": fast_path,
         "python": platform.python_version(), "started": round(time.time(), 3),
         "address": text_of((settings.host, settings.port)), "client_addresses": addresses,
         "settings": {name: text for name, text in sorted(given.items()) if name != "node"},

@@ -23,8 +23,9 @@ class NodeNumbers(TypedDict):
     """What a node tells of itself; all of it is null while the node is not heard."""
 
     version: Annotated[str | None, "its version of Nebula"]
-    kernel: Annotated[str | None, "the language of its kernel: `C` or `Python`"]
-    kernel_reason: Annotated[str | None, "why it has that kernel"]
+    kernel: Annotated[str | None, "`C` if it has loaded the C extension, otherwise `Python`"]
+    kernel_reason: Annotated[str | None, "the reason for that"]
+    fast_path: Annotated[str | None, "`on`, or why its fast path is off or limited"]
     ready: Annotated[bool | None, "does it know all that the cluster has decided?"]
     leads: Annotated[int | None, "partitions that it leads, without internal ones"]
     replicas: Annotated[int | None, "partitions of which it has a replica, without internal ones"]
