@@ -53,6 +53,7 @@ from nebula.broker.network.gossip import GossipProtocol, gossip_cluster, gossip_
 from nebula.broker.network.listeners import Listeners
 from nebula.broker.network.peer_calls import PeerCalls
 from nebula.broker.network.peers import Peers, raft_factory
+from nebula.broker.network.tls import why_not_on_fast_path
 from nebula.broker.process.attached import Attached
 from nebula.broker.process.counters import Stalls
 from nebula.broker.process.repeated import Repeated
@@ -183,7 +184,9 @@ class NebulaNode(MultiService):
         )  # fmt: skip
         self.host = ReplicaHost(self.identity.me, environment, times, self._dead, self._gave_up, self.repairs)
         self.drain, self.replicas = self.host.drain, self.host.replicas
-        if s.fast_path and getattr(self.reactor, "supports_fast_path", False):
+        why_not = _why_no_fast_path(s, self.reactor)
+        self.fast_path_status = _fast_path_status(why_not)
+        if not why_not:
             fast_path = FastPath(
                 self.replicas, self.drain, self.peers, data.log_syncs, self.clock.seconds, self.wall_ms
             )
@@ -286,7 +289,7 @@ class NebulaNode(MultiService):
             partial(led_by, self.replicas), self.system.time,
         )  # fmt: skip
         gauges = Gauges(self.view, self.data, self.server, self.stalls, self.peers, self.gossip, self.troubles)
-        known = about(self.settings, list(map(text_of, self.listeners.client_addresses or ())))
+        known = about(self.settings, list(map(text_of, self.listeners.client_addresses or ())), self.fast_path_status)
         group_reports = GroupReports(self.coordinators, self.lag, self.wall_ms)
         traffic = TrafficHistory(self.replicas, self.server.timings[PRODUCE])
         reporter = NodeReporter(
@@ -348,9 +351,9 @@ class NebulaNode(MultiService):
         pages = self.settings.listen_http or f"127.0.0.1:{Ports.of(self.settings.port).http}"
         self.log.info(
             "{node} starts: gossip on {gossip}, other nodes on {raft}, clients on {clients}, console on {pages}; "
-            "kernel in {language}: {reason}",
+            "the fast path is {status}",
             node=self.identity.node, gossip=gossip, raft=raft, clients=clients, pages=pages,
-            language=native.LANGUAGE, reason=native.REASON,
+            status=self.fast_path_status,
         )  # fmt: skip
         for name, (host, port) in self.settings.peers.items():
             self.peers.know(name, host, Ports.of(port).raft)
@@ -386,6 +389,7 @@ class NebulaNode(MultiService):
         if self.space.tick():
             self.replicas.resume()
             self.membership.assignment.resume()
+        self.drain.journal.expect_logs(len(self.replicas.groups))
         self.drain.tick()
         self.broker.expire()
         self.security.tick()
@@ -488,3 +492,21 @@ class NebulaNode(MultiService):
 async def _as_deferred(outcome: Any) -> None:
     if isinstance(outcome, Deferred):
         await outcome
+
+
+def _why_no_fast_path(settings: NodeSettings, reactor: Any) -> str:
+    """Return why this node runs without the fast path; nothing if it has one."""
+    if not settings.fast_path:
+        return "the setting fast_path=false"
+    if native.EXTENSION is None:
+        return native.REASON
+    if not getattr(reactor, "supports_fast_path", False):
+        return "it needs Nebula's own reactor on 64-bit Linux, and serves one node per process"
+    return ""
+
+
+def _fast_path_status(why_not: str) -> str:
+    if why_not:
+        return f"off: {why_not}"
+    why_no_tls = why_not_on_fast_path()
+    return f"on, but not for TLS connections: {why_no_tls}" if why_no_tls else "on"

@@ -71,6 +71,8 @@ class JournalSettings:
     """Sizes and times of the journal. Only tests change them."""
 
     initial_bytes: int = 1 << 20
+    bytes_per_log: int = 64 << 10
+    """The ring grows ahead of the load by this for each log: with many logs, a turn that finds it full has to sync many files."""
     max_bytes: int = 64 << 20
     """A frame takes at least one block, so half of this lasts for 8,192 turns."""
     bypass_bytes: int = 256 << 10
@@ -329,7 +331,13 @@ class NodeJournal:
         if urgent or self._clock() - self._oldest_at >= age_s:
             self.checkpoint()
 
+    def expect_logs(self, count: int) -> None:
+        """Let the ring grow to the size for so many logs."""
+        wanted = min(count * self._settings.bytes_per_log, self._settings.max_bytes)
+        self._wanted_bytes = max(self._wanted_bytes, wanted)
+
     def checkpoint_if_half_full(self) -> None:
+        """Begin a checkpoint and let the ring grow, if half of it is in use."""
         if 2 * self.ring.used >= self.ring.size > 0 and not self._checkpointing:
             self._wanted_bytes = max(self._wanted_bytes, min(GROWTH_FACTOR * self.ring.size, self._settings.max_bytes))
             self.checkpoint()

@@ -13,7 +13,7 @@ import os
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from functools import partial
-from itertools import islice, takewhile
+from itertools import takewhile
 from typing import Any, NamedTuple, Protocol
 
 from twisted.logger import Logger
@@ -46,9 +46,9 @@ SUPPORTED_CONFIGS = ("cleanup.policy", "min.insync.replicas")
 """Of the configs that keep a topic off Python's shortcut, the fast path supports these with any value."""
 MAX_ATTACHED_AT_ONCE = 256
 """Replicas that are attached before one wait: a few milliseconds. After a node's failure there may be thousands."""
-REFRESH_INTERVAL_S, REFRESHED_PER_INTERVAL, MAX_STALE_S = 0.1, 8, 5.0
-"""Stale replicas that nobody uses are refreshed too, oldest first: a few in each interval, and all that have reached the maximum age.
-That keeps their sync marks, metrics and activity current."""
+REFRESH_INTERVAL_S, FEW_STALE, MAX_STALE_S = 0.1, 4, 5.0
+"""Stale replicas that nobody uses are refreshed too: in each interval while they are few, and otherwise at the maximum age. That keeps
+their sync marks, checkpoints and activity current."""
 
 
 class PeerConnections(Protocol):
@@ -164,6 +164,14 @@ class AttachedReplicas:
         if replica.group in self.attached or replica.group in self.led:
             self._commit_changed[replica.group] = replica
 
+    def persisted(self, replica: Replica) -> bool:
+        """Record that Python has synced a replica's log. Return whether the replica is attached; it stays so."""
+        if replica.group not in self.attached:
+            self.detach(replica)
+            return False
+        self._commit_changed[replica.group] = replica
+        return True
+
     def make_readable(self, replica: Replica) -> None:
         """Let the fast path serve fetches of a leader."""
         self._readable.add(replica.group)
@@ -203,10 +211,12 @@ class AttachedReplicas:
             self._report_commit(self._commit_changed.popitem()[1])
 
     def _report_commit(self, replica: Replica) -> None:
-        applied = replica.applied
+        raft = replica.raft
         if replica.group in self._readable:
             self._report_readable(replica)
-        self._extension.set_commit(self._handle, replica.group, *applied, min(replica.awaited, NEVER))
+        term, commit = raft.applied_end
+        persisted = _offset(raft.persisted_end, raft.term)
+        self._extension.set_commit(self._handle, replica.group, term, commit, persisted, min(replica.awaited, NEVER))
 
     def _report_readable(self, replica: Replica) -> None:
         file = replica.log.chain.active.file
@@ -350,8 +360,8 @@ class AttachedReplicas:
 
     def _refresh_oldest(self, now: float) -> None:
         self._next_refresh = now + REFRESH_INTERVAL_S
-        overdue = sum(1 for _ in takewhile(lambda since: since <= now - MAX_STALE_S, self._stale.values()))
-        for replica in list(islice(self._stale, max(overdue, REFRESHED_PER_INTERVAL))):
+        latest = now if len(self._stale) <= FEW_STALE else now - MAX_STALE_S
+        for replica, _since in list(takewhile(lambda row: row[1] <= latest, self._stale.items())):
             replica.refresh()
 
     def track_unreported(self) -> None:

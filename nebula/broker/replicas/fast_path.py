@@ -93,8 +93,9 @@ class FastPath:
         self.partitions = AttachedReplicas(self._extension, self._handle, replicas, drain, self)
         self.detach = self.partitions.detach
         self.commit_changed = self.partitions.commit_changed
+        self.persisted = self.partitions.persisted
         self.report_progress = self.partitions.track_unreported
-        """These three are the drain's hooks, without a call in between."""
+        """These four are the drain's hooks, without a call in between."""
         self.is_auth_required: Callable[[], bool] = bool
         self.rules: object = None
         """How far the cluster's state was applied, and whether ACLs were checked, when the clients' grants were last withdrawn."""

@@ -359,9 +359,9 @@ class Replica(ReplicaState):
 
     def cached(self, end: Position) -> None:
         """The log is in the page cache up to `end`, which is enough for a topic with write.caching."""
-        self._drain.detach(self)
         self.raft.persisted(end)
-        self.steady_state.counted()
+        fast_path = self._drain.fast_path
+        self.steady_state.counted(at_once=fast_path is not None and fast_path.persisted(self))
 
     def ballot_persisted(self, ballot: Any) -> None:
         self.raft.ballot_persisted(ballot)
@@ -607,8 +607,11 @@ class SteadyState:
             raft.step(sender, message)
             self._drain.mark(self._replica)
 
-    def counted(self) -> None:
-        """Raft has counted what is on a disk: acknowledge it as a follower, or answer clients at the end of the turn."""
+    def counted(self, at_once: bool = False) -> None:
+        """Act on what Raft has counted as durable: acknowledge it as a follower, or respond to clients at the end of the turn.
+
+        With `at_once` a leader responds now, which keeps it on the fast path.
+        """
         replica, drain = self._replica, self._drain
         raft = replica.raft
         if replica.unusual or replica.deposed:
@@ -618,6 +621,8 @@ class SteadyState:
                 drain.send(to, replica.group, message)
         elif raft.busy:
             drain.mark(replica)
+        elif raft.commit is not raft.applied_end and at_once:
+            replica.advance(raft.commit)
         elif raft.commit is not raft.applied_end:
             drain.check_later(replica)
 

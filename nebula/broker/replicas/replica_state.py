@@ -70,6 +70,11 @@ class ReplicaState:
         self.refresh()
         return self._fetched
 
+    @property
+    def known_behind_checkpoint(self) -> int:
+        """The log's `behind_checkpoint` without a refresh, for rounds over all replicas. It lags by at most a few seconds."""
+        return self._log.behind_checkpoint
+
     def track_active_segment(self) -> None:
         """Have the journal's next checkpoint sync the active segment. That needs no refresh, because only Python begins segments."""
         self._log.chain.journaled(0)

@@ -521,7 +521,7 @@ class Replicas(ReplicaListener):
             return self._drain.disk_failed(error)
         saved = 0
         for replica in self._to_save.some():
-            if replica.log.behind_checkpoint >= at_least:
+            if replica.known_behind_checkpoint >= at_least:
                 saved += bool(self._drain.guard(replica, replica.save_soon, at_least))
             if saved == CHECKPOINTS_PER_TICK:
                 return

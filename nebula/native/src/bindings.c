@@ -138,12 +138,15 @@ PYTHON_FUNCTION(detach) {
     return none_or_exception();
 }
 
-/* set_commit(fast_path, group, term, commit, wake_at): Python has committed so far, and waits for `wake_at`. */
+/* set_commit(fast_path, group, term, commit, persisted, wake_at): Python has committed up to (term, commit), has synced
+   up to `persisted`, and waits for the commit of `wake_at`. */
 PYTHON_FUNCTION(set_commit) {
-    FastPath *fp = fast_path_argument("set_commit", args, nargs, 5);
+    FastPath *fp = fast_path_argument("set_commit", args, nargs, 6);
     Partition *partition = partition_argument(fp, args);
-    int64_t term, commit, wake_at;
-    if (partition && as_integer(args[2], &term) && as_integer(args[3], &commit) && as_integer(args[4], &wake_at)) {
+    int64_t term, commit, persisted, wake_at;
+    if (partition && as_integer(args[2], &term) && as_integer(args[3], &commit) && as_integer(args[4], &persisted)
+        && as_integer(args[5], &wake_at)) {
+        partition->persisted = persisted;
         partition->wake_at = wake_at;
         if (term == partition->segment.term) {
             partition_set_commit(fp, partition, commit);

@@ -88,7 +88,7 @@ class FetchAttempts:
             return self._checked(outcome[0])
         poll = LongPoll(self._api.turns, self._caller.connection, self._again, self._checked)
         first = None if outcome is not None else Deferred.fromCoroutine(self._first_in_turns(steps))
-        return poll.wait([self._session], self._body["max_wait_ms"], first).addErrback(self._abandon)
+        return poll.wait([self._session], self._body["max_wait_ms"], first).addErrback(self._failed)
 
     async def _first_in_turns(self, steps: Iterator[AttemptResult | None]) -> AttemptResult:
         """Finish a long first attempt. Later requests wait, because what is read for a response counts only once that is sent."""
@@ -137,10 +137,13 @@ class FetchAttempts:
             if self._session.is_over:
                 self._session.close()
 
-    def _abandon(self, failure: Failure | None = None) -> Failure | None:
+    def _abandon(self) -> None:
         """Stop watching the partitions, because the connection ends."""
         self._session.unwatch_replicas()
         self._finish()
+
+    def _failed(self, failure: Failure) -> Failure:
+        self._abandon()
         return failure
 
     def _attempt(self) -> Iterator[AttemptResult | None]:
