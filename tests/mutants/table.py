@@ -15,6 +15,7 @@ from nebula.broker.disk.commit import GroupCommit
 from nebula.broker.kafka.apis.fetch import FetchAttempts
 from nebula.broker.kafka.auth.scram import ScramExchange
 from nebula.broker.kafka.client_sockets import PendingProduceResponse
+from nebula.broker.kafka.fetch_handover import FetchHandover
 from nebula.broker.kafka.fetch_sessions import Sessions
 from nebula.broker.kafka.partition_servers import PartitionServers
 from nebula.broker.kafka.server import ClientProtocol
@@ -22,6 +23,7 @@ from nebula.broker.network import duplicate_names
 from nebula.broker.network.peers import Peers
 from nebula.broker.network.transport import FramedProtocol
 from nebula.broker.replicas.appends import ReplicaProducers, StrictWaiters
+from nebula.broker.replicas.attached_replicas import AttachedReplicas
 from nebula.broker.replicas.dormancy import Dormancy
 from nebula.broker.replicas.drain import Drain
 from nebula.broker.replicas.fast_path import FastPath
@@ -60,6 +62,7 @@ from tests.mutants.steady import STEADY
 
 PAPER = "raft.test_paper"
 SCENES = "simulation.test_scenes"
+FETCHES = "broker.kafka.test_fast_fetch.FastFetchTests"
 SOCKETS = "broker.kafka.test_client_sockets.ClientSocketsTests"
 TRANSACTED = "broker.kafka.test_transactions"
 MARKERS = "broker.coordinators.test_markers"
@@ -332,21 +335,36 @@ PRODUCERS = (
     Mutant("what comes behind a lost batch hears of a gap",
            PendingProduceResponse.settled, "self.connection.refused.note(", "(",
            (Test("broker.replicas.test_short_way.ShortWayTests.test_what_comes_behind_a_lost_batch"),)),
-    Mutant("an answer in a lane goes to the next client with its descriptor",
+    Mutant("an answer on the fast path goes to the next client with its descriptor",
            FramedProtocol.connectionLost, "self.detach()", "pass",
            (Test(f"{SOCKETS}.test_the_next_client_with_its_descriptor"),)),
-    Mutant("a lane answers before Python's earlier answers have left",
+    Mutant("the fast path answers before Python's earlier answers have left",
            ClientProtocol.is_writable, "self.row or ", "",
            (Test(f"{SOCKETS}.test_behind_an_answer_of_python"),)),
-    Mutant("answers stay in the lane of a leader that was replaced",
+    Mutant("answers stay on the fast path of a leader that was replaced",
            FastPath.leadership_lost, "self.take_clients_back()", "pass",
            (Test(f"{SOCKETS}.test_leadership_is_lost"),)),
-    Mutant("a client keeps its lanes when its rights end",
+    Mutant("a client keeps its grants when its ACLs are removed",
            FastPath._prepare, "self.take_clients_back()", "pass",
            (Test(f"{SOCKETS}.test_rights_and_quotas"),)),
-    Mutant("nobody syncs what a lane has left to Python",
+    Mutant("a checkpoint frees frames of the fast path whose segments it has not synced",
+           AttachedReplicas.track_unreported, "replica.track_active_segment()", "pass",
+           (Test("simulation.test_fast_path.FastPathTests.test_a_checkpoint_before_a_refresh"),)),
+    Mutant("a leader in doubt serves fetches on the fast path",
+           AttachedReplicas._report_readable, "not replica.serving or ", "",
+           (Test(f"{FETCHES}.test_a_leader_in_doubt"),)),
+    Mutant("the fast path serves a topic that the client may not read",
+           FetchHandover.hand_over, "not self._authorizer.may(caller, Operation.READ, Resource.TOPIC, topic.name)", "False",
+           (Test(f"{FETCHES}.test_acls"),)),
+    Mutant("a session forgets the requests that the fast path has served",
+           FetchHandover.take_back, "session.epoch = released.session_epoch", "pass",
+           (Test(f"{FETCHES}.test_equal_responses"),)),
+    Mutant("the fast path serves open transactions to read_committed consumers",
+           ReplicaProducers.unstable_offsets, "transactions.first_undecided(NEVER)", "NEVER",
+           (Test(f"{FETCHES}.test_transactions"),)),
+    Mutant("nobody syncs what the fast path has left to Python",
            Chain.grew, "self._unsynced.wrote(file, segment, segment.size - nbytes)", "pass",
-           (Test("simulation.test_fast_path.LaneTests.test_slow_disks"),)),
+           (Test("simulation.test_fast_path.FastPathTests.test_slow_disks"),)),
     Mutant("producers are remembered by batches that were cut off",
            Replica.carry_out, "if ready.truncate is not None or lost:", "if False:",
            (Test("broker.replicas.test_overtaken.DeposedTests"),)),

@@ -103,7 +103,7 @@ class Harness:
             peers=[PeerState(LEADER, OUTBOUND)] if limits is None else [],
         )
         assert self.extension.attach(self.handle, attachment)
-        self.extension.set_commit(self.handle, group, term, 0, NEVER)
+        self.extension.set_commit(self.handle, group, term, 0, end, NEVER)
 
     def connect(self, fd: int, kind: int = CLIENT, **setup: Any) -> None:
         self.extension.add_connection(self.handle, ConnectionSetup(Endpoint(fd), kind, **setup))

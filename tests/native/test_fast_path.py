@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import errno
+import gc
 import random
 import struct
+import sys
 from collections import defaultdict
+from itertools import pairwise
 from typing import Any
 from unittest.mock import patch
 
@@ -25,6 +28,7 @@ from nebula.records.control import TransactionEnd, end_batch
 from nebula.records.entries import Run
 from nebula.records.record import build_batch
 from nebula.storage.journal_format import ENTRY, encode_frame
+from tests.native.fetching import check_fetch, fetch_request
 from tests.native.harness import ANY_BATCH, INBOUND, OUTBOUND, Harness, framed, raft_frame
 from tests.native.model import take
 from tests.native.publishes import NOW, TOPICS, Producer, open_runs, stream
@@ -94,6 +98,18 @@ def compare_appends(extension: Any, rng: random.Random) -> bool:
         expected = b"", b"", [(LEFTOVER_FRAME, INBOUND, frame)]
         assert (harness.files[9], harness.sent[OUTBOUND], leftovers) == expected, run.hex()
     return is_accepted
+
+
+def compare_fetches(extension: Any, rng: random.Random) -> bool:
+    """Send a fetch. Now and then the request or the segment is corrupt. Return whether the fast path has responded."""
+    data = bytearray(fetch_request(rng))
+    if rng.random() < 0.3:
+        return check_fetch(extension, bytes(data), rng.randrange(1 << 16))
+    if rng.random() < 0.4:
+        data[rng.randrange(len(data))] = rng.getrandbits(8)
+        return check_fetch(extension, bytes(data))
+    assert check_fetch(extension, bytes(data)), data.hex()
+    return True
 
 
 def one_batch(offset: int, size: int = 1) -> Append:
@@ -170,6 +186,25 @@ class FastPathTests(SynchronousTestCase):
         """If this failed, a follower would acknowledge what Python refuses, or lose what it leaves to Python."""
         accepted = sum(compare_appends(compiled_extension(), random.Random(seed)) for seed in range(400))
         self.assertIn(accepted, range(30, 370))
+
+    def test_fetches(self) -> None:
+        """If this failed, a consumer would get uncommitted or wrong batches, or a response to a request that Python refuses."""
+        served = sum(compare_fetches(compiled_extension(), random.Random(seed)) for seed in range(500))
+        self.assertIn(served, range(300, 490))
+
+    def test_references_are_released(self) -> None:
+        """If this failed, a node would leak memory with each request or each attachment."""
+
+        def blocks(seeds: range) -> int:
+            for rng in map(random.Random, seeds):
+                for compare in (compare_publishes, compare_appends, compare_fetches):
+                    compare(compiled_extension(), rng)
+            gc.collect()
+            return sys.getallocatedblocks()
+
+        counts = [blocks(range(40)) for _ in range(4)]
+        growth = [after - before for before, after in pairwise(counts)]
+        self.assertLess(min(growth), 10, growth)  # the interpreter's caches grow at times, and a leak every time
 
     def test_transactions_that_are_followed(self) -> None:
         """If this failed, a follower that becomes the leader would know other transactions, or other producers, than its log has."""

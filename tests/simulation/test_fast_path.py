@@ -1,4 +1,4 @@
-"""Whole nodes whose records go by lanes, and the moments at which a lane must not go on."""
+"""Whole nodes whose records go by the fast path, and the moments at which the fast path must not go on."""
 
 from __future__ import annotations
 
@@ -24,8 +24,8 @@ def fast_path_of(member: Member) -> FastPath:
     return member.node.peers.fast_path
 
 
-class LaneTests(SynchronousTestCase):
-    """Three nodes with lanes, of which Python takes nothing back without a reason."""
+class FastPathTests(SynchronousTestCase):
+    """Three nodes with the fast path, of which Python takes nothing back without a reason."""
 
     def setUp(self) -> None:
         self.patch(native, "EXTENSION", compiled_extension())
@@ -33,7 +33,7 @@ class LaneTests(SynchronousTestCase):
 
     @contextmanager
     def steady(self, **configs: str) -> Iterator[tuple[Scene, OperatedTopic, Member, list[Member]]]:
-        """A topic whose next publish goes by lanes on all nodes; its leader, and its followers."""
+        """A topic whose next publish goes by the fast path on all nodes; its leader, and its followers."""
         self.patch(reactor, "UNREST", (0.0,))
         with Scene() as scene:
             topic = scene.create("t", **configs)
@@ -45,12 +45,12 @@ class LaneTests(SynchronousTestCase):
             yield scene, topic, leader, [member for member in scene.members.values() if member is not leader]
 
     def test_busy_worlds(self) -> None:
-        """If this failed, a lane that meets a fault, or is taken back at some moment, would lose or double a record."""
+        """If this failed, a fast path that meets a fault, or is taken back at some moment, would lose or double a record."""
         for seed in range(2):
             BusyWorld(seed, 1.0).run()
 
     def test_slow_disks(self) -> None:
-        """If this failed, a lane would acknowledge what is not on a majority's disks yet, or go on syncing a slow disk by itself."""
+        """If this failed, the fast path would acknowledge what is not on a majority's disks yet, or go on syncing a slow disk by itself."""
         with self.steady() as (scene, topic, leader, followers):
             for slow in (followers, [leader, followers[0]], [leader]):
                 for member in scene.members.values():
@@ -63,7 +63,7 @@ class LaneTests(SynchronousTestCase):
             self.assertLessEqual(leader.node.data.log_syncs.in_place()[0], 0)
 
     def test_full_disks(self) -> None:
-        """If this failed, batches that a lane took and could not write would be lost, or stored twice, or end the node."""
+        """If this failed, batches that the fast path took and could not write would be lost, or stored twice, or end the node."""
         for leads in (True, False):
             with self.steady() as (scene, topic, leader, followers):
                 full = leader if leads else followers[0]
@@ -79,7 +79,7 @@ class LaneTests(SynchronousTestCase):
                 self.assertEqual(scene.writer.failed, {})
 
     def test_failing_disks(self) -> None:
-        """If this failed, lanes would acknowledge records after a sync that failed (durability rule 3)."""
+        """If this failed, the fast path would acknowledge records after a sync that failed (durability rule 3)."""
         with self.steady() as (scene, topic, leader, followers):
             for member in (leader, followers[0]):
                 member.machine.files.failing = member.machine.files.excused = True
@@ -88,8 +88,34 @@ class LaneTests(SynchronousTestCase):
             scene.run_for(0.05)
             self.assertEqual(([node and node.exit_code for node in nodes], scene.acks), ([5, 5], acks))
 
+    def test_a_checkpoint_before_a_refresh(self) -> None:
+        """If this failed, a checkpoint would free journal frames whose records are in no synced segment yet."""
+        self.patch(reactor, "UNREST", (0.0,))
+        with Scene() as scene:
+            topic = scene.create("t", 12)
+            nodes = [member.node for member in scene.members.values() if member.node is not None]
+            journals = [node.drain.journal for node in nodes]
+            for _ in range(3):
+                for node in nodes:
+                    for replica in node.replicas.groups.values():
+                        replica.refresh()
+                    node.drain.journal.checkpoint()
+                scene.run_for(0.2)
+                for partition in range(12):
+                    scene.publish(topic, 1, partition)
+            self.assertTrue(all(journal.ring.used for journal in journals))
+            for journal in journals:
+                journal.checkpoint()
+            scene.wait("the journals are empty", lambda: not any(journal.ring.used for journal in journals))
+            for member in scene.members.values():
+                segments = [
+                    inode for path, inode in member.machine.files.walk() if "t-" in path and path.endswith(".log")
+                ]
+                self.assertEqual([inode.durable == inode.seen for inode in segments], 12 * [True])
+                member.cut_power()
+
     def test_a_leader_that_is_cut_off(self) -> None:
-        """If this failed, the answers that wait in a lane would never leave, or count as true by the next leader's commit."""
+        """If this failed, the answers that wait on the fast path would never leave, or count as true by the next leader's commit."""
         with self.steady() as (scene, topic, leader, followers):
             here = leader.machine.address
             for other in (member.machine.address for member in followers):
@@ -103,7 +129,7 @@ class LaneTests(SynchronousTestCase):
             self.assertEqual(scene.writer.failed, {})
 
     def test_a_follower_that_is_away(self) -> None:
-        """If this failed, a partition would leave its lane for as long as one node is down, or that node would never catch up."""
+        """If this failed, a partition would leave the fast path for as long as one node is down, or that node would never catch up."""
         with self.steady() as (scene, topic, leader, followers):
             followers[0].kill()
             before = fast_path_of(leader).produces
@@ -111,8 +137,8 @@ class LaneTests(SynchronousTestCase):
                 scene.publish(topic, 3)
             self.assertGreater(fast_path_of(leader).produces, before + 20)
 
-    def test_links_that_the_kernel_cannot_use(self) -> None:
-        """If this failed, each publish would wait for a heartbeat where the kernel can read clients and cannot write to other nodes."""
+    def test_links_that_the_fast_path_cannot_use(self) -> None:
+        """If this failed, each publish would wait for a heartbeat where C can read from clients and cannot write to other nodes."""
         self.patch(PeerProtocol, "endpoint", lambda _self: None)
         with Scene() as scene:
             topic = scene.create("t")

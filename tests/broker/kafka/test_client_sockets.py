@@ -1,4 +1,4 @@
-"""Clients that are lent to the lanes, over real sockets: who gets which answer, and what stays with Python."""
+"""Producers on the fast path, over real sockets: who gets which response, and what stays with Python."""
 
 from __future__ import annotations
 
@@ -84,7 +84,7 @@ class Client:
         return data
 
 
-class ClientSocketsTests(SynchronousTestCase):
+class SocketCase(SynchronousTestCase):
     """A leader with real sockets. The test ends its turns, and says when followers have everything."""
 
     def setUp(self) -> None:
@@ -95,7 +95,7 @@ class ClientSocketsTests(SynchronousTestCase):
         self.reactor = TurnReactor()
         self.addCleanup(self.close)
         self.patch(native, "EXTENSION", compiled_extension())
-        self.patch(Replicas, "paused_after", 1e12)  # the node's clock is the test's, and the kernel's is the machine's
+        self.patch(Replicas, "paused_after", 1e12)  # the node's clock is the test's, and that of C is the machine's
         vars(self.leader)["outbound"] = lambda _to, _bulk: None  # Python feeds the followers
         syncs, server, links = GroupCommit(self.reactor), self.leader.server, cast(Any, self.leader)
         self.addCleanup(syncs.stop)
@@ -124,7 +124,7 @@ class ClientSocketsTests(SynchronousTestCase):
             self.reactor.doPoll(0)
 
     def connect(self, count: int, **asked: Any) -> list[Client]:
-        """New clients, whose next publish of this kind a lane takes."""
+        """New clients, whose next produce request of this kind the fast path handles."""
         new = [Client(self.port.getHost().port, len(self.clients) + number) for number in range(count)]
         self.clients += new
         self.turn()
@@ -141,7 +141,7 @@ class ClientSocketsTests(SynchronousTestCase):
         return new
 
     def publish(self, client: Client, **asked: Any) -> tuple[int, bool]:
-        """The error code of one publish, and whether a lane has answered it."""
+        """The error code of one publish, and whether the fast path has answered it."""
         before = self.fast_path.produces
         client.socket.send(client.request(**asked))
         self.turn()
@@ -154,6 +154,10 @@ class ClientSocketsTests(SynchronousTestCase):
         self.leader.run()
         self.leader.acknowledge()
         self.turn()
+
+
+class ClientSocketsTests(SocketCase):
+    """Producers."""
 
     def test_each_gets_its_own(self) -> None:
         """If this failed, a producer would take another one's answer for its own."""
@@ -235,7 +239,7 @@ class ClientSocketsTests(SynchronousTestCase):
         self.assertEqual([client.answers() for client in clients[1:]], [client.asked for client in clients[1:]])
 
     def test_much_comes_back_at_once(self) -> None:
-        """If this failed, publishes that a lane has read and not taken would overtake each other, or count as memory for ever."""
+        """If this failed, publishes that the fast path has read and not taken would overtake each other, or count as memory for ever."""
         (client,) = self.connect(1)
         (connection,) = self.leader.server.connections
         connection.detach()
@@ -312,7 +316,7 @@ class ClientSocketsTests(SynchronousTestCase):
         self.assertEqual(client.answers(come), client.asked)
 
     def test_behind_an_answer_of_python(self) -> None:
-        """If this failed, a lane's answer would overtake an earlier one that Python owes."""
+        """If this failed, a response of the fast path would overtake an earlier one that Python owes."""
         self.leader.create("alone")
         (client,) = self.connect(1, topics=("alone",))
         for topic in (TOPIC, "alone"):  # Python takes the first, for which there was no grant
@@ -325,7 +329,7 @@ class ClientSocketsTests(SynchronousTestCase):
         self.assertEqual(client.answers(), client.asked)
 
     def test_large_publishes(self) -> None:
-        """If this failed, a request would be damaged that the lanes and Python have each read a part of."""
+        """If this failed, a request would be damaged that the fast path and Python have each read a part of."""
         (client,) = self.connect(1)
         (connection,) = self.leader.server.connections
         for taken_back in (False, True):
@@ -366,7 +370,7 @@ class ClientSocketsTests(SynchronousTestCase):
         self.assertEqual({self.publish(client) for _ in range(5)}, {(errors.TOPIC_AUTHORIZATION_FAILED, False)})
 
     def test_bytes_count_for_a_quota(self) -> None:
-        """If this failed, lanes would let a client publish more than its quota, or hold one up that stays below it."""
+        """If this failed, the fast path would let a client publish more than its quota, or hold one up that stays below it."""
         self.leader.submit(AlterQuotas((("client-id", "c"),), ((PRODUCED, 1000.0),)))
         self.leader.broker.quotas.tick()
         (client,) = self.connect(1)
@@ -379,7 +383,7 @@ class ClientSocketsTests(SynchronousTestCase):
         self.assertGreater(self.fast_path.produces, published // 4)
 
     def test_configs(self) -> None:
-        """If this failed, a lane would take what its topic refuses, or compacted topics would go the slow way."""
+        """If this failed, the fast path would take what its topic refuses, or compacted topics would go the slow way."""
         (client,) = self.connect(1)
         self.leader.submit(SetConfigs(TOPIC, {"cleanup.policy": "compact", "max.message.bytes": "200"}))
         keyed, keyless, late = (b"k", b"v", (), 1000), (None, b"v", (), 1000), (b"k", b"v", (), 1 << 33)
@@ -426,10 +430,10 @@ class ClientSocketsTests(SynchronousTestCase):
             [(False, False), (True, True)],
         )
 
-    def test_lanes_that_fail(self) -> None:
-        """If this failed, a node whose lanes have met a bug would neither work nor end."""
+    def test_a_fast_path_that_fails(self) -> None:
+        """If this failed, a node whose fast path has met a bug would neither work nor end."""
         (client,) = self.connect(1)
-        client.socket.sendall(client.request(30_000))  # from then on its lane reads so much at once
+        client.socket.sendall(client.request(30_000))  # from then on the fast path reads so much at once
         self.turn(4)
         ended: list[BaseException] = []
         self.patch(self.leader.drain, "_failed", ended.append)
@@ -444,7 +448,7 @@ class ClientSocketsTests(SynchronousTestCase):
         self.leader.replica.log.segment_bytes = 1 << 30  # at the end of one, Python reads all clients
         clients = self.connect(42)
         request = clients[0].request(56_000)  # a socket takes it at once, and 38 of them fill a turn
-        for client in clients:  # from then on its lane reads so much at once
+        for client in clients:  # from then on the fast path reads so much at once
             client.socket.sendall(request)
             self.turn(4)
             self.commit()

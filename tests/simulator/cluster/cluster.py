@@ -239,6 +239,8 @@ class SimulatedCluster:
             return
         name = node.identity.incarnation
         for group, replica in node.replicas.groups.items():
+            if replica.take_progress is not None:
+                continue  # a check would refresh it, and hide the faults of replicas that lag behind the fast path
             try:
                 self._invariants[group].check(name, replica.raft)
             except InvariantBroken as broken:
