@@ -15,8 +15,9 @@ static: lint format types imports  ## look at the source without running it
 lint: $(VENV)/complete  ## find mistakes and unsorted imports
 	$(BIN)/ruff check -q .
 
-format: $(VENV)/complete  ## say which files `ruff format .` would change
+format: $(VENV)/complete  ## say which files `ruff format .` or clang-format would change
 	$(BIN)/ruff format -q --check .
+	$(BIN)/clang-format --dry-run -Werror nebula/native/src/*.[ch]
 
 types: $(VENV)/complete  ## check the types
 	$(BIN)/mypy

@@ -14,6 +14,7 @@ from unittest import SkipTest
 PACKAGES = {
     "chromium": "chromium",
     "cc": "gcc",
+    "clang": "clang",
     "curl": "curl",
     "fiu-run": "fiu-utils",
     "git": "git",

@@ -1,56 +1,62 @@
-"""The kernel in C reads nothing but what it was given. AddressSanitizer sees each byte that it touches."""
+"""The C extension reads nothing but what it was given. AddressSanitizer sees each byte that it touches."""
 
 from __future__ import annotations
 
 import os
+import re
 import shutil
 import subprocess
 import sys
+from importlib.util import find_spec
 from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from longtests.sanitizers import compile_sanitized, sanitized_environ
 from longtests.tools import need
 from nebula.native import builder
 
 ROOT = Path(__file__).parents[2]
-INPUTS = 1500
-FLAGS = "-g -fsanitize=address,undefined -fsanitize-undefined-trap-on-error"
+INPUTS, GUIDED_INPUTS = 1000, 8000
 
 
 class SanitizedTests(SynchronousTestCase):
-    """A kernel that is compiled with GCC's sanitizers, in a process of its own."""
+    """An extension that is compiled with sanitizers, in a process of its own."""
 
     def setUp(self) -> None:
-        need("cc")
-        self.source = Path(self.mktemp()).absolute()
-        self.source.mkdir()
-        for path in builder.HERE.glob("*.[ch]"):
-            shutil.copy(path, self.source)
-        self.patch(builder, "HERE", self.source)
-        self.patch(os, "environ", os.environ | {"CFLAGS": FLAGS})
+        self.source = Path(shutil.copytree(builder.SOURCES, self.mktemp())).absolute()
+        self.library = self.source / builder.COMPILED
+        self.patch(builder, "SOURCES", self.source)
 
-    def feed(self, inputs: int) -> subprocess.CompletedProcess[str]:
-        """Compile the source, and give the kernel so many inputs."""
-        library = self.source / builder.COMPILED
-        self.assertEqual(builder.compile_with(["cc"], library), "")
-        runtime = subprocess.run(["cc", "-print-file-name=libasan.so"], capture_output=True, text=True).stdout.strip()
-        # Python's own allocator would hide where an object ends, and Python leaves things in memory at its end.
-        more = {"LD_PRELOAD": runtime, "PYTHONMALLOC": "malloc", "ASAN_OPTIONS": "detect_leaks=0"}
-        words = [sys.executable, "-m", "longtests.fuzz.native", str(library), str(inputs)]
-        return subprocess.run(words, cwd=ROOT, env=os.environ | more, capture_output=True, text=True, timeout=900)
+    def run_module(self, module: str, *arguments: object, runtime: str = "") -> subprocess.CompletedProcess[str]:
+        command = [sys.executable, "-m", module, str(self.library), *map(str, arguments)]
+        environ = os.environ | sanitized_environ(runtime)
+        return subprocess.run(command, cwd=ROOT, env=environ, capture_output=True, text=True, timeout=900)
 
     def test_random_bytes(self) -> None:
-        """If this failed, a stranger's bytes could end a node, or show him what is in its memory."""
-        done = self.feed(INPUTS)
+        """If this failed, a client's bytes could end a node, or show the client what is in its memory."""
+        compile_sanitized(self.library)
+        done = self.run_module("longtests.fuzz.native", INPUTS)
         self.assertEqual(
-            (done.returncode, done.stdout), (0, f"{INPUTS} inputs, both kernels agree\n"), done.stderr[-3000:]
+            (done.returncode, done.stdout), (0, f"{INPUTS} inputs, C and Python agree\n"), done.stderr[-3000:]
         )
 
     def test_a_missing_check_is_noticed(self) -> None:
-        """If this failed, the other test would hold whatever the kernel reads."""
-        path = self.source / "_native.c"
+        """If this failed, the other tests would pass whatever the extension reads."""
+        path = self.source / "batch.c"
         text = path.read_text()
-        self.assertEqual(text.count("size <= left && "), 1)
-        path.write_text(text.replace("size <= left && ", ""))
-        self.assertIn("heap-buffer-overflow", self.feed(INPUTS).stderr)
+        self.assertEqual(text.count("batch_size(batch) <= available && "), 1)
+        path.write_text(text.replace("batch_size(batch) <= available && ", ""))
+        compile_sanitized(self.library, "-O0")
+        self.assertIn("heap-buffer-overflow", self.run_module("longtests.fuzz.native", INPUTS).stderr)
+
+    def test_coverage_guided(self) -> None:
+        """If this failed, some path through the C parsers would crash, or accept what Python refuses."""
+        need("clang")
+        self.assertEqual(builder.compile_with(["clang", "-g", "-fsanitize=address,fuzzer-no-link"], self.library), "")
+        runtime = Path(find_spec("atheris").origin).parents[1] / "asan_with_fuzzer.so"
+        flags = f"-runs={GUIDED_INPUTS}", "-seed=1", f"-artifact_prefix={self.source}/"
+        done = self.run_module("longtests.fuzz.native_guided", self.source / "corpus", *flags, runtime=str(runtime))
+        self.assertEqual(done.returncode, 0, done.stderr[-3000:])
+        first, *_, last = map(int, re.findall(r" cov: (\d+)", done.stderr))
+        self.assertGreater(last, first, "the fuzzer sees no coverage of the C")

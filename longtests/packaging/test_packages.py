@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
-import sysconfig
 import tarfile
 import tempfile
 import zipfile
@@ -15,13 +14,14 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from longtests.packaging.release import ROOT, source, wheel
 from longtests.tools import run
+from nebula.native import builder
 
 
 class PackageTests(SynchronousTestCase):
     """The packed source, and a wheel made of it."""
 
     def test_nothing_is_missing(self) -> None:
-        """If this failed, an installed Nebula would lack a page of the console, its plugin for twistd, or the kernel in C."""
+        """If this failed, an installed Nebula would lack a page of the console, its plugin for twistd, or the C extension."""
         with tempfile.TemporaryDirectory(prefix="with blanks ") as folder:
             place = Path(folder)
             packed = source(place)
@@ -34,14 +34,16 @@ class PackageTests(SynchronousTestCase):
             tracked, _ = run(["git", "-C", str(ROOT), "ls-files", "nebula", "twisted"])
             self.assertEqual({name for name in tracked.decode().split() if not name.endswith(".md")} - there, set())
             program = "from nebula import native; print(native.__file__, native.LANGUAGE)"
-            environ = os.environ | {"PYTHONPATH": str(place / "installed"), "NEBULA_KERNEL": "c"}
+            environ = os.environ | {"PYTHONPATH": str(place / "installed"), "NEBULA_NATIVE": "c"}
             done = subprocess.run(
                 [sys.executable, "-c", program], cwd=folder, env=environ, capture_output=True, text=True
             )
             self.assertEqual(done.stdout, f"{place}/installed/nebula/native/__init__.py C\n", done.stderr)
 
     def test_declarations(self) -> None:
-        """If this failed, the kernel in C would call Python in another way than Python's own headers say."""
-        options = ["-std=gnu11", "-Wall", "-Wextra", "-Werror", "-fsyntax-only", "-DSOURCE=0", "-DWITH_PYTHON_H"]
-        headers = f"-I{sysconfig.get_path('include')}"
-        run(["cc", *options, headers, str(ROOT / "nebula" / "native" / "_native.c")])
+        """If this failed, the C would have a compiler warning, or would call Python in another way than Python's headers say."""
+        options = ["-std=gnu11", "-Wall", "-Wextra", "-Werror", "-fsyntax-only", "-DSOURCE=0"]
+        sources = [str(path) for path in builder.SOURCES.glob("*.c")]
+        self.assertTrue(builder.python_headers())
+        run(["cc", *options, *sources])
+        run(["cc", *options, *builder.python_headers(), "-DCHECK_STABLE_ABI", *sources])

@@ -1,4 +1,4 @@
-"""librdkafka publishes without a break to nodes with lanes, with TLS and without, while leaders are killed."""
+"""librdkafka publishes without a break to nodes with the fast path, with TLS and without, while leaders are killed."""
 
 from __future__ import annotations
 
@@ -20,44 +20,41 @@ TOPIC, PARTITIONS = "busy", 3
 SIZES = (10,) * 40 + (3_000,) * 8 + (40_000, 400_000)
 
 
-class LaneTests(SynchronousTestCase):
+def counter(cluster: ProcessCluster, metric: str) -> int:
+    """Return the sum of a metric over all nodes."""
+    urls = [f"http://127.0.0.1:{cluster.port(name) + 3000}/metrics" for name in cluster.names]
+    pages = [urlopen(url, timeout=30).read().decode() for url in urls]
+    return sum(int(float(number)) for page in pages for number in re.findall(rf"^{metric} (\S+)", page, re.M))
+
+
+def librdkafka_config(cluster: ProcessCluster) -> dict[str, Any]:
+    config: dict[str, Any] = {"bootstrap.servers": cluster.bootstrap, "log_level": 0}
+    if cluster.login is not None:
+        config |= {
+            "security.protocol": "SASL_SSL",
+            "sasl.mechanism": "SCRAM-SHA-256",
+            "ssl.ca.location": cluster.trusted,
+        }
+        config["sasl.username"], config["sasl.password"] = cluster.login
+    return config
+
+
+def create_topic(cluster: ProcessCluster, topic: str, partitions: int) -> None:
+    more: dict[str, Any] = {}
+    if cluster.login is not None:
+        more["user"], more["password"] = cluster.login
+        more["ssl_context"] = ssl.create_default_context(cafile=cluster.trusted)
+    with NebulaClient(cluster.bootstrap, **more) as client:
+        client.create_topic(topic, partitions, 3, {"min.insync.replicas": "2"})
+
+
+class FastPathTests(SynchronousTestCase):
     """Three nodes."""
 
-    def on_fast_path(self, cluster: ProcessCluster) -> int:
-        """How many publishes the lanes of all nodes have answered."""
-        pages = [
-            urlopen(f"http://127.0.0.1:{cluster.port(name) + 3000}/metrics", timeout=30).read().decode()
-            for name in cluster.names
-        ]
-        return sum(
-            int(float(number))
-            for page in pages
-            for number in re.findall(r"^nebula_lane_publishes_total (\S+)", page, re.M)
-        )
-
     def publish(self, cluster: ProcessCluster, kills: int) -> int:
-        """Publish while leaders are killed, and compare the replicas with the answers. Returns `on_fast_path` of the calm before."""
-        config: dict[str, Any] = {
-            "bootstrap.servers": cluster.bootstrap,
-            "enable.idempotence": True,
-            "linger.ms": 0,
-            "log_level": 0,
-        }
-        more: dict[str, Any] = {}
-        if cluster.login is not None:
-            config |= {
-                "security.protocol": "SASL_SSL",
-                "sasl.mechanism": "SCRAM-SHA-256",
-                "ssl.ca.location": cluster.trusted,
-            }
-            config["sasl.username"], config["sasl.password"] = cluster.login
-            more = {
-                "user": cluster.login[0],
-                "password": cluster.login[1],
-                "ssl_context": ssl.create_default_context(cafile=cluster.trusted),
-            }
-        with NebulaClient(cluster.bootstrap, **more) as client:
-            client.create_topic(TOPIC, PARTITIONS, 3, {"min.insync.replicas": "2"})
+        """Produce while leaders are killed, and compare the replicas with the responses. Return the requests on the fast path before."""
+        create_topic(cluster, TOPIC, PARTITIONS)
+        config = librdkafka_config(cluster) | {"enable.idempotence": True, "linger.ms": 0}
         producer, acked, sent = Producer(config), dict[tuple[int, int], bytes](), 0
 
         def delivered(error: Any, message: Any) -> None:
@@ -74,7 +71,7 @@ class LaneTests(SynchronousTestCase):
             sent += count
 
         send(900)
-        on_fast_path = self.on_fast_path(cluster)
+        on_fast_path = counter(cluster, "nebula_lane_publishes_total")
         for turn in range(kills):
             victim = cluster.leader_of(TOPIC, turn)
             send(200)
@@ -102,16 +99,16 @@ class LaneTests(SynchronousTestCase):
             self.assertTrue(all(acked[offset] in data for offset in range(base, read_header(data).end_offset)), base)
 
     def test_plain(self) -> None:
-        """If this failed, a record that a lane has acknowledged would be lost with its leader, or stored twice."""
+        """If this failed, a record that the fast path has acknowledged would be lost with its leader, or stored twice."""
         with ProcessCluster(3) as cluster:
             self.assertGreater(self.publish(cluster, 2), 30)
 
     def test_secured(self) -> None:
-        """If this failed, clusters with TLS and logins would go the slow way, or the kernel and Python would disagree about TLS."""
+        """If this failed, clusters with TLS and logins would go the slow way, or the C extension and Python would disagree about TLS."""
         with ProcessCluster(3, secured=True) as cluster:
             self.assertGreater(self.publish(cluster, 1), 30)
 
     def test_switched_off(self) -> None:
-        """If this failed, an operator who doubts the lanes could not do without them."""
+        """If this failed, an operator who doubts the fast path could not do without it."""
         with ProcessCluster(3, settings={"LANES": "false"}) as cluster:
             self.assertEqual(self.publish(cluster, 0), 0)
