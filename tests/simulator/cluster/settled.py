@@ -59,6 +59,17 @@ def _left_over(nodes: list[NebulaNode], state: ClusterState) -> str:
     return ""
 
 
+def awake(cluster: SimulatedCluster) -> str:
+    """Return the partitions that are still ticked. In a cluster that is whole, all become steady."""
+    nodes = [member.node for member in cluster.members.values() if member.node is not None]
+    return ", ".join(
+        f"{replica.name} is awake on {node.identity.node}"
+        for node in nodes
+        for replica in node.replicas.active.values()
+        if replica.place is not None
+    )
+
+
 def weakened(cluster: SimulatedCluster) -> bool:
     """Would the loss of one more disk be too much? Not if every replica votes, with its present disk, and has that on disk."""
     members = [member for member in cluster.members.values() if member.wanted]

@@ -18,13 +18,15 @@ from tests.simulator.cluster.cluster import SimulatedCluster
 from tests.simulator.cluster.faults import SCRUBBED_S, Faults
 from tests.simulator.cluster.operator import PATIENCE_S, Operator
 from tests.simulator.cluster.queue_users import Inspector, TaskWriter, Worker
-from tests.simulator.cluster.settled import unsettled
+from tests.simulator.cluster.settled import awake, unsettled
 from tests.simulator.cluster.transactors import Auditor, Transactor, make_ledger
 from tests.simulator.cluster.users import GroupReader, PartitionReader, Writer
 from tests.simulator.journal import tiny_journal
 
 ASLEEP_S = 1.5
 """Seconds after which idle partitions sleep."""
+STEADY_S = 10.0
+"""Seconds within which the partitions of a cluster that is whole become steady."""
 MOVED_S = 5.0
 """Every move that can end has ended after this time without faults."""
 OFTEN = 100
@@ -72,6 +74,7 @@ class WholeWorld(SimulatedCluster):
             if min(self.copies) < 3:
                 self._give_up_moves()
             self.wait("the cluster settles", lambda: not unsettled(self), every=OFTEN)
+            self.wait("all partitions are steady", lambda: not awake(self), STEADY_S, every=OFTEN)
             if self.rng.random() < 0.5:
                 self.run_for(ASLEEP_S)
                 self.faults.rot_at_rest()
@@ -138,7 +141,7 @@ class WholeWorld(SimulatedCluster):
         return f"{waiting} records and {busy}" if waiting or busy else ""
 
     def explain(self) -> str:
-        return f"{self._busy()} {unsettled(self)}"
+        return f"{self._busy()} {unsettled(self)} {awake(self)}"
 
 
 class BusyWorld(WholeWorld):
