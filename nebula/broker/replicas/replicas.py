@@ -35,8 +35,8 @@ from nebula.storage.log import SEGMENT_BYTES
 CHECKPOINT_BYTES = 1 << 20
 """Written since the last checkpoint before the next is worth its two fsyncs: what a start then reads at most, nearly."""
 DORMANT_PAUSE = 1.5
-"""Election timeouts that this process may stand still without a doubt that it leads the dormant groups that it led. Their followers miss
-its node after one timeout, and wait for another before they stand."""
+"""Election timeouts that this process may pause before it doubts that it still leads its idle groups. Their followers wait longer than
+that. Steady groups with traffic elect sooner, so they are doubted after any pause of more than one timeout."""
 AWAKE_PAUSE = 2.0
 """Election timeouts after which every group that is awake has held an election, if the other nodes are well."""
 LATE_S, EXCUSED = 0.05, 0.8
