@@ -19,7 +19,7 @@ MOVED = {
     "howto/failover": "reliability.html",
     "howto/groups": "client.html#consume-in-groups",
     "howto/logins": "logins.html",
-    "howto/move-from-kafka": "differences.html#move-from-kafka",
+    "howto/move-from-kafka": "differences.html#migrate-from-kafka",
     "howto/permissions": "permissions.html",
     "howto/produce": "client.html#produce",
     "howto/secure-cluster": "security.html",
@@ -27,12 +27,17 @@ MOVED = {
     "howto/tests": "tests.html",
     "operators-half-hour": "troubleshooting.html",
     "scenarios": "rules.html",
-    "storms": "reliability.html#see-for-yourself",
+    "storms": "reliability.html#chaos-testing",
 }
 """Old page → new address."""
 SECTIONS = {
     ("operations", "what-strangers-can-take"): "limits.html#connections",
     ("operations", "replace-or-remove-a-node"): "scaling.html#decommission-a-node",
+    ("operations", "health"): "monitoring.html#health-checks",
+    ("operations", "prometheus-and-grafana"): "monitoring.html#prometheus-and-grafana",
+    ("operations", "logs"): "monitoring.html#logs",
+    ("operations", "the-audit-log"): "monitoring.html#audit-log",
+    ("operations", "quotas"): "quotas.html",
 }
 """(page, old anchor) → new address."""
 ONWARD = """<script>if (location.hash === "#{anchor}") location.replace("{to}")</script></body>"""

@@ -231,7 +231,7 @@ class RotationTests(RunbookCase):
             cluster.restart(name)
         self.assertEqual(len(json.loads(self.terminal.run(["nebula", "token", "list", "-o", "json"]))), 1)
 
-        by_command, by_hand = steps("security.md", "Replace the secret")
+        by_command, by_hand = steps("security.md", "Rotate the secret")
         secrets = {secret.read_text().strip()}
         self.terminal.play(by_command)
         self.assert_doctor(HEALTHY)

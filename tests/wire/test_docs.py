@@ -37,7 +37,7 @@ class DocsTests(SynchronousTestCase):
 
     def test_what_is_missing(self) -> None:
         """If this failed, a client's author would not learn that a call of Kafka's is not there."""
-        (said,) = re.findall(r"^Kafka's other calls close .*?: (voters .*?)\.$", DOCS.read_text(), re.M | re.S)
-        numbers = re.findall(r"\b(\d+)(?:-(\d+))?(?=[,;]|$)", re.sub(r"KIP-\d+", "", said))
+        (said,) = re.findall(r"The unsupported API keys (.*?)\.$", DOCS.read_text(), re.M | re.S)
+        numbers = re.findall(r"\b(\d+)(?:-(\d+))?(?=[,)])", re.sub(r"KIP-\d+", "", said))
         missing = {key for first, last in numbers for key in range(int(first), int(last or first) + 1)}
         self.assertEqual(missing, set(BROKER_API_VERSIONS[4, 3]) - set(wire.SERVED))

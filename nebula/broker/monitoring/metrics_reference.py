@@ -8,7 +8,7 @@ from nebula.broker.monitoring.metrics import METRICS
 
 HEAD = """# Metrics
 
-Each node serves its metrics at `/metrics` on port P+3000, as text for Prometheus. [Operations](operations.md#prometheus-and-grafana)
+Each node serves its metrics at `/metrics` on port P+3000, as text for Prometheus. [Monitoring](monitoring.md#prometheus-and-grafana)
 shows how to collect them, with alerts and a dashboard.
 
 `group` is a Raft group, such as `orders-0` or `controller`; in the metrics of consumer groups it is the consumer group. With the setting
