@@ -17,7 +17,6 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 from twisted.web.resource import Resource
 from twisted.web.server import NOT_DONE_YET, Request, Site
-from twisted.web.static import Data
 
 from nebula.addresses import is_address, is_loopback
 from nebula.broker.http.api import CHALLENGE, Api, ConsoleSource, PacedSender, send, who
@@ -453,9 +452,9 @@ class RestLeaf(Resource):
     def mount(self, root: Resource) -> None:
         for name in PATHS:
             root.putChild(name, self)
-        root.putChild(
-            b"openapi.json", Data(files(__package__).joinpath("openapi.json").read_bytes(), "application/json")
-        )
+        # Not twisted.web.static: importing that emits a DeprecationWarning, which fails users' strict tests.
+        document = files(__package__).joinpath("openapi.json").read_bytes()
+        root.putChild(b"openapi.json", Page(lambda: (200, b"application/json", document)))
 
     def render(self, request: Request) -> int:
         path = [
