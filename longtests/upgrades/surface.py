@@ -206,7 +206,9 @@ def tables() -> Facts:
         (f"twistd nebula --{row[0]}", row[1])
         for row in (*tap.Options.optParameters, *getattr(tap.Options, "optFlags", ()))
     )
-    yield from ((f"setting {each.name}", plain(each.default)) for each in dataclasses.fields(NodeSettings))
+    defaults = {each.name: plain(each.default) for each in dataclasses.fields(NodeSettings)}
+    aliases = getattr(imported("nebula.broker.settings"), "ALIASES", {})
+    yield from ((f"setting {name}", defaults[aliases.get(name, name)]) for name in (*defaults, *aliases))
     yield from ((f"config {name}", plain(each.default)) for name, each in DEFINITIONS.items())
     for code, entry in REGISTRY.items():
         for name in (entry.name, getattr(imported("nebula.errors.registry"), "FORMER_NAMES", {}).get(code, entry.name)):
