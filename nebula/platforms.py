@@ -36,6 +36,8 @@ def _optional(name: str) -> Any:
 _fcntl = _optional("fcntl")
 POSIX = _fcntl is not None
 LINUX = POSIX and sys.platform == "linux"
+HAS_PIDFD = hasattr(os, "pidfd_open")
+"""Portable builds of Python for Linux, such as conda's, lack it."""
 FREE_THREADED = "free-threading" in sys.version
 
 

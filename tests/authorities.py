@@ -53,7 +53,10 @@ def sign(names: Sequence[str], by: Signed | None = None, days: float = 30, begin
     if by is not None:
         above = x509.AuthorityKeyIdentifier.from_issuer_public_key(by.key.public_key())
         builder = builder.add_extension(above, critical=False)
-    if not is_authority:
+    if is_authority:  # Python 3.13 and later verify strictly, and require this extension
+        usage = x509.KeyUsage(True, False, False, False, False, True, True, False, False)
+        builder = builder.add_extension(usage, critical=True)
+    else:
         hosts = [x509.IPAddress(ip_address(each)) if each[0].isdigit() else x509.DNSName(each) for each in names]
         builder = builder.add_extension(x509.SubjectAlternativeName(hosts), critical=False)
     return Signed(builder.sign(by.key if by else key, hashes.SHA256()), key)

@@ -9,18 +9,22 @@ from __future__ import annotations
 import atexit
 import gc
 import json
+import math
 import os
 import select
 import signal
 import socket
 import subprocess
 import sys
+import time
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from importlib import import_module
 from pkgutil import resolve_name
 from threading import Lock
 from typing import Any
+
+from nebula.platforms import HAS_PIDFD
 
 NEEDED = (
     "twisted.scripts.twistd", "nebula.tap", "nebula.broker.node", "nebula.broker.process.epoll", "nebula.broker.process.logs",
@@ -29,6 +33,8 @@ NEEDED = (
 """What a node imports, some of it only while it starts."""
 READ_AT_IMPORT = ("NEBULA_NATIVE", "NEBULA_KERNEL", "PYTHONPATH")
 """Variables that a fork cannot obey any more."""
+POLL_S = 0.01
+"""The interval at which a process without a pidfd is polled."""
 FunctionCalls = Sequence[tuple[str, Any]]
 """Functions by their full names ("package.module:function"), each with its argument, which JSON can write."""
 
@@ -42,7 +48,7 @@ class ForkedProcess:
         self._server = server
         self._lock = Lock()
         """The server tells a process's end once: then the system may give its number to another one."""
-        self._handle = os.pidfd_open(pid)
+        self._handle = os.pidfd_open(pid) if HAS_PIDFD else None
         """It means this process and no later one with the same number."""
 
     def poll(self) -> int | None:
@@ -54,25 +60,33 @@ class ForkedProcess:
 
     def wait(self, timeout: float | None = None) -> int:
         """The exit code, once it has ended. :raises TimeoutExpired: it runs longer than `timeout`."""
-        if (code := self.poll()) is None:
-            end = select.poll()
+        deadline = math.inf if timeout is None else time.monotonic() + timeout
+        end = select.poll()
+        if self._handle is not None:
             end.register(self._handle, select.POLLIN)
-            if not end.poll(None if timeout is None else timeout * 1000):
+        while (code := self.poll()) is None:
+            if (left_s := deadline - time.monotonic()) <= 0:
                 raise subprocess.TimeoutExpired(f"process {self.pid}", timeout or 0)
-            code = self.poll()
-        assert code is not None
+            end.poll(1000 * min(left_s, POLL_S if self._handle is None else 60))
         return code
 
     def send_signal(self, sig: int) -> None:
         """Send a signal, unless the process has ended."""
-        if self.poll() is None:
+        if self.poll() is not None:
+            return
+        if self._handle is not None:
             signal.pidfd_send_signal(self._handle, sig)
+            return
+        with self._lock:  # the number stays reserved until `poll` has reaped the process
+            if self.returncode is None:
+                os.kill(self.pid, sig)
 
     def kill(self) -> None:
         self.send_signal(signal.SIGKILL)
 
     def __del__(self) -> None:
-        os.close(self._handle)
+        if self._handle is not None:
+            os.close(self._handle)
 
 
 class ForkServer:

@@ -36,6 +36,7 @@ def not_linux() -> None:
     sysconfig.get_config_vars()
     remove(select, "epoll", "EPOLL")
     remove(os, "fdatasync", "posix_fallocate", "posix_fadvise", "sched_getaffinity", "pidfd_open", "O_PATH", "pipe2")
+    os.process_cpu_count = os.cpu_count  # as Python defines it without sched_getaffinity
     remove(socket, "TCP_USER_TIMEOUT", "TCP_CONGESTION", "SOCK_NONBLOCK")
     remove(signal, "pidfd_send_signal")
     remove(time, "CLOCK_BOOTTIME")
