@@ -187,7 +187,7 @@ class KindTests(SynchronousTestCase):
         """If this failed, a schema would be taken that no client can use, or people would not hear what is wrong with it."""
         for kind, text, said in [
             ("AVRO", '{"type": "record", "name": "A"}', "needs a list of fields"), ("AVRO", '"Missing"', "Missing"),
-            ("AVRO", "[" * 5000, "nested too deeply"), ("JSON", '{"not":' * 300 + "{}" + "}" * 300, "nested too deeply"),
+            ("AVRO", "[" * 100_000, "nested too deeply"), ("JSON", '{"not":' * 300 + "{}" + "}" * 300, "nested too deeply"),
             ("JSON", '{"type": "text"}', "#/type"), ("JSON", '{"maximum": NaN}', "NaN"), ("JSON", '{"title": "\\ud800"}', "surrogates"),
             ("JSON", '{"$ref": "http://127.0.0.1:9/a.json"}', "nor among its references"), ("JSON", '{"pattern": "("}', "no regular"),
             ("JSON", '{"$defs": {"a": {"$ref": "#/b"}}, "items": {"$ref": "#/$defs/a"}}', "'#/b' is neither"),
