@@ -32,14 +32,14 @@ class MissingProgram(Exception):
     """What a system needs is not installed. The text says how to get it."""
 
 
-def compiled(name: str, folder: Path) -> str:
+def compiled(name: str, folder: Path, *flags: str) -> str:
     """The program that peers/NAME.c describes. :raises MissingProgram: there is no C compiler."""
     compiler = next(compilers(), None)
     if compiler is None:
         raise MissingProgram("there is no C compiler (apt-get install gcc, or pip install ziglang)")
-    target = folder / name
+    target = folder / name.replace("/", "-")
     if not target.exists():
-        subprocess.run([*compiler, "-O2", "-o", target, Path(__file__).with_name(f"{name}.c")], check=True)
+        subprocess.run([*compiler, "-O2", *flags, "-o", target, Path(__file__).parent / f"{name}.c"], check=True)
     return str(target)
 
 
@@ -52,6 +52,8 @@ class PeerSystem:
     speaks = "kafka"
     """The protocol of its clients, as `load.c` names it."""
     warm_up_s = 0.5
+    wrapper: tuple[str, ...] = ()
+    """A command that runs each node's command."""
 
     def __init__(self, folder: Path, fsync: bool) -> None:
         """Its files go into `folder`. :raises MissingProgram: it cannot run here. :raises ClusterFailed: it does not start."""
@@ -83,7 +85,7 @@ class PeerSystem:
     def spawn(self, *command: object) -> subprocess.Popen[bytes]:
         """Start a process. What it says goes into a file."""
         with open(self._log(len(self._processes)), "ab") as log:
-            process = subprocess.Popen(list(map(str, command)), cwd=self.folder, stdout=log, stderr=log)
+            process = subprocess.Popen([*self.wrapper, *map(str, command)], cwd=self.folder, stdout=log, stderr=log)
         self._processes.append(process)
         return process
 
@@ -207,6 +209,8 @@ class KafkaSpeaking(PeerSystem):
     configs: dict[bool, dict[str, str]]
     """Of the topics, with fsync and without it."""
     brokers: list[HostPort]
+    topics = PARTITIONS
+    """The topics to create, with their numbers of partitions."""
 
     records_a_second = 10_000
     """What Kafka's producer is given for each second of a measurement. A run that is too short measures how Java starts."""
@@ -221,7 +225,7 @@ class KafkaSpeaking(PeerSystem):
         rows = [
             {"name": name, "num_partitions": count, "replication_factor": 3,
              "configs": [{"name": key, "value": value} for key, value in self.configs[self.fsync].items()]}
-            for name, count in PARTITIONS.items()
+            for name, count in self.topics.items()
         ]  # fmt: skip
         with self.client() as client:
             made = client.call(19, 5, {"topics": rows, "timeout_ms": 50_000, "validate_only": False})
@@ -232,9 +236,9 @@ class KafkaSpeaking(PeerSystem):
 
     def _is_led(self) -> bool:
         with self.client() as client:
-            topics = client.metadata(list(PARTITIONS), create=False)["topics"]
+            topics = client.metadata(list(self.topics), create=False)["topics"]
         partitions = [row for topic in topics for row in topic["partitions"]]
-        return len(partitions) == sum(PARTITIONS.values()) and all(
+        return len(partitions) == sum(self.topics.values()) and all(
             row["leader_id"] == row["replica_nodes"][0] and len(row["isr_nodes"]) == 3 for row in partitions
         )
 
@@ -264,7 +268,8 @@ class NebulaServers(KafkaSpeaking):
     python = sys.executable
     workers = 1
     """Nodes on each of three machines."""
-    secured, lanes = False, True
+    secured = False
+    settings = {"LEADER_RETURN": "0"}
     records_a_second = 40_000
 
     @classmethod
@@ -273,12 +278,11 @@ class NebulaServers(KafkaSpeaking):
         return subprocess.run(told, capture_output=True, text=True, check=True, cwd=folder).stdout.strip()
 
     def start(self) -> None:
-        base, settings = (
-            free_base(3 * self.workers),
-            {"LEADER_RETURN": "0"} | ({} if self.lanes else {"LANES": "false"}),
-        )
-        self._cluster = NodesElsewhere(3, base, directory=str(self.folder), settings=settings, secured=self.secured)
-        self._cluster.python, self._cluster.workers = self.python, self.workers
+        base = free_base(3 * self.workers)
+        self._cluster = NodesElsewhere(3, base, str(self.folder), self.settings, secured=self.secured)
+        self._cluster.python = self.python
+        self._cluster.workers = self.workers
+        self._cluster.wrapper = list(self.wrapper)
         self._cluster.start()
         self.brokers = list(map(self._cluster.client_address, self._cluster.names))
         self.make_topics()
@@ -300,19 +304,25 @@ class NebulaServers(KafkaSpeaking):
         self._cluster.close()
 
 
-class WithoutLanes(NebulaServers):
-    """Nebula with `lanes=false`: Python does everything."""
+class WithoutFastPath(NebulaServers):
+    """Nebula with `fast_path=false`: Python does everything."""
 
-    name, lanes = "python", False
+    name = "python"
+    settings = NebulaServers.settings | {"FAST_PATH": "false"}
 
 
 class SecuredServers(NebulaServers):
-    """Nebula with TLS between its nodes and to clients, with logins and rights."""
+    """Nebula with TLS between its nodes and to clients, with SASL and ACLs."""
 
     name, secured = "tls", True
 
     def client(self) -> WireClient:
         return self._cluster.client(self._cluster.names[0])
+
+    @property
+    def credentials(self) -> dict[str, str]:
+        user, password = self._cluster.login or ("", "")
+        return {"ca_file": str(self._cluster.trusted), "user": user, "password": password}
 
     @property
     def properties(self) -> tuple[str, ...]:  # type: ignore[override]
@@ -324,10 +334,11 @@ class SecuredServers(NebulaServers):
         )  # fmt: skip
 
 
-class SecuredWithoutLanes(SecuredServers):
-    """Nebula with `lanes=false`."""
+class SecuredWithoutFastPath(SecuredServers):
+    """Nebula with TLS and `fast_path=false`."""
 
-    name, lanes = "tls-py", False
+    name = "tls-py"
+    settings = WithoutFastPath.settings
 
 
 class NodesElsewhere(ProcessCluster):

@@ -1,0 +1,71 @@
+"""The systems that `benchmarks/traffic.py` measures: three nodes with one topic."""
+
+from __future__ import annotations
+
+import socket
+from pathlib import Path
+from typing import Any
+
+from nebula.ports import HostPort
+from nebula.testing.processes import free_base
+from peers.systems import (
+    KafkaServers,
+    NebulaServers,
+    PeerSystem,
+    SecuredServers,
+    WithoutFastPath,
+    compiled,
+)
+
+TOPIC = "traffic"
+
+
+class TrafficLimit(PeerSystem):
+    """`limit.c`, which serves only franz-go."""
+
+    name = "limit"
+    topics: dict[str, int]
+    members: int
+    brokers: list[HostPort]
+
+    @classmethod
+    def version(cls, folder: Path) -> str:
+        compiled("traffic/limit", folder, "-pthread")
+        return "C"
+
+    def start(self) -> None:
+        base = free_base(3)
+        program = compiled("traffic/limit", self.folder.parent, "-pthread")
+        for node in range(3):
+            self.spawn(program, node, base, self.topics[TOPIC], self.members)
+        self.brokers = [("127.0.0.1", base + node) for node in range(3)]
+        self.wait("it listens", self._listens)
+
+    def _listens(self) -> bool:
+        for broker in self.brokers:
+            socket.create_connection(broker).close()
+        return True
+
+
+class DefaultKafka(KafkaServers):
+    """Apache Kafka with its default, which acknowledges records that are only in the page cache."""
+
+    name = "kafka-nosync"
+    configs = dict.fromkeys((True, False), KafkaServers.configs[False])
+
+
+SYSTEMS: dict[str, type[PeerSystem]] = {
+    kind.name: kind
+    for kind in (NebulaServers, TrafficLimit, KafkaServers, DefaultKafka, SecuredServers, WithoutFastPath)
+}
+
+
+def start_cluster(name: str, folder: Path, partitions: int, members: int, sync_delay_ms: float) -> Any:
+    """Start a system in `folder`, with the topic. Compiled programs are kept in the parent folder."""
+    attributes: dict[str, Any] = {"topics": {TOPIC: partitions}, "members": members}
+    if sync_delay_ms:
+        library = compiled("traffic/slow_sync", folder.parent, "-shared", "-fPIC")
+        attributes["wrapper"] = ("env", f"LD_PRELOAD={library}", f"SYNC_DELAY_US={int(1000 * sync_delay_ms)}")
+    if issubclass(SYSTEMS[name], NebulaServers):
+        attributes["settings"] = SYSTEMS[name].settings | {"GROUP_INITIAL_DELAY": "0.5"}
+    return type(name, (SYSTEMS[name],), attributes)(folder, fsync=True)
