@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import signal
 import ssl
+from collections import Counter
 from typing import Any
 from urllib.request import urlopen
 
@@ -20,11 +21,14 @@ TOPIC, PARTITIONS = "busy", 3
 SIZES = (10,) * 40 + (3_000,) * 8 + (40_000, 400_000)
 
 
-def counter(cluster: ProcessCluster, metric: str) -> int:
-    """Return the sum of a metric over all nodes."""
-    urls = [f"http://127.0.0.1:{cluster.port(name) + 3000}/metrics" for name in cluster.names]
-    pages = [urlopen(url, timeout=30).read().decode() for url in urls]
-    return sum(int(float(number)) for page in pages for number in re.findall(rf"^{metric} (\S+)", page, re.M))
+def counters(cluster: ProcessCluster) -> Counter[str]:
+    """Return the sums of all nodes' samples, by their names with labels."""
+    sums = Counter[str]()
+    for name in cluster.names:
+        page = urlopen(f"http://127.0.0.1:{cluster.port(name) + 3000}/metrics", timeout=30).read().decode()
+        for sample, value in re.findall(r"^(nebula_.*) (\d+)(?:\.0)?$", page, re.M):
+            sums[sample] += int(value)
+    return sums
 
 
 def librdkafka_config(cluster: ProcessCluster) -> dict[str, Any]:
@@ -71,7 +75,7 @@ class FastPathTests(SynchronousTestCase):
             sent += count
 
         send(900)
-        on_fast_path = counter(cluster, "nebula_lane_publishes_total")
+        on_fast_path = counters(cluster)["nebula_lane_publishes_total"]
         for turn in range(kills):
             victim = cluster.leader_of(TOPIC, turn)
             send(200)

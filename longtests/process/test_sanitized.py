@@ -13,7 +13,7 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 from twisted.trial.unittest import SynchronousTestCase
 
 import nebula
-from longtests.process.test_fast_path import counter, create_topic, librdkafka_config
+from longtests.process.test_fast_path import counters, create_topic, librdkafka_config
 from longtests.sanitizers import compile_sanitized, sanitized_environ
 from nebula.native import builder
 from nebula.testing.processes import ProcessCluster, eventually
@@ -80,9 +80,9 @@ class SanitizedTests(SynchronousTestCase):
             for _ in range(30):
                 goal = self.sent + 300
                 self.work_until(lambda: self.sent >= goal)
-                if counter(self.cluster, metric) >= 200:
+                if counters(self.cluster)[metric] >= 200:
                     break
-            self.assertGreaterEqual(counter(self.cluster, metric), 200)
+            self.assertGreaterEqual(counters(self.cluster)[metric], 200)
 
     def finish(self) -> None:
         """Check that every record was read once and in order, and that no sanitizer has spoken."""

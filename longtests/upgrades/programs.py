@@ -122,13 +122,13 @@ def told():
 
 sent = [float("inf")]
 client = NebulaClient.at(sys.argv[1], timeout=120, delivery_timeout=120, **login)
-client.create_topic("load", 3, 3)
+client.create_topic("load", 24, 3)
 reader = threading.Thread(target=listen, daemon=True)
 reader.start()
 threading.Thread(target=told, daemon=True).start()
 placed, number = [], 0
 while not stopping.wait(0.01):
-    where = client.publish("load", None, str(number), partition=number % 3)
+    where = client.publish("load", None, str(number), partition=number % 24)
     placed.append((where["partition"], where["offset"], number))
     number += 1
     if number == 10:

@@ -28,9 +28,10 @@ class RollingTests(UpgradeCase):
                 self.until("An upgrade is in progress: n2 and n3 still run an older release", "doctor")
         self.change("n1", release)  # the way back, with what the new release has written meanwhile
         self.change("n1", None)
-        self.judge(load.stop())
         self.assertEqual(run(None, READ, cluster.bootstrap), before, "as today's client reads it")
-        self.finish()
+        self.finish()  # the journal and steady groups begin under load
+        self.change("n2", None)
+        self.judge(load.stop())
         self.too_late(release)
         for program in of_manual(release, cluster.client_address("n1")[1]):
             run(None, program)
