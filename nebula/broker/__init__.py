@@ -24,7 +24,7 @@ Each wing's `__init__.py` says what its modules do, and where to begin.
 The way of a publish
 ====================
 
-Nearly all publishes go these steps in the kernel, while Python waits (`replicas/fast_path.py`). In Python they are:
+The C extension performs these steps for nearly all produce requests (`replicas/fast_path.py`). In Python they are:
 
 1. `kafka/server.py` has the clients' connections.
 2. `kafka/client_sockets.py` takes publishes of one plain batch. All other requests go through the table in
