@@ -11,7 +11,6 @@ import io
 import os
 import sys
 from collections.abc import Sequence
-from typing import Any
 
 import click
 
@@ -20,8 +19,6 @@ from nebula.errors.registry import REGISTRY
 from nebula.model import NebulaError
 
 FAILED, USAGE, UNREACHABLE, UNHEALTHY, INTERRUPTED = 1, 2, 3, 10, 130
-NO_ARGUMENTS: Any = getattr(click.exceptions, "NoArgsIsHelpError", ())
-"""Raised by click 8.2 and later. Older versions print the help themselves."""
 
 
 def run(command: click.Command, arguments: Sequence[str]) -> int:
@@ -41,7 +38,7 @@ def run(command: click.Command, arguments: Sequence[str]) -> int:
     except (click.Abort, KeyboardInterrupt):
         print(file=sys.stderr)
         return INTERRUPTED
-    except NO_ARGUMENTS as bare:
+    except click.exceptions.NoArgsIsHelpError as bare:
         bare.show()
         return USAGE
     except click.ClickException as wrong:
@@ -149,8 +146,9 @@ def no_such_option(wrong: click.NoSuchOption) -> str:
         hint = f"It is called {CLUSTER[0]}"
     elif name in ("-t", "--topic") and command is not None and _topic(command):
         hint = "The topic's name stands alone"
-    elif ours not in known:
-        return wrong.format_message()
+    elif ours not in known:  # the wording of click differs between its versions
+        near = " or ".join(map(repr, sorted(wrong.possibilities or ())))
+        return f"No such option {name!r}.{f' Did you mean {near}?' if near else ''}"
     return f"No such option {name!r}. {hint}."
 
 
