@@ -13,6 +13,7 @@ from typing import Any
 from twisted.application.service import IService
 from twisted.python import usage
 
+from nebula.broker.network.private_names import require_private_names
 from nebula.broker.settings import NodeSettings, load_settings
 from nebula.model import StartRefused
 from nebula.platforms import require_linux, require_posix
@@ -108,7 +109,7 @@ class Options(usage.Options):  # type: ignore[misc]
             require_posix("The broker")
             self.settings = self._of_worker(load_settings(flags, os.environ))
             import_module("nebula.native")  # refuses to go on if the C extension is required and missing
-            import_module("nebula.broker.network.private_names").require_private_names()
+            require_private_names()
         except StartRefused as refused:
             raise usage.UsageError(str(refused)) from refused
         self._pidfile()
