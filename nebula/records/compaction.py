@@ -15,8 +15,8 @@ Rules that keep a compacted log valid (position rule 3):
 5. A *tombstone* is a record with a key and no value: it deletes the key. When compaction first sees a batch with tombstones, it
    writes the batch's delete horizon as Kafka does (KIP-534): attribute bit 6, and the time in the base timestamp. The
    records' times are then relative to that.
-6. A batch whose checksum is right and whose records cannot be read stays as it is. The broker does not read records when
-   they are published, so this is the client's mistake and not damage: every replica has the same bytes.
+6. A batch whose checksum is right and whose records cannot be read stays as it is. The broker does not read records
+   when they are published, so this is a client error and not corruption: every replica has the same bytes.
 """
 
 from __future__ import annotations
@@ -86,7 +86,7 @@ def rest(header: Header, offset: Offset) -> bytes:
 
 
 def rows(batch: Buffer, header: Header) -> tuple[bytes, list[RecordSummary]]:
-    """The uncompressed records, and where each of them is. :raises InvalidBatch: they are damaged."""
+    """Return the uncompressed records and the position of each. :raises InvalidBatch: they are corrupt."""
     payload = bytes(memoryview(batch)[HEADER_SIZE : header.size])
     data = decompress(header.codec, payload, MAX_RECORDS_BYTES) if header.codec else payload
     if header.count > len(data):

@@ -73,7 +73,7 @@ def _packer(codec: int, size: int, level: int | None) -> Callable[[bytes], bytes
 
 
 def decompress(codec: int, data: bytes, limit: int) -> bytes:
-    """Decompress data. :raises InvalidBatch: unknown codec, damaged data, or more than `limit` bytes inside."""
+    """Decompress data. :raises InvalidBatch: unknown codec, corrupt data, or more than `limit` bytes inside."""
     try:
         out = _DECODERS[codec](data, limit)
     except KeyError:

@@ -67,7 +67,7 @@ ABORT, COMMIT = 0, 1
 
 
 class TransactionEnd(NamedTuple):
-    """What the record in such a batch says."""
+    """The content of a transaction marker."""
 
     committed: bool
     """False: the transaction's records do not count."""
@@ -89,7 +89,7 @@ def end_batch(producer_id: int, producer_epoch: int, end: TransactionEnd, timest
 
 
 def read_end(batch: Buffer) -> TransactionEnd:
-    """What the end of a transaction says. :raises InvalidBatch: it is none."""
+    """Decode a transaction marker. :raises InvalidBatch: the batch is not one."""
     try:
         record = read_records(batch)[0]
         kind, epoch = _KEY.unpack_from(record.key or b"")[1], _VALUE.unpack_from(record.value or b"")[1]

@@ -19,7 +19,7 @@ MARKED_EVERY = 16 << 10
 
 
 class Followed(NamedTuple):
-    """What is known of an entry's batches since they were followed (`nebula.native`)."""
+    """The result of scanning an entry's batches (`nebula.native`)."""
 
     newest_ms: int
     """Their largest timestamp; -1 if they have none."""
@@ -72,7 +72,9 @@ def checksummed(body: bytes) -> bytes:
 
 
 def checked_body(data: Buffer, what: str) -> bytes:
-    """The body of `checksummed` bytes. :raises DecodeError: they are damaged; its message calls them `what`."""
+    """Verify `checksummed` bytes and return the body. :raises DecodeError: they are corrupt; the message calls them
+    `what`.
+    """
     body = bytes(data[4:])
     if len(data) < 4 or int.from_bytes(data[:4], "big") != crc32c(body):
         raise DecodeError(f"{what} whose checksum does not fit")
@@ -119,7 +121,7 @@ class StartRecord:
 
     @classmethod
     def decode(cls, data: Buffer) -> StartRecord:
-        """Decode a start record. :raises DecodeError: it is damaged."""
+        """Decode a start record. :raises DecodeError: it is corrupt."""
         body = checked_body(data, "a start record")
         try:
             raw: dict[str, Any] = json.loads(body)

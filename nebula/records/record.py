@@ -146,7 +146,7 @@ def _read_headers(buf: Buffer, at: int) -> tuple[tuple[HeaderPair, ...], int]:
 def read_records(buf: Buffer, at: int = 0, max_bytes: int = MAX_RECORDS_BYTES) -> list[Record]:
     """The records of the batch at `at`.
 
-    :raises InvalidBatch: the bytes are damaged, or the records have more than `max_bytes` when decompressed.
+    :raises InvalidBatch: the bytes are corrupt, or the records have more than `max_bytes` when decompressed.
     """
     header = read_header(buf, at)
     payload = bytes(buf[at + HEADER_SIZE : at + header.size])

@@ -37,7 +37,7 @@ INT = struct.Struct(">i")
 API_VERSIONS = 18
 SCHEMAS = parse(schemas.TEXT)
 NUMBERS = {schema.name: number for (direction, number), schema in SCHEMAS.items() if direction == "request"}
-"""The number of each call, by Kafka's name for it."""
+"""API keys by Kafka's name for the API."""
 MAX_ELEMENTS = 100_000
 """Elements of all arrays of one request together: more than any client sends. They cost at most 50 MB and 0.1 s."""
 MAX_ANSWERED = 1_000_000

@@ -1,7 +1,7 @@
-"""The client's side of one connection, sans I/O: agrees on versions, encodes requests, and matches answers to them.
+"""The client side of one connection, without I/O: negotiates versions, encodes requests and matches responses to them.
 
-A broker answers in the order of the requests (gotcha 7). So an answer must have the correlation id of the oldest request. If
-it has another one, the two sides disagree, and the connection must end.
+A broker responds in request order (gotcha 7), so a response must have the correlation ID of the oldest request.
+Otherwise the two sides are out of sync, and the connection must be closed.
 """
 
 from __future__ import annotations
@@ -14,9 +14,9 @@ from nebula.wire import API_VERSIONS, INT, LOWEST, SERVED, decode_response, enco
 from nebula.wire.frames import FrameReader
 
 MAX_FRAME = 128 << 20
-"""Bytes of an answer: more than a fetch asks for, and more than Kafka's largest record."""
+"""The maximum response size: more than a fetch requests, and more than Kafka's largest record."""
 MAX_WAITING = 1000
-"""Requests that may wait for an answer on one connection. Callers have far lower limits of their own."""
+"""The maximum number of in-flight requests per connection. Callers have far lower limits of their own."""
 _BEFORE_KIP_511 = 0
 """The version of ApiVersions that every broker answers."""
 
@@ -28,7 +28,7 @@ class NotServed(NebulaError):
 
 
 class SentRequest(NamedTuple):
-    """A request that waits for its answer."""
+    """An in-flight request."""
 
     correlation_id: int
     api_key: int
@@ -50,7 +50,7 @@ class ClientConnection:
         self._serial = 0
 
     def __len__(self) -> int:
-        """How many requests wait for an answer."""
+        """The number of in-flight requests."""
         return len(self._waiting)
 
     def hello(self, version: int = 3) -> list[Buffer]:
@@ -68,10 +68,10 @@ class ClientConnection:
         return chosen
 
     def send(self, api_key: int, version: int, body: dict[str, Any], token: Any, answered: bool = True) -> list[Buffer]:
-        """Encode a request, as chunks to write. `token` comes back with its answer.
+        """Encode a request as chunks to write. `token` is returned with the response.
 
-        :param answered: False if the broker will not answer (acks=0).
-        :raises NebulaError: too many requests wait already.
+        :param answered: False if the broker will not respond (acks=0).
+        :raises NebulaError: too many requests are in flight.
         """
         if len(self._waiting) >= MAX_WAITING:
             raise NebulaError(f"{MAX_WAITING} requests wait for an answer on one connection")
@@ -87,11 +87,12 @@ class ClientConnection:
         return chunks
 
     def receive(self, frame: memoryview) -> tuple[Any, int, dict[str, Any]] | list[Buffer] | None:
-        """Handle one frame. Returns an answer as (token, version, body).
+        """Handle one frame, and return the response as (token, version, body).
 
-        Before the connection is `ready`, the frame is about versions: then it returns the chunks to write next, or None.
+        Until the connection is `ready`, frames belong to version negotiation, and the result is the chunks to write
+        next, or None.
 
-        :raises DecodeError: the frame answers no request, or its bytes are not valid.
+        :raises DecodeError: the frame matches no request, or is malformed.
         """
         if not self._waiting:
             raise DecodeError("the broker sent an answer without a request")

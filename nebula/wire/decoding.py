@@ -21,7 +21,7 @@ from nebula.wire.schema import Field
 from nebula.wire.source import FunctionSource
 
 MAX_STRING = 32_767
-"""Bytes of a string. Older versions have no room for more, so this holds for all versions, as in Kafka."""
+"""The maximum string size. Older versions cannot encode more, and the limit applies to all versions, as in Kafka."""
 NUMBERS = {"int8": "b", "int16": "h", "int32": "i", "int64": "q", "bool": "?", "uint16": "H", "float64": "d"}
 MAX_TAGS = 64
 Budget = list[int]

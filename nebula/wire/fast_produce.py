@@ -32,7 +32,7 @@ END_TAGS = b"\0\0\0"
 
 
 class Layout(NamedTuple):
-    """The part that the requests of one shape have in common, and their answer's layout."""
+    """The bytes that produce requests of one shape share, and the layout of their response."""
 
     head: bytes
     """API key and version."""
@@ -50,7 +50,7 @@ class Layout(NamedTuple):
     behind: bytes
 
     def encode(self, correlation_id: int, partition: int, base_offset: Offset, log_start: Offset) -> bytes:
-        """The answer to a batch that is committed, as a whole frame."""
+        """Encode the complete response frame for a committed batch."""
         size = self.answer.size - 4
         return self.answer.pack(
             size, correlation_id, self.before, partition, 0, base_offset, -1, log_start, self.behind
@@ -172,7 +172,9 @@ def _compact(frame: memoryview, at: int) -> int:
 
 
 def _answer(version: int, name: bytes) -> tuple[struct.Struct, bytes, bytes]:
-    """The answer's layout: its struct, and the bytes before and behind the partition's numbers. `name` may be a topic's id."""
+    """The response layout: its struct, and the bytes before and after the partition's numbers. `name` may be a topic
+    ID.
+    """
     if version < FLEXIBLE:
         before = _INT.pack(1) + _SHORT.pack(len(name)) + name + _INT.pack(1)
         behind = (_INT.pack(0) + _SHORT.pack(-1) if version >= 8 else b"") + _INT.pack(0)

@@ -41,7 +41,9 @@ class LogRecords:
         return int(_VERSION.unpack_from(data)[0])
 
     def unpack(self, forms: Mapping[int, Form], data: bytes) -> dict[str, Any]:
-        """The fields. `forms` has the one of each version. :raises DecodeError: it is damaged, or has another version."""
+        """Decode the fields with the version's entry in `forms`. :raises DecodeError: the data is corrupt, or its
+        version is unknown.
+        """
         version = self.version(data)
         if version not in forms:
             raise DecodeError(f"a record of {self._topic} of version {version}; known are {sorted(forms)}")

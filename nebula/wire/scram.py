@@ -52,7 +52,7 @@ def is_ambiguous(text: str) -> bool:
 
 
 class ScramKeys(NamedTuple):
-    """What a broker checks a password with."""
+    """The keys with which a broker verifies a password."""
 
     stored: bytes
     server: bytes

@@ -1,7 +1,8 @@
-"""Calls: the table of what a Kafka client may ask, and its dispatch.
+"""The table of Kafka APIs, and request dispatch.
 
-A row has all that is special to one call. Its number and its versions are the codec's to know (`nebula.wire`), which clients use as well,
-and are read from there. In a guarded cluster a call's rights are asked for before its method sees the request.
+A row holds everything that is specific to one API, except its key and versions: these come from the codec
+(`nebula.wire`), which clients share. When authorization is enabled, ACLs are checked before the handler sees the
+request.
 """
 
 from __future__ import annotations
@@ -81,23 +82,23 @@ from nebula.broker.replicas.replicas import Replicas
 from nebula.cluster.access.acls import Operation, Resource
 from nebula.wire import errors
 
-# How answers say what became of each change, for the audit log. What a call was given is not written, only the names.
+# Extracting the outcome of each change from a response, for the audit log. Only names are logged, never values.
 
 Change = tuple[str, int]
-"""What was to be changed, and Kafka's code for the outcome."""
+"""The name of the changed resource, and the Kafka error code."""
 Changes = Callable[[Rows, Any, Any], Iterable[Change]]
-"""Finds the changes in the request's body and the answer's."""
+"""Extracts the changes from the request body and the response body."""
 NAMES = {code: name for name, code in vars(errors).items() if isinstance(code, int)}
 
 
 def changed_rows(rows: Rows, _asked: Any, answer: Any) -> Iterable[Change]:
-    """What the rows of the answer name; ids of topics are left out."""
+    """The resources named in the response rows, without topic IDs."""
     names = [name for name in rows.named if name != "topic_id"]
     return [(":".join(str(row[name]) for name in names), row["error_code"]) for row in answer[rows.answered]]
 
 
 def changed_partitions(rows: Rows, _asked: Any, answer: Any) -> Iterable[Change]:
-    """The partitions below the rows of the answer."""
+    """The partitions nested in the response rows."""
     topics = answer[rows.answered]
     return [
         (f"{topic['name']}:{row['partition_index']}", row["error_code"])
@@ -117,7 +118,7 @@ def _rule(asked: Any) -> str:
 
 
 def changed_quotas(_rows: Rows, _asked: Any, answer: Any) -> Iterable[Change]:
-    """Whom a quota is for."""
+    """The entities whose quotas were changed."""
     return [
         (
             ",".join(f"{part['entity_type']}={part['entity_name'] or '<default>'}" for part in row["entity"]),
@@ -128,32 +129,32 @@ def changed_quotas(_rows: Rows, _asked: Any, answer: Any) -> Iterable[Change]:
 
 
 def added_rules(_rows: Rows, asked: Any, answer: Any) -> Iterable[Change]:
-    """ACLs, in words."""
+    """The created ACLs, as text."""
     return [(_rule(rule), row["error_code"]) for rule, row in zip(asked["creations"], answer["results"], strict=True)]
 
 
 def removed_rules(_rows: Rows, _asked: Any, answer: Any) -> Iterable[Change]:
-    """ACLs, in words."""
+    """The deleted ACLs, as text."""
     return [(_rule(rule), row["error_code"]) for row in answer["filter_results"] for rule in row["matching_acls"]]
 
 
 def made_token(_rows: Rows, _asked: Any, answer: Any) -> Iterable[Change]:
-    """A delegation token, and whose it is."""
+    """The owner and ID of the created delegation token."""
     return [(f"{answer['principal_name']}:{answer.get('token_id', '')}", answer["error_code"])]
 
 
 def changed_token(_rows: Rows, _asked: Any, answer: Any) -> Iterable[Change]:
-    """A delegation token."""
+    """The ID of the renewed or expired delegation token."""
     return [(answer["token_id"], answer["error_code"])]
 
 
 def removed_node(_rows: Rows, asked: Any, answer: Any) -> Iterable[Change]:
-    """A node's id."""
+    """The ID of the unregistered node."""
     return [(str(asked["broker_id"]), answer["error_code"])]
 
 
 def tell_changes(audit: Audit, caller: Caller, call: str, changes: Iterable[Change]) -> None:
-    """Tell the audit log what a call has changed: one line for each outcome."""
+    """Write a request's changes to the audit log, one line per error code."""
     outcomes: dict[int, list[str]] = defaultdict(list)
     for changed, code in changes:
         outcomes[code].append(changed)
@@ -162,16 +163,17 @@ def tell_changes(audit: Audit, caller: Caller, call: str, changes: Iterable[Chan
 
 
 CallMethod = Callable[[Any, Any, int, Caller], Any]
-"""A method of a class in `apis`, which gets the request's body (see `nebula.wire.bodies`), its version and its caller. It may be a
-coroutine. It returns the answer's body, a Deferred of it, or None for no answer at all."""
+"""A method of a class in `apis` that takes the request body (see `nebula.wire.bodies`), the version and the caller. It
+may be a coroutine. It returns the response body, a Deferred of it, or None to send no response.
+"""
 
 
 class CatchUp(Enum):
-    """Calls that judge by the cluster's state first learn what was decided before them.
+    """Whether a request that depends on cluster metadata first waits for this node to apply earlier changes.
 
-    A client may send one to another node than the one before. A node that lags would say that a topic exists whose deletion was
-    answered, or that one does not exist that was just created. Metadata is not among them: it is asked too often, and without a
-    controller.
+    A client may send consecutive requests to different nodes. A lagging node would report a topic whose deletion was
+    acknowledged, or miss one that was just created. Metadata requests do not wait: they are too frequent, and must work
+    without a controller.
     """
 
     NEVER = "It does not judge by the cluster's state, or may lag."
@@ -183,22 +185,22 @@ class Call(NamedTuple):
     kafka_name: str
     method: CallMethod
     needs: tuple[RequiredAcl, ...]
-    """The rights that its caller must have."""
+    """The ACLs that the caller needs."""
     rows: Rows = NO_ROWS
     catch_up: CatchUp = CatchUp.NEVER
     changes: Changes | None = None
-    """What it has changed, for the audit log. None: it changes no topics, configs, rights, users or quotas."""
+    """Extracts the changes for the audit log. None if the API changes no topics, configs, ACLs, users or quotas."""
     told: str = ""
-    """Its rights as the manual has them, if they depend on what is asked for."""
+    """The manual's description of the required ACLs, if they depend on the request."""
 
     @property
     def versions(self) -> tuple[int, int]:
-        """The first and the last that clients are told of."""
+        """The lowest and highest version advertised to clients."""
         return wire.SERVED[wire.NUMBERS[self.kafka_name]]
 
     @property
     def name(self) -> str:
-        """As metrics have it: "create_topics"."""
+        """The API's name in metrics, such as "create_topics"."""
         return re.sub(r"(?<!^)(?=[A-Z])", "_", self.kafka_name).lower()
 
 
@@ -284,7 +286,7 @@ CALLS: dict[int, Call] = {
             "DeleteShareGroupOffsets", ShareOffsetApi.delete_share_group_offsets,
             (WholeRequest(DELETE, GROUP, "group_id"), EachRow(READ, TOPIC)), Rows("topics", "responses", "topic_name"),
         ),
-        # Topics and where they lie.
+        # Topics and replica placement.
         Call("Metadata", MetadataApi.metadata, (CheckedByCall(DESCRIBE, TOPIC),)),
         Call("DescribeTopicPartitions", MetadataApi.describe_topic_partitions, (CheckedByCall(DESCRIBE, TOPIC),)),
         Call("CreateTopics", TopicApi.create_topics, (EachRow(CREATE, TOPIC, or_cluster=True),), TopicApi.CREATED, TO_CHANGE, changed_rows),
@@ -318,7 +320,7 @@ CALLS: dict[int, Call] = {
         Call("DescribeCluster", ClusterApi.describe_cluster, FREE),
         Call("DescribeQuorum", QuorumApi.describe_quorum, LOOK, QuorumApi.DESCRIBED),
         Call("UnregisterBroker", ClusterApi.unregister_broker, ADMINISTER, changes=removed_node),
-        # Who clients are.
+        # Authentication, users and delegation tokens.
         Call("SaslHandshake", UserApi.handshake, FREE),
         Call("SaslAuthenticate", UserApi.authenticate, FREE),
         Call("DescribeUserScramCredentials", UserApi.describe_user_scram_credentials, LOOK, catch_up=TO_READ),
@@ -326,7 +328,7 @@ CALLS: dict[int, Call] = {
             "AlterUserScramCredentials", UserApi.alter_user_scram_credentials, (WholeRequest(ALTER, CLUSTER, refuse=no_users),),
             UserApi.ALTERED, TO_CHANGE, changed_rows,
         ),
-        # Who may do what, and how much.
+        # ACLs and quotas.
         Call("DescribeAcls", AclApi.describe_acls, LOOK, catch_up=TO_READ),
         Call("CreateAcls", AclApi.create_acls, ADMINISTER_ROWS, AclApi.CREATED, TO_CHANGE, added_rules),
         Call("DeleteAcls", AclApi.delete_acls, ADMINISTER_ROWS, AclApi.DELETED, TO_CHANGE, removed_rules),
@@ -370,11 +372,11 @@ CALLS: dict[int, Call] = {
         ),
     )
 }  # fmt: skip
-"""By number."""
+"""The APIs by key."""
 
 
 class Calls:
-    """Has the requests of clients answered."""
+    """Dispatches client requests to their handlers."""
 
     def __init__(
         self,
@@ -391,7 +393,7 @@ class Calls:
         self._methods = {number: bound(call.method, owners) for number, call in CALLS.items()}
 
     def dispatch(self, request: wire.Request, caller: Caller) -> Any:
-        """The answer's body, a Deferred of it, or None for no answer."""
+        """Return the response body, a Deferred of it, or None to send no response."""
         if self._quotas.on:
             return self._quotas.charge(request, caller, self._dispatch)
         return self._dispatch(request, caller)
@@ -411,7 +413,7 @@ class Calls:
             outcome = self._methods[request.api_key](body, version, caller)
             if call.changes is None or body.get("validate_only"):
                 return outcome
-            return outcome.addCallback(audited, call.changes, body)  # who changes something is a coroutine
+            return outcome.addCallback(audited, call.changes, body)  # handlers that make changes are coroutines
 
         def audited(answer: Any, changes: Changes, body: Any) -> Any:
             tell_changes(authorizer.audit, caller, call.kafka_name, changes(call.rows, body, answer))
@@ -425,7 +427,7 @@ class Calls:
 
 
 def bound(method: CallMethod, owners: Sequence[object]) -> Callable[[Any, int, Caller], Any]:
-    """The method of that owner whose class has it. A coroutine returns a Deferred."""
+    """Bind `method` to the owner whose class defines it. A coroutine is wrapped to return a Deferred."""
     (owner,) = (each for each in owners if method in vars(type(each)).values())
     if iscoroutinefunction(method):
         return lambda body, version, caller: Deferred.fromCoroutine(method(owner, body, version, caller))

@@ -1,4 +1,4 @@
-"""Caller and KafkaConnection: who makes a call, and what calls, logins and bounds must know of its connection (`server.py` has it)."""
+"""The identity of a request's client, and the interface of its connection (implemented in `server.py`)."""
 
 from __future__ import annotations
 
@@ -15,26 +15,26 @@ from nebula.records.batch import Header, read_header
 from nebula.wire import bodies, errors
 
 ANONYMOUS = "User:ANONYMOUS"
-"""The principal of clients that need not log in."""
+"""The principal of unauthenticated clients."""
 
 
 class Caller(NamedTuple):
-    """The client that makes a call."""
+    """The client that sent a request."""
 
     connection: KafkaConnection
     client_id: str | None = None
-    """What the client calls itself."""
+    """The client ID from the request header."""
     host: str = "/"
-    """Where it is, as Kafka shows it: a slash, then the address."""
+    """The client's address in Kafka's format: a slash, then the address."""
     listener: int = 0
-    """Which of the node's client listeners it came through."""
+    """The index of the client listener that accepted the connection."""
     local: tuple[str, int] | None = None
     """Our address as this client sees it; None where there is none (a Unix socket)."""
     principal: str = ANONYMOUS
 
 
 class ConnectionAuthentication(Protocol):
-    """What others must know of a connection's login (`auth/authentication.py` has it)."""
+    """The interface of a connection's authentication state (implemented in `auth/authentication.py`)."""
 
     @property
     def may_have_tokens(self) -> bool: ...
@@ -46,81 +46,81 @@ class ConnectionAuthentication(Protocol):
 
 class KafkaConnection(Protocol):
     open: bool
-    """Is the client still there?"""
+    """Whether the client is still connected."""
     at_close: set[Callable[[], object]]
-    """Called when the connection ends, by whoever would wait for nothing then."""
+    """Callbacks that cancel pending work when the connection closes."""
     refused: RefusedBatches
-    """What its idempotent producers were refused lately."""
+    """The recently rejected batches of this connection's idempotent producers."""
     fetch_session: Session | None
     """The partitions of its latest fetch."""
     software: str
-    """The name of the client's library, as it says itself; empty if it has not."""
+    """The name that the client library reported; empty if it reported none."""
 
-    # ── requests and answers ────────────────────────────────────────────────────────────────────────────────────────
+    # ── requests and responses ──────────────────────────────────────────────────────────────────────────────────────
 
     def pause_requests(self, leave: Callable[[], None]) -> None:
-        """Look at no further request until `resume_requests`. `leave` is called if the connection ends before."""
+        """Process no further requests until `resume_requests`. `leave` is called if the connection closes first."""
 
     def resume_requests(self, leave: Callable[[], None]) -> None:
-        """Look at requests again."""
+        """Resume processing requests."""
 
     def answer_limit(self) -> int:
-        """How many bytes of records the client may be sent at once."""
+        """The maximum number of record bytes in the next response."""
 
     def abort(self) -> None:
-        """Close it at once: the only answer to a publish that expects none."""
+        """Close the connection immediately, which is the only way to report an error with acks=0."""
 
     # ── the memory of large requests ────────────────────────────────────────────────────────────────────────────────
 
     def admitted(self) -> None:
-        """There is memory for the request that has begun."""
+        """Called when memory is available for the partially received request."""
 
     def movement(self) -> object:
-        """Something that changes whenever the client sends or reads anything; None while it is not the client who is waited for."""
+        """A value that changes whenever the client sends or reads; None while the node is not waiting for the client."""
 
     def give_up(self) -> None:
-        """Close it: nothing has moved for long."""
+        """Close the connection because it has stalled."""
 
-    # ── logins ──────────────────────────────────────────────────────────────────────────────────────────────────────
+    # ── authentication ──────────────────────────────────────────────────────────────────────────────────────────────
 
     login: ConnectionAuthentication | None
-    """How its client logs in; None if clients need not."""
+    """The authentication state; None if authentication is disabled."""
     gate: ConnectionAuthentication | None
-    """Asked about every frame, unless it is None."""
+    """If set, checks every frame before it is processed."""
     principal: str
     client_id: str | None
-    """What the client has called itself last."""
+    """The client ID of the latest request."""
 
     @property
     def address(self) -> str:
-        """Where the client is."""
+        """The client's address."""
 
     @property
     def certificate(self) -> Callable[[], x509.Certificate | None] | None:
-        """Returns what the client has shown in its TLS handshake; None where there is no TLS."""
+        """A function that returns the client's TLS certificate; None without TLS."""
 
     def limit_frames(self, size: int | None = None) -> None:
-        """Take no larger frame from now on; None: the usual size."""
+        """Set the maximum frame size; None restores the default."""
 
     def say(self, token: bytes) -> None:
-        """Answer with bytes that have no header."""
+        """Send a response that has no header."""
 
     def refuse(self, why: str) -> None:
-        """Close the connection, with a line in the log."""
+        """Log the reason and close the connection."""
 
     def complain(self, why: str) -> None:
-        """Write a line to the log."""
+        """Log a warning about this client."""
 
     def end(self) -> None:
-        """Close the connection once all answers have left."""
+        """Close the connection once all responses are sent."""
 
 
 @contextmanager
 def requests_paused(connection: KafkaConnection) -> Iterator[None]:
-    """For a request that takes several turns, and must not be overtaken. It goes on if the connection ends."""
+    """Keep later requests from overtaking one that spans reactor turns. It continues if the connection closes."""
 
     def leave() -> None:
-        """Nothing waits that would have to be given up."""
+        """Do nothing: there is no pending work to cancel."""
 
     connection.pause_requests(leave)
     try:
@@ -129,15 +129,13 @@ def requests_paused(connection: KafkaConnection) -> Iterator[None]:
         connection.resume_requests(leave)
 
 
-# What a connection's idempotent producers were refused lately, so that the batches behind are refused alike.
-#
-# A producer has up to five batches on their way, numbered in a chain. When one is refused, those behind it cannot be taken any
-# more: they would stand in the log before it, or the check of sequence numbers would find a gap. A gap is the wrong answer. For
-# OUT_OF_ORDER_SEQUENCE_NUMBER librdkafka begins a new epoch for all its partitions and sends under it, a second time, whatever
-# it had no clear answer for. And a producer that is new to the partition has no numbers yet in which a gap would show. So a batch
-# that begins where a refused one ended gets the refused one's answer, and the client sends all of them again in order.
-#
-# Nobody is refused for ever: when the client sends such a batch again, it does not begin where the latest refused one ended.
+# Recently rejected batches of idempotent producers, so that the batches after them get the same error. A producer has
+# up to five batches in flight, with consecutive sequence numbers. Once one is rejected, the later ones cannot be
+# accepted: they would precede it in the log, or the sequence check would find a gap. Reporting a gap would be wrong. On
+# OUT_OF_ORDER_SEQUENCE_NUMBER, librdkafka bumps the epoch for all its partitions and resends every batch whose outcome
+# is unknown, which creates duplicates. Also, no gap can be detected for a producer that is new to the partition. So a
+# batch that starts where a rejected one ended gets the same error, and the client resends all of them in order. A
+# resent batch does not start where the latest rejected one ended, so the rejections do not go on forever.
 
 AGAIN = {
     errors.UNKNOWN_TOPIC_OR_PARTITION,
@@ -148,14 +146,14 @@ AGAIN = {
     errors.KAFKA_STORAGE_ERROR,
     errors.UNKNOWN_TOPIC_ID,
 }
-"""Errors after which clients send the batch again as it was. After any other this batch never comes, and the chain is broken."""
+"""Errors after which clients resend the batch unchanged. After any other error, the sequence has a permanent gap."""
 KNOWN = {
     errors.OUT_OF_ORDER_SEQUENCE_NUMBER, errors.INVALID_PRODUCER_EPOCH, errors.UNKNOWN_PRODUCER_ID,
     errors.NOT_ENOUGH_REPLICAS_AFTER_APPEND,
 }  # fmt: skip
-"""Errors that the partition's own memory of the producer repeats, or after which the batch is in the log."""
+"""Errors that the partition's producer state repeats by itself, or after which the batch is in the log."""
 LOOKED_BACK = 16
-"""Produce requests after which a refusal is forgotten: idempotent clients have at most five on their way."""
+"""Produce requests after which a rejection is forgotten. Idempotent clients have at most five in flight."""
 MAX_REFUSALS = 4096
 """Refusals kept for one connection, some 300 bytes each; the oldest go first."""
 
@@ -168,7 +166,7 @@ class LatestRefusal(NamedTuple):
 
     epoch: int
     following: int
-    """The sequence number that the batch behind it begins with."""
+    """The base sequence number of the next batch."""
     code: int
     request: int
 
@@ -182,7 +180,7 @@ class RefusedBatches:
         self._request = 0
 
     def next_request(self) -> None:
-        """One more produce request is looked at."""
+        """Count a produce request and evict old rejections."""
         self._request += 1
         while self.rows:
             oldest = next(iter(self.rows))
@@ -199,7 +197,9 @@ class RefusedBatches:
         self.rows[place, header.producer_id] = LatestRefusal(header.producer_epoch, following, answer, self._request)
 
     def behind(self, place: NamedPartition, header: Header) -> int:
-        """The error code for a batch that comes right behind a refused one; 0 for any other, which begins the chain anew."""
+        """The error code for a batch that directly follows a rejected one; 0 for any other, which starts a new
+        sequence.
+        """
         refused = self.rows.pop((place, header.producer_id), None)
         if refused is None:
             return 0

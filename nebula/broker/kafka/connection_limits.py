@@ -1,8 +1,8 @@
-"""Bounds on clients' connections: how many there may be, how long they may be silent, their memory, and their end when the node stops.
+"""Limits on client connections: their number, idle time and memory, and how they close at shutdown.
 
-Every connection takes a descriptor, and whoever takes all of them would keep others out. So one address gets half of the places at most.
-When all are taken, a client that has not asked for anything yet makes room for the next one: the oldest of the address that has most. So a
-newcomer whose request was not read yet is not the one that goes.
+Each connection uses a file descriptor, and a client that used them all would lock others out. So one address gets at
+most half of the connections. At the limit, a new connection evicts one that has sent no request yet: the oldest from
+the address with the most connections. This spares a new client whose first request is still unread.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from nebula.platforms import set_user_timeout
 
 
 class LimitedConnection(KafkaConnection, Protocol):
-    """What the bounds must know of a connection. `server.py` explains the members."""
+    """The connection interface that the limits need. `server.py` documents the members."""
 
     made: float
     asked: float
@@ -42,17 +42,18 @@ class ConnectionLimits:
     """The connected clients of one node."""
 
     def __init__(self, most: int, most_each: int = 0, refused: Callable[[str], str] = lambda _address: "") -> None:
-        """:param most_each: from one address; 0 for half of all.
-        :param refused: why an address may not connect now, or nothing. Quotas say it."""
+        """:param most_each: the limit per address; 0 for half of the total.
+        :param refused: returns why a quota forbids a connection from an address, or an empty string.
+        """
         self.most = most
         self.most_each = most_each or max(1, most // 2)
         self._taken: dict[LimitedConnection, str] = {}
-        """Their addresses, the oldest client first."""
+        """The address of each connection, oldest first."""
         self._silent: dict[LimitedConnection, None] = {}
-        """Those that have not asked for anything."""
+        """Connections that have not sent a request."""
         self._each: Counter[str] = Counter()
         self.closed = ""
-        """Why nobody is served; empty: they are."""
+        """The reason why all new connections are refused; empty if they are accepted."""
         self._refused = refused
 
     def __len__(self) -> int:
@@ -62,7 +63,9 @@ class ConnectionLimits:
         return iter(list(self._taken))
 
     def take(self, client: LimitedConnection, address: str) -> str:
-        """Give `client` a place. Returned is why it gets none, or nothing. `address` is empty for clients that have none."""
+        """Admit `client`. Return the reason for a refusal, or an empty string. `address` is empty if the client has
+        none.
+        """
         if self.closed:
             return self.closed
         if address and self._each[address] >= self.most_each:
@@ -73,7 +76,7 @@ class ConnectionLimits:
         if len(self._taken) >= self.most:
             if not self._silent:
                 return f"{self.most} clients are connected. Raise the limit of open files (ulimit -n) for more"
-            goes = max(self._silent, key=lambda each: self._each[self._taken[each]])  # of several the oldest
+            goes = max(self._silent, key=lambda each: self._each[self._taken[each]])  # the oldest wins a tie
             self.leave(goes)
             goes.abort()
         self._taken[client] = address
@@ -86,7 +89,7 @@ class ConnectionLimits:
         self._silent.pop(client, None)
 
     def leave(self, client: LimitedConnection) -> None:
-        """The connection has ended, or will at once."""
+        """Remove a connection that is closed or about to close."""
         address = self._taken.pop(client, None)
         self._silent.pop(client, None)
         if address is not None:
@@ -95,42 +98,40 @@ class ConnectionLimits:
                 del self._each[address]
 
 
-# Client connections that nobody uses, or that somebody uses to keep a node's memory: closed after a while.
-#
-# A client that has connected says at once what it wants. One that makes no request for FIRST_S, or does not get through its TLS
-# handshake, only takes a place.
-#
-# A client that vanishes behind a NAT or a firewall never says good-bye, and its connection would stand for good. Kafka closes after
-# ten minutes (`connections.max.idle.ms`), and every client knows how to connect again.
-#
-# A client that has sent a part of a request, or is sent answers, has to go on with it: LEAST_BYTES in SLOW_S. Otherwise a few bytes a
-# minute would keep megabytes for ever. Where clients leave more than UNREAD_BYTES of answers unread all together, those that take nothing
-# for HURRY_S are closed, too.
+# Closing idle and slow connections. A real client sends a request right after connecting, so one that sends none within
+# FIRST_S, or does not finish its TLS handshake, only occupies a slot. A client that vanishes behind a NAT or firewall
+# never closes its connection. Kafka closes it after ten minutes (`connections.max.idle.ms`), and every client can
+# reconnect. A client that is sending a request or receiving responses must transfer LEAST_BYTES within SLOW_S;
+# otherwise a few bytes a minute would hold megabytes forever. When unread responses exceed UNREAD_BYTES in total,
+# clients that read nothing for HURRY_S are closed too.
 
 FIRST_S = 10.0
 """Seconds from the connection to the first whole request, a TLS handshake included."""
 SLOW_S = 30.0
 LEAST_BYTES = 16 << 10
-"""A request that is smaller must be whole after SLOW_S."""
+"""Bytes to transfer within SLOW_S. A smaller request must be complete by then."""
 UNREAD_BYTES = 256 << 20
 HURRY_S = 5.0
 UNTAKEN_MS = 130_000
-"""If a client acknowledges nothing for so long, the system ends its connection. With less, an idle one would end at the first of the probes
-(`nebula.broker.network.transport.KEEPALIVE`) that is lost."""
+"""The TCP user timeout. With a lower value, one lost keepalive probe (`nebula.broker.network.transport.KEEPALIVE`)
+would close an idle connection.
+"""
 HELD_MS = 30_000
-"""The same while the node holds answers for it, up to `HIGH_WATER` and the largest answer: then the client is gone or means harm."""
+"""The TCP user timeout while responses are buffered (up to `HIGH_WATER` plus the largest response). A client that
+acknowledges nothing for this long is dead or malicious.
+"""
 LOOKS = 10
-"""Looks at all connections within the shortest time that they may be silent: each is closed at most a tenth late."""
+"""Scans of all connections per shortest timeout, so that each is closed at most 10% late."""
 
 
 def limit_silence(transport: Any, limit_ms: int) -> None:
-    """Let the system end a connection whose other side acknowledges nothing for so long."""
+    """Have the OS close the connection if sent data stays unacknowledged for `limit_ms`."""
     with suppress(AttributeError, OSError):  # not TCP, or gone
         set_user_timeout(transport.socket, limit_ms)
 
 
 class IdleClients:
-    """One node's rounds over its client connections."""
+    """Periodically closes a node's idle and slow client connections."""
 
     log = Logger()
 
@@ -139,9 +140,9 @@ class IdleClients:
         self._after = after_s
         self._next = perf_counter()
         self._held: WeakSet[LimitedConnection] = WeakSet()
-        """Clients for which answers waited at the last look."""
+        """Clients that had buffered responses at the last scan."""
         self._moving: dict[LimitedConnection, tuple[object, int, float]] = {}
-        """What each client is in the middle of, how many bytes were left of it, and when that was seen first."""
+        """Each client's current transfer, its remaining bytes, and when these were first seen."""
 
     def tick(self) -> None:
         """Called about once a second."""
@@ -151,7 +152,7 @@ class IdleClients:
         pause = min(self._after, FIRST_S) / LOOKS
         late, self._next = now - self._next > FIRST_S / 2, now + pause
         if late:
-            return  # the node itself did not run, so requests may wait to be read
+            return  # the node itself stalled, so requests may be unread
         connections = list(self._connections)
         for silent in [each for each in connections if not each.asked and now - each.made >= FIRST_S]:
             silent.abort()
@@ -163,7 +164,7 @@ class IdleClients:
             self.log.info("{count} client connections were idle and are closed", count=len(idle))
 
     def _limit(self, connection: LimitedConnection) -> None:
-        """A client for which answers wait may be silent for less long."""
+        """Use the shorter TCP user timeout while a client has buffered responses."""
         waits = bool(connection.pending_bytes)
         if waits != (connection in self._held):
             (self._held.add if waits else self._held.discard)(connection)
@@ -194,18 +195,18 @@ INTAKE_BYTES = 512 << 20
 STUCK_S = 10.0
 """A client that is alive sends or reads something within this time."""
 LOOK_S = 1.0
-"""Between two looks for such clients, while anybody waits."""
+"""Seconds between scans for stalled clients while a request waits for memory."""
 
 
 class RequestMemory:
-    """The memory of large requests that clients are sending, bounded over all connections.
+    """Limits the memory of large incoming requests across all connections.
 
-    A request of up to 64 KiB comes in a block that all connections share. A larger one gets a buffer of its own when it begins, and that
-    counts here until the request has been carried out: also while it waits for room in a partition (`apis/produce.py`). Where there is no
-    memory left, the connection is not read on, and those that wait are served in the order they came.
+    A request of up to 64 KiB is read into a shared block. A larger one gets its own buffer, which counts here until the
+    request is processed, including time under back-pressure (`apis/produce.py`). When no memory is left, reading
+    pauses, and waiting connections are admitted in arrival order.
 
-    A client that sends half a request and then nothing would keep others waiting. So while anybody waits, a connection on which
-    nothing has moved for STUCK_S is closed.
+    A client that stalls in mid-request would block the others. So while any connection waits, one that has made no
+    progress for STUCK_S is closed.
     """
 
     def __init__(self, reactor: Clock) -> None:
@@ -214,12 +215,12 @@ class RequestMemory:
         self._begun: dict[KafkaConnection, int] = {}
         self._line: OrderedDict[KafkaConnection, int] = OrderedDict()
         self._seen: dict[KafkaConnection, tuple[object, float]] = {}
-        """What moved last on each connection, and when that was seen first."""
+        """Each connection's latest progress, and when it was first seen."""
         self._timer: Timer | None = None
 
     def admit(self, connection: KafkaConnection, size: int) -> bool:
-        """May a request of `size` bytes begin? After False `connection.admitted` is called once it may."""
-        if connection in self._begun:  # the one before came with the same bytes, and is whole
+        """Return whether a request of `size` bytes may be read now. If not, `connection.admitted` is called later."""
+        if connection in self._begun:  # the previous request was completed by the same read
             self.let_go(connection)
         if self._line or not self._fits(size):
             self._line[connection] = size
@@ -230,7 +231,7 @@ class RequestMemory:
         return True
 
     def let_go(self, connection: KafkaConnection) -> None:
-        """The request was carried out, or the connection has ended."""
+        """Release the memory of a processed request or a closed connection."""
         self._line.pop(connection, None)
         self.bytes -= self._begun.pop(connection, 0)
         while self._line:
@@ -253,7 +254,7 @@ class RequestMemory:
         self.bytes += size
 
     def _look(self) -> None:
-        """Somebody waits: who keeps them waiting and does nothing?"""
+        """Close stalled connections that hold memory which others are waiting for."""
         self._timer = self._reactor.callLater(LOOK_S, self._look)
         now, before, self._seen = self._reactor.seconds(), self._seen, {}
         for connection in list(self._begun):
@@ -266,16 +267,17 @@ class RequestMemory:
                 self._seen[connection] = movement, since
 
 
-# A node that stops gives its clients all answers, and closes their connections in order.
-#
-# By then other nodes lead what they can. So most requests that still come are only told who leads now, and the connections fall silent. A
-# client whose publish was taken and not answered would send it again, and without idempotence it would be stored twice.
+# Graceful shutdown: send all pending responses, then close the connections. Leadership has already been transferred
+# where possible, so most late requests only get a redirect, and the connections go idle. A client whose produce request
+# was accepted but not acknowledged would retry it, which creates duplicates without idempotence.
 
 WAITS = frozenset(wire.NUMBERS[name] for name in ("Fetch", "JoinGroup", "SyncGroup"))
-"""Calls that may wait for long. They need no answer: their clients ask the next node."""
+"""APIs that may wait for a long time. Shutdown does not wait for them: their clients retry on another node."""
 LOOKS_S, TAKEN_S, DONE_S = 1.0, 2.0, 5.0
-"""How long the node goes on to look at requests, how long it waits until clients have taken their answers, and how long for its own work: a
-node without others has handed nothing over, and its disk may be slow. Some supervisors kill ten seconds after the signal."""
+"""Seconds to keep processing new requests, to wait for clients to read their responses, and to wait for the node's own
+work. A single node cannot transfer leadership, and its disk may be slow. Some supervisors kill ten seconds after the
+signal.
+"""
 PAUSE_S = 0.01
 
 

@@ -1,6 +1,6 @@
-"""ServiceHost: the upper half of a node, from the coordinators to the server for clients. Nodes and the simulator both make it here.
+"""The upper half of a node, from the coordinators to the client server. Real nodes and the simulator both use it.
 
-It puts parts together, and is given to none of them: each has those that it uses.
+`ServiceHost` only assembles the components. Each receives its own dependencies, never the host.
 """
 
 from __future__ import annotations
@@ -70,7 +70,7 @@ from nebula.cluster.groups import Rebalance
 
 
 class ServiceHost:
-    """What a node does for clients."""
+    """The services that a node provides to clients."""
 
     def __init__(
         self,
@@ -94,8 +94,9 @@ class ServiceHost:
         wall_ms: Callable[[], int],
         fast_path: FastPath | None = None,
     ) -> None:
-        """:param jobs: makes a thread for work that takes long. :param trust: None unless the cluster has a secret.
-        :param awaited: says why this node belongs to no cluster yet; nothing if it does."""
+        """:param jobs: creates a thread for long-running work. :param trust: None unless the cluster has a secret.
+        :param awaited: returns why this node has not joined a cluster yet, or an empty string.
+        """
         self.identity, self.cluster, self.replicas, self.peers = identity, cluster, replicas, peers
         self.settings, self.reactor, self.wall_ms = settings, reactor, wall_ms
         self._coordinate(clock, rng, jobs(), rebalanced)
@@ -140,7 +141,7 @@ class ServiceHost:
         serve("publish", self.publisher.publish_here, (str, int, str))
 
     def _guard(self, trust: NodeTrust | None, jobs: Callable[[], JobRunner]) -> None:
-        """Set up logins, rights, quotas and the audit log."""
+        """Set up authentication, authorization, quotas and the audit log."""
         cluster, settings, reactor = self.cluster, self.settings, self.reactor
         self.audit = Audit(settings.audit_log, settings.node)
         self.authorizer = Authorizer(cluster, settings, self.identity, self.audit)
@@ -157,7 +158,7 @@ class ServiceHost:
     def _coordinate(
         self, clock: DatedClock, rng: random.Random, assignments: JobRunner, rebalanced: Callable[[Rebalance], None]
     ) -> None:
-        """Consumer groups, transactions and share groups."""
+        """Set up the coordinators of consumer groups, transactions and share groups."""
         s, cluster, replicas = self.settings, self.cluster, self.replicas
         states = ShareStates(cluster, replicas, self.peers, clock)
         shards = GroupShards(
@@ -177,7 +178,7 @@ class ServiceHost:
         order: CarryOutOrder,
         awaited: Callable[[], str],
     ) -> list[object]:
-        """The objects whose methods answer the calls, but for publishes."""
+        """Create the handler objects of all APIs except Produce."""
         cluster, replicas, partitions, authorizer = self.cluster, self.replicas, self.partitions, self.authorizer
         topics, groups, quotas, reactor = self.topics, self.groups, self.quotas, self.reactor
         patterns = PatternTopics(cluster, groups, authorizer, self.turns)
@@ -215,13 +216,13 @@ class ServiceHost:
             self.shares.forget(key.group)
 
     def tick(self) -> None:
-        """Called several times a second: what is due in groups and transactions happens."""
+        """Run the timers of groups and transactions. Called several times a second."""
         self.groups.tick()
         self.transactions.tick()
         self.shares.tick()
 
     def expire(self) -> None:
-        """Called about once a second: what is over is forgotten."""
+        """Expire old state. Called about once a second."""
         self.server.sockets.tick()
         self._idle.tick()
         self.audit.tick()
@@ -230,7 +231,7 @@ class ServiceHost:
         self.schemas.tick()
 
     def samples(self) -> Iterator[Sample]:
-        """For metrics: connections, batches that wait, and how long each kind of request took."""
+        """Metrics: connections, queued batches, and request latency per API."""
         yield "nebula_client_connections", (), len(self.server.connections)
         yield from self._fast_path.samples() if self._fast_path is not None else [("nebula_lane_publishes", (), 0)]
         yield "nebula_publishes_waiting", (), self.backlog.waiting

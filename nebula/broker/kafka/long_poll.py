@@ -1,9 +1,10 @@
-"""LongPoll: a request that waits until there is enough to answer it with.
+"""A request that waits until there is enough data for its response.
 
-It watches partitions. When one of them has moved, the request is tried again, once a turn of the reactor, however many moved in it. When
-the time is over it is answered with what there is. A client that goes away leaves nothing behind.
+The request watches partitions and is retried when one of them changes, at most once per reactor turn. At the timeout it
+responds with the available data. A disconnect releases all its state.
 
-An attempt may take several turns. Only one is under way at a time, and another follows if a partition has moved meanwhile.
+An attempt may span several reactor turns. Only one runs at a time, and another follows if a partition changed
+meanwhile.
 """
 
 from __future__ import annotations
@@ -19,13 +20,13 @@ from nebula.broker.process.clock import Timer
 from nebula.broker.process.turns import Turns
 
 MAX_WAIT_MS = 60_000
-"""An answer waits no longer, whatever is asked: it still comes when its client's login has ended."""
+"""The maximum wait, whatever the client requests: a response is still sent after the client's session has expired."""
 A = TypeVar("A")
-"""The answer."""
+"""The response type."""
 
 
 class WatchedPartition(Protocol):
-    """What tells when it has moved."""
+    """A partition that notifies watchers when it changes."""
 
     def watch(self, wake: Callable[[], None]) -> None: ...
     def unwatch(self, wake: Callable[[], None]) -> None: ...
@@ -39,27 +40,31 @@ class LongPoll(Generic[A]):
         attempt: Callable[[bool], tuple[A, bool] | Deferred[tuple[A, bool]]],
         finish: Callable[[A], A | Deferred[A]],
     ) -> None:
-        """:param attempt: makes the answer as of now, and says whether it is enough. It is told whether this is the last attempt.
-        :param finish: sees the answer that is given, and may take a moment."""
+        """:param attempt: builds the response and returns whether it is sufficient. Its argument is True for the last
+        attempt.
+        :param finish: post-processes the final response, possibly asynchronously.
+        """
         self._turns = turns
         self._connection = connection
         self._attempt = attempt
         self._finish = finish
         self._watched: list[WatchedPartition] = []
         self._timer: Timer | None = None
-        """None: the time is over."""
+        """None once the timeout has expired."""
         self._waits = False
-        """It is neither answered nor given up."""
+        """True until the request is completed or abandoned."""
         self._trying = False
-        """An attempt is under way."""
+        """Whether an attempt is in progress."""
         self._due = False
-        """A partition has moved since the latest attempt began."""
+        """Whether a partition has changed since the latest attempt began."""
         self._done: Deferred[A] = Deferred(self._cancelled)
 
     def wait(
         self, watched: Sequence[WatchedPartition], max_wait_ms: int, first: Deferred[tuple[A, bool]] | None = None
     ) -> Deferred[A]:
-        """Wait for these partitions. Fires with the answer; never, if the client has gone. `first`: an attempt that is under way."""
+        """Watch the partitions and fire with the response; never fire if the client disconnects. `first` is an attempt
+        in progress.
+        """
         self._waits = True
         self._watched = list(watched)
         for partition in watched:
@@ -121,12 +126,12 @@ class LongPoll(Generic[A]):
         self._release()
 
     def _left(self) -> None:
-        """The client has gone. The answer that never comes must not keep its connection in memory."""
+        """Handle a disconnect. The unfired Deferred must not keep the connection in memory."""
         self._release()
         self._done = Deferred()
 
     def _release(self) -> None:
-        """Wait for nothing any more."""
+        """Stop watching the partitions, the timer and the connection."""
         self._waits = False
         for partition in self._watched:
             partition.unwatch(self._wake)

@@ -1,9 +1,9 @@
-"""PartitionServers: which replica may serve what of a partition, and where clients find the others.
+"""Decides which replica may serve a request, and where to redirect clients.
 
-1. The leader serves everything. Publishes, deletions, lookups of offsets and commits are for it alone.
-2. Another voter serves consumers that have named its rack (KIP-392): the records below its own commit index, for as long as it hears the
-   leader.
-3. The leader sends such consumers to a voter in their rack that can be reached and has the next record they want. All others it serves
+1. The leader serves everything. Only the leader handles writes, deletions, offset lookups and commits.
+2. A follower that is a voter serves consumers in its rack (KIP-392), up to its own commit index, while it is in contact
+   with the leader.
+3. The leader redirects such consumers to a reachable voter in their rack that has the next record. It serves all others
    itself.
 """
 
@@ -28,16 +28,16 @@ from nebula.wire import bodies, errors
 
 NO_ID = bytes(16)
 RowHandler = Any
-"""A partition's part of an answer, with an `error_code`."""
+"""A partition's entry in a response, with an `error_code`."""
 NOBODY = -1
-"""No node's id."""
+"""The node ID that means "none"."""
 
 
 class PartitionServers:
-    """Finds this node's replicas for clients, and those of others for readers."""
+    """Finds the local replica for a request, or a remote one for a consumer."""
 
     def __init__(self, cluster: ClusterView, replicas: Replicas, links: Links, listeners: Addresses, rack: str) -> None:
-        """:param listeners: where this node is reached. :param rack: this node's."""
+        """:param listeners: this node's addresses. :param rack: this node's rack."""
         self._listeners = listeners
         self._cluster = cluster
         self._replicas = replicas
@@ -45,9 +45,10 @@ class PartitionServers:
         self._rack = rack
 
     def leader(self, topic: Topic | None, index: int, epoch: Term = -1) -> Replica:
-        """The replica that leads a partition here (gotcha 16). `epoch`: the term in which the client believes it to be led.
+        """Return the local leader replica of a partition (gotcha 16). `epoch` is the leader epoch that the client
+        knows.
 
-        :raises CallRefused: there is no such partition, it is led elsewhere, or in another term.
+        :raises CallRefused: the partition does not exist, another node leads it, or the epoch differs.
         """
         if topic is None or not 0 <= index < len(topic.partitions):
             raise CallRefused(self.unknown(meanwhile=errors.NOT_LEADER_OR_FOLLOWER))
@@ -61,9 +62,9 @@ class PartitionServers:
         return replica
 
     def reader(self, topic: Topic | None, index: int, epoch: Term, rack: str) -> Replica:
-        """The replica here that a consumer in `rack` may read: it leads, or follows and stands in that rack.
+        """Return the local replica that a consumer in `rack` may read: the leader, or a follower in that rack.
 
-        :raises CallRefused: there is none, or the consumer believes the partition to be led in another term.
+        :raises CallRefused: there is none, or the consumer's leader epoch differs.
         """
         replica = self._replicas.by_name.get(TopicPartition(topic.name, index)) if topic is not None else None
         if replica is None or rack != self._rack or replica.leads or not self._follows(replica):
@@ -73,15 +74,18 @@ class PartitionServers:
         return replica
 
     def _follows(self, replica: Replica) -> bool:
-        """Does it get whatever is committed? Learners and damaged replicas, which may not lead, may lack most of the log. One without a
-        leader hears of nothing new."""
+        """Whether the replica keeps up with commits. Learners and corrupt replicas, which may not lead, may lack most
+        of the log, and a replica without a leader receives nothing new.
+        """
         leader = replica.leader
         return (
             leader is not None and not replica.stopped and replica.members.may_stand and self._cluster.is_there(leader.node)
         )  # fmt: skip
 
     def nearby(self, replica: Replica, offset: Offset, rack: str) -> int:
-        """The id of the node where a consumer in `rack` should read on from `offset`; `NOBODY`: from `replica`, which leads here."""
+        """The ID of the preferred read replica for a consumer in `rack` at `offset`; `NOBODY` to stay with the leader,
+        `replica`.
+        """
         if rack == self._rack:
             return NOBODY
         nodes, members = self._cluster.state.nodes, replica.members
@@ -98,12 +102,13 @@ class PartitionServers:
     def unknown(
         self, code: int = errors.UNKNOWN_TOPIC_OR_PARTITION, meanwhile: int = errors.LEADER_NOT_AVAILABLE
     ) -> int:
-        """The code for what is not known here. After "unknown topic" clients give up what they had for it, so a node that has
-        not caught up says `meanwhile`, which makes them try again."""
+        """The error code for an unknown topic or partition. Clients discard their state on "unknown topic", so a node
+        that has not caught up returns the retriable code `meanwhile`.
+        """
         return code if self._cluster.caught_up else meanwhile
 
     def no_topic(self, name: str) -> int:
-        """The code for a name that no topic here has."""
+        """The error code for a topic name that is unknown on this node."""
         try:
             validate_name(name)
         except BadTopicName:
@@ -111,16 +116,16 @@ class PartitionServers:
         return self.unknown()
 
     def current_leader(self, topic: Topic | None, index: int) -> bodies.FetchAnswerCurrentLeader:
-        """KIP-951's hint: who leads instead."""
+        """The current leader, as the hint of KIP-951."""
         if topic is None or not 0 <= index < len(topic.partitions):
             return {"leader_id": -1, "leader_epoch": -1}
         name, term = self._cluster.leader(topic.partitions[index].group)
         return {"leader_id": self._cluster.node_id(name), "leader_epoch": term if name else -1}
 
     def brokers(self, caller: Caller, *, absent: bool = False) -> list[bodies.MetadataAnswerBrokers]:
-        """The registered nodes, each under its address of the listener that the client came through (gotcha 33).
+        """The registered nodes, each with its address on the listener that the client used (gotcha 33).
 
-        `absent`: also those that have been away for a while.
+        `absent`: include nodes that have been down for a while.
         """
         rows: list[bodies.MetadataAnswerBrokers] = []
         for info in sorted(self._cluster.state.nodes.values(), key=lambda info: info.node_id):
@@ -137,7 +142,7 @@ class PartitionServers:
                 return plain_if_address(told[0]), told[1]
         addresses = info.client_addresses
         host, port = addresses[caller.listener if caller.listener < len(addresses) else 0]
-        if host in UNSPECIFIED:  # it listens everywhere: clients reach it where its peers do
+        if host in UNSPECIFIED:  # wildcard address: advertise the host that peers use
             host = self._links.addresses.get(info.name, (info.host, 0))[0]
         return host, port
 
@@ -153,10 +158,10 @@ def epoch_end(replica: Replica, epoch: int) -> tuple[int, int]:
 
 
 async def confirm_leadership(replica: Replica, row: RowHandler) -> None:
-    """Wait until it is certain that `row` holds the word of the partition's leader. If this node was replaced, the row says that.
+    """Confirm that this node still leads the partition. If it does not, set NOT_LEADER_OR_FOLLOWER in `row`.
 
-    A leader that was cut off from the others does not know for a second that another one has newer records. If it said that a
-    consumer's place is not there, the consumer would begin anew, or leave records out (scenario 63).
+    A partitioned leader needs up to a second to notice that a new leader has newer records. If it reported a consumer's
+    offset as out of range, the consumer would reset, and reread or skip records (scenario 63).
     """
     try:
         await replica.confirmed()
@@ -166,14 +171,15 @@ async def confirm_leadership(replica: Replica, row: RowHandler) -> None:
 
 
 AGAIN_S, LASTS_S = 20.0, 60.0
-"""Seconds after which a follower that is still read from says so again, and for which the leader believes it."""
+"""Seconds between a follower's notices that it has consumers, and seconds for which the leader honors one."""
 
 
 class FollowerReads:
-    """Consumers that read from followers, as the leaders of their partitions know of them.
+    """Lets leaders know which followers have consumers.
 
-    Followers hear of a commit with the next records or heartbeat, a tenth of a second later on a quiet topic. So a follower that is read
-    from says so to its leader, now and then, and is told of each commit at once. That costs the leader a message for each commit.
+    Followers normally learn of a commit with the next records or heartbeat, 0.1 s later on a quiet topic. A follower
+    with consumers periodically notifies its leader, which then announces each commit immediately, at the cost of one
+    message per commit.
     """
 
     def __init__(self, replicas: Replicas, call: CallPeer, serve: ServeCall, seconds: Callable[[], float]) -> None:
@@ -181,13 +187,13 @@ class FollowerReads:
         self._call = call
         self._seconds = seconds
         self._said: dict[GroupID, tuple[Term, float]] = {}
-        """In which term, and when, a leader was told last that this node is read from."""
+        """The term and time of this node's last notice to each leader."""
         self._heard: dict[GroupID, float] = {}
-        """When another node said last that it is read from."""
+        """The time of the last notice from a follower of each group."""
         serve("read_from", self._followed, [int])
 
     def read(self, replica: Replica) -> None:
-        """A consumer reads from `replica`, which follows."""
+        """Record a read from the follower `replica`, and notify its leader if a notice is due."""
         now, group = self._seconds(), replica.group
         term, since = self._said.get(group, (-1, 0.0))
         if replica.leader is None or (term == replica.term and now - since < AGAIN_S):
@@ -205,7 +211,7 @@ class FollowerReads:
                 replica.announce_commits(True)
 
     def tick(self) -> None:
-        """Called about once a second: forget what is over."""
+        """Expire old notices. Called about once a second."""
         now = self._seconds()
         for group in [group for group, since in self._heard.items() if now - since >= LASTS_S]:
             del self._heard[group]

@@ -1,7 +1,7 @@
-"""PatternTopics: the topics that members of groups subscribe to by a regular expression.
+"""Resolves the regular-expression subscriptions of group members to topics.
 
-The expressions come from clients, and Python's own `re` may take years for some of them. RE2, or `topic_automaton` where it
-is not installed, takes linear time. The names of all topics are still many, so they are looked at in several turns of the reactor.
+Expressions come from clients, and Python's `re` can take exponential time. RE2, or `topic_automaton` without it, takes
+linear time. There may still be many topics, so matching is spread over several reactor turns.
 """
 
 from __future__ import annotations
@@ -27,9 +27,9 @@ from nebula.wire import errors
 NameSearch = Callable[[list[str]], list[str]]
 """Finds the names that match as a whole."""
 NAMES = 200
-"""Topics that are looked at together. A name takes some 10 microseconds."""
+"""Topic names matched per slice. One takes about 10 microseconds."""
 AGAIN_S = 2.0
-"""Seconds after which a pattern's topics are looked for again, if topics or rights have changed meanwhile."""
+"""Seconds before a pattern is resolved again after topics or ACLs have changed."""
 MEMORY = 1 << 20
 """Bytes that one compiled expression may take."""
 
@@ -63,17 +63,19 @@ def _compile_without_re2(pattern: str) -> NameSearch:
 
 
 class PatternTopics:
-    """Looks for the topics of groups' patterns, each at most every `AGAIN_S` seconds."""
+    """Resolves each group's patterns, at most once every `AGAIN_S` seconds."""
 
     log = Logger()
 
     def __init__(self, cluster: ClusterView, groups: Coordinators, authorizer: Authorizer, turns: Turns) -> None:
         self._cluster, self._groups, self._authorizer, self._turns = cluster, groups, authorizer, turns
         self._looked: WeakKeyDictionary[ConsumerGroup, dict[str, tuple[object, float]]] = WeakKeyDictionary()
-        """By group and pattern: the versions of topics and rights that were looked at, and when that began."""
+        """By group and pattern: the topic and ACL versions of the last resolution, and when it began."""
 
     def refresh(self, group: ConsumerGroup, pattern: str, caller: Caller) -> None:
-        """Tell the group which topics its pattern matches, if that may have changed. Only topics that `caller` may describe count."""
+        """Update the topics that match a group's pattern, if they may have changed. Only topics that `caller` may
+        describe count.
+        """
         now, looked = self._groups.now(), self._looked.setdefault(group, {})
         state = self._cluster.state
         version = state.topics.version, state.access.acls.version
@@ -81,7 +83,7 @@ class PatternTopics:
         if pattern in group.patterns and (seen == version or now - since < AGAIN_S):
             return
         if pattern not in group.patterns and seen == version and now - since < AGAIN_S:
-            return  # it is being looked for
+            return  # resolution is in progress
         for old in [old for old in looked if old not in group.patterns]:
             del looked[old]
         looked[pattern] = version, now

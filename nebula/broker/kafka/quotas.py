@@ -1,12 +1,13 @@
-"""Quotas at work: what each client has had lately, and how long it has to wait when that was too much.
+"""Quota enforcement: measures each client's recent usage and throttles clients that exceed their quota.
 
 Rules:
 
-1. A request is answered at once, with the time to wait in it. Then the connection is not read for so long. Newer clients wait by
-   themselves, and older ones are held by this (KIP-219).
-2. What was had in the last eleven windows of a second counts. One answer has at most what ten of them allow, or it would cost minutes.
-3. Each node counts for itself. Other nodes of the cluster are not limited.
-4. Without any quota in the cluster, a request costs one comparison.
+1. The response is sent immediately and carries the throttle time. The connection is then not read for that long. Newer
+   clients wait by themselves; this also holds back older ones (KIP-219).
+2. Usage is measured over eleven one-second windows. A response is limited to the quota of ten windows, or it could
+   cause minutes of throttling.
+3. Each node measures separately. Traffic between nodes is not limited.
+4. If the cluster has no quotas, a request costs one comparison.
 """
 
 from __future__ import annotations
@@ -29,47 +30,51 @@ if TYPE_CHECKING:
     from nebula.cluster.state import ClusterState
 
 WINDOWS = 11
-"""Of a second each. The newest is not over yet."""
+"""The number of one-second windows, including the current one."""
 MAX_THROTTLE_S = 60.0
-"""Seconds that a connection is not read at most. Whatever is left then counts for the next request."""
+"""The maximum time for which a connection is not read. Any remainder applies to the next request."""
 ADVANCE_S = 0.25
 """Seconds of its quota that a client gets at a time for the fast path."""
 STRICT = {"CreateTopics": 6, "DeleteTopics": 5, "CreatePartitions": 3}
-"""Changes of partitions, and the first versions whose clients know the error for too many of them. Older ones are made to wait."""
+"""APIs that change partitions, with the first version that supports THROTTLING_QUOTA_EXCEEDED. Older clients are
+delayed instead.
+"""
 PRODUCE = wire.NUMBERS["Produce"]
 FETCHES = {wire.NUMBERS[name] for name in ("Fetch", "ShareFetch")}
 CHANGES = {wire.NUMBERS[name] for name in STRICT}
 FREE = {wire.NUMBERS[name] for name in ("ApiVersions", "SaslHandshake", "SaslAuthenticate")}
-"""What strangers may ask. If it counted, they could use up the quota that all share who have not logged in yet."""
+"""APIs that are exempt from quotas. Otherwise one unauthenticated client could exhaust the quota that all of them
+share.
+"""
 
 
 class KnownQuotas(Protocol):
-    """What this needs of a `ClusterView`."""
+    """The part of `ClusterView` that quotas need."""
 
     @property
     def state(self) -> ClusterState: ...
 
 
 class Meter:
-    """How much was had, second by second."""
+    """Usage in one-second windows."""
 
     def __init__(self) -> None:
         self._windows: dict[int, float] = {}
 
     def add(self, amount: float, now: float) -> None:
-        """Count it."""
+        """Add `amount` to the current window and drop expired windows."""
         second = int(now)
         self._windows[second] = self._windows.get(second, 0.0) + amount
         while next(iter(self._windows)) <= second - WINDOWS:
             del self._windows[next(iter(self._windows))]
 
     def give_back(self, at: float, amount: float) -> None:
-        """So much of what was counted `at` that time was not used."""
+        """Refund an unused `amount` that was counted at the time `at`."""
         if int(at) in self._windows:
             self._windows[int(at)] -= amount
 
     def wait(self, limit: float, now: float) -> float:
-        """Seconds until no more than `limit` a second were had."""
+        """Seconds until the average rate falls to `limit` per second."""
         recent = {second: had for second, had in self._windows.items() if second > int(now) - WINDOWS}
         if not recent:
             return 0.0
@@ -77,7 +82,7 @@ class Meter:
         return max(0.0, sum(recent.values()) / limit - elapsed)
 
     def over(self, now: float) -> bool:
-        """Was nothing had lately?"""
+        """Whether all windows have expired."""
         return not self._windows or max(self._windows) <= now - WINDOWS
 
 
@@ -86,18 +91,18 @@ class ClientQuotas:
         self._cluster = cluster
         self._clock = clock
         self.on = False
-        """Has anybody in the cluster a quota?"""
+        """Whether the cluster has any quota."""
         self._meters: dict[tuple[str, Entity], Meter] = {}
 
     def tick(self) -> None:
-        """Called about once a second: are there quotas, and who is not heard of any more?"""
+        """Refresh `on` and drop idle meters. Called about once a second."""
         self.on = bool(self._cluster.state.access.quotas.rows)
         now = self._clock.seconds()
         for key in [key for key, meter in self._meters.items() if not self.on or meter.over(now)]:
             del self._meters[key]
 
     def charge(self, request: wire.Request, caller: Caller, call: Callable[[wire.Request, Caller], Any]) -> Any:
-        """Have a request answered, count what it took, and let its client wait if that was too much."""
+        """Dispatch a request, record its usage, and throttle the client if it exceeds a quota."""
         if request.api_key in FREE:
             return call(request, caller)
         began = perf_counter()
@@ -125,7 +130,7 @@ class ClientQuotas:
         return None if body is None else {**body, "throttle_time_ms": round(seconds * 1000)}
 
     def _hold(self, caller: Caller, seconds: float) -> None:
-        """Read no further request of this connection for so long."""
+        """Stop reading the caller's requests for `seconds`."""
         connection = caller.connection
 
         def gone() -> None:
@@ -139,9 +144,11 @@ class ClientQuotas:
         return self._cluster.state.access.quotas.find(key, user, caller.client_id or "")
 
     def allowance(self, caller: Caller) -> tuple[int, Callable[[int], None]] | None:
-        """Bytes that the fast path may accept from a client, and what gets those that it has left; None: any number.
+        """Return the bytes that the fast path may accept from a client, and a callback that refunds the unused ones;
+        None if unlimited.
 
-        They count in advance, so there are some only while half of the quota is unused. The fast path cannot count time.
+        The bytes are charged in advance, so they are granted only while half of the quota is unused. The fast path
+        cannot measure request time.
         """
         found, now = self._found(PRODUCED, caller), self._clock.seconds()
         if self._found(TIME, caller) is not None:
@@ -163,20 +170,20 @@ class ClientQuotas:
             self._meters.setdefault((key, found[1]), Meter()).add(amount, self._clock.seconds())
 
     def wait(self, key: str, caller: Caller) -> float:
-        """Seconds for which `caller` has had enough of what the quota `key` limits."""
+        """The throttle time of `caller` for the quota `key`, in seconds."""
         found = self._found(key, caller)
         meter = self._meters.get((key, found[1])) if found is not None else None
         return meter.wait(found[0], self._clock.seconds()) if found is not None and meter is not None else 0.0
 
     def fetch_bytes(self, caller: Caller) -> float:
-        """How many bytes of records one answer may have. 0: none now, because others of the same user had too much."""
+        """The maximum record bytes in one fetch response; 0 while clients that share the quota have exceeded it."""
         found = self._found(FETCHED, caller) if self.on else None
         if found is None:
             return float("inf")
         return 0 if self.wait(FETCHED, caller) > 0 else max(1.0, found[0] * (WINDOWS - 1))
 
     def connect(self, address: str) -> str:
-        """A client connects. Returned is why it may not, or nothing."""
+        """Count a new connection. Return the reason for a refusal, or an empty string."""
         limit = self._cluster.state.access.quotas.of_address(address) if self.on else None
         if limit is None:
             return ""
@@ -187,9 +194,9 @@ class ClientQuotas:
         return ""
 
     def change(self, caller: Caller, call: str, version: int, partitions: int) -> None:
-        """So many partitions are to be created or deleted.
+        """Count the creation or deletion of `partitions` partitions.
 
-        :raises CallRefused: its client has changed too many lately, and understands that it has to try again later.
+        :raises CallRefused: the client exceeds its mutation quota, and its API version supports the error.
         """
         if not self.on:
             return

@@ -1,4 +1,4 @@
-"""The manual's tables of calls, with their versions and their rights: ``python -m nebula.broker.kafka.reference docs`` writes them."""
+"""Generates the manual's tables of APIs, versions and required ACLs: ``python -m nebula.broker.kafka.reference docs``."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ Who may READ, WRITE, DELETE or ALTER something may also DESCRIBE it. Who may ALT
 
 
 def said(right: RequiredAcl) -> str:
-    """One right in words."""
+    """Describe a required ACL in words."""
     thing = right.resource.name.lower().replace("_", " ")
     either = " or the cluster" if isinstance(right, EachRow | ShownRows) and right.or_cluster else ""
     return f"{right.operation.name} on the {thing}{either}"
@@ -39,7 +39,7 @@ def acls_page() -> str:
 
 
 def with_calls(page: str) -> str:
-    """protocol.md, with the table of calls between its two marks."""
+    """Return the page with the table of APIs inserted between its two markers."""
     rows = "".join(
         f"| {number} | {call.kafka_name} | {call.versions[0]}-{call.versions[1]} | {', '.join(remarks(call.kafka_name))} |\n"
         for number, call in sorted(CALLS.items())

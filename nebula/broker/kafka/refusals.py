@@ -1,4 +1,4 @@
-"""Refusals: which of Kafka's error codes a client is answered for an exception. No other module turns one into the other."""
+"""The only mapping from exceptions to Kafka error codes."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ log = Logger()
 
 
 class PublishOverdue(NebulaError):
-    """The partition had no room for the batch within the request's own timeout; nothing was stored."""
+    """Back-pressure held the batch beyond the request's timeout; nothing was stored."""
 
     code = "NEB-2113"
 
@@ -49,7 +49,7 @@ CODES: dict[type[BaseException], int] = {
     DiskFull: errors.KAFKA_STORAGE_ERROR,
     DiskFailed: errors.KAFKA_STORAGE_ERROR,
     DamagedLog: errors.KAFKA_STORAGE_ERROR,
-    # The controller, and the way to it. Whether a command took effect is not known then.
+    # The controller and the connection to it. The outcome of the command is unknown.
     ControllerUnreachable: errors.REQUEST_TIMED_OUT,
     PeerGone: errors.REQUEST_TIMED_OUT,
     change_refusals.NotCaughtUp: errors.COORDINATOR_NOT_AVAILABLE,
@@ -68,15 +68,16 @@ CODES: dict[type[BaseException], int] = {
     BadTopicName: errors.INVALID_TOPIC_EXCEPTION,
     BadConfig: errors.INVALID_CONFIG,
 }
-"""A class without a code of its own has that of its nearest base."""
+"""Error codes by exception class. A class that is not listed uses its nearest base class."""
 NEWER = {
     ("Produce", errors.KAFKA_STORAGE_ERROR): (4, errors.NOT_LEADER_OR_FOLLOWER),
     ("Fetch", errors.KAFKA_STORAGE_ERROR): (6, errors.NOT_LEADER_OR_FOLLOWER),
     ("ListOffsets", errors.OFFSET_NOT_AVAILABLE): (5, errors.LEADER_NOT_AVAILABLE),
     ("TxnOffsetCommit", errors.TRANSACTION_ABORTABLE): (4, errors.INVALID_TXN_STATE),
 }
-"""Codes that a call has had only since some version, and what stands in their place before. Clients take a code that they do not know
-for an error that no retry helps against."""
+"""Error codes that an API gained in a later version, with that version and the substitute for older ones. Clients treat
+an unknown code as not retriable.
+"""
 REASONS = {
     "corrupt": errors.CORRUPT_MESSAGE,
     "no_batch": errors.INVALID_RECORD,
@@ -86,11 +87,11 @@ REASONS = {
     "unsupported_codec": errors.UNSUPPORTED_COMPRESSION_TYPE,
     "no_transaction": errors.INVALID_TXN_STATE,
 }
-"""Of `RefusedBatch`: why a producer's batch is not taken."""
+"""Error codes by `RefusedBatch.reason`."""
 
 
 class CallRefused(NebulaError):
-    """A call that is refused by a rule of Kafka's protocol itself, with the code that the protocol has for it."""
+    """A request that violates a rule of the Kafka protocol, with the error code for it."""
 
     def __init__(self, kafka_code: int, text: str = "") -> None:
         super().__init__(text)
@@ -101,15 +102,15 @@ SAID = b"Programs speak Kafka's protocol here. The console is on P+3000: 8001 fo
 NO_HTTP = b"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\nContent-Length: %d\r\nConnection: close\r\n\r\n%b" % (
     len(SAID), SAID
 )  # fmt: skip
-"""The answer to a browser, or to another program for HTTP, at the port for clients."""
+"""The response to an HTTP client that connects to the Kafka port."""
 
 
 class CloseConnection(Exception):
-    """The protocol's only answer here is to close the connection (acks=0 that failed: gotcha 8)."""
+    """The protocol can report this error only by closing the connection (a failure with acks=0: gotcha 8)."""
 
 
 def code_of(error: BaseException) -> int:
-    """Kafka's code for `error`. An exception that nobody expects here is a bug: it is logged with its traceback."""
+    """The Kafka error code for `error`. An unexpected exception is a bug and is logged with its traceback."""
     if isinstance(error, CallRefused | GroupError | ShareRefused | TransactionRefused):
         return error.kafka_code
     if isinstance(error, RefusedBatch):
@@ -122,18 +123,18 @@ def code_of(error: BaseException) -> int:
 
 
 def known_code(call: str, version: int, code: int) -> int:
-    """What clients that speak this version of a call are told for `code`."""
+    """Return `code`, or its substitute if this version of the API does not have it."""
     since, before = NEWER.get((call, code), (0, code))
     return code if version >= since else before
 
 
 class ErrorFields(TypedDict):
-    """The two fields of an answer, or of a row of it, that say what went wrong."""
+    """The error fields of a response or of one of its rows."""
 
     error_code: int
     error_message: str | None
 
 
 def refusal(error: BaseException) -> ErrorFields:
-    """What a client is told of `error`."""
+    """The error code and message to send for `error`."""
     return {"error_code": code_of(error), "error_message": str(error) or None}

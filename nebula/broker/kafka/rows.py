@@ -1,11 +1,11 @@
-"""Rows: most calls have a list of things, each of which is refused or done by itself, and has its row in the answer.
+"""Per-item processing of requests. Most requests hold a list of items (rows) that succeed or fail independently.
 
-A call says once where its rows are (`Rows`). By that its rights are judged row by row, a long request is answered in slices, the audit log
-learns what was changed, and `Rows.each` carries the rows out.
+Each API declares once where its rows are (`Rows`). That declaration drives per-row authorization, slicing of long
+requests, the audit log, and execution by `Rows.each`.
 
-In slices, ten thousand rows are answered a few at a time, and others get their turn in between. Each slice's rows become bytes at once, so
-that neither encoding takes a long turn nor all rows are in memory as objects. Calls that compare their rows with each other, or that are
-one thing (a commit of offsets, a fetch), are not taken apart here: they pause by themselves.
+A sliced request is processed a few rows at a time, and other requests run in between. Each slice is encoded
+immediately, so encoding does not stall the reactor and the rows are never all in memory as objects. APIs that compare
+rows with each other or are atomic (an offset commit, a fetch) are not sliced here; they yield by themselves.
 """
 
 from __future__ import annotations
@@ -23,24 +23,29 @@ from nebula.broker.process.turns import Turns
 from nebula.wire import errors
 
 AT_ONCE = 50
-"""Rows of one request that are under way. A forwarded command is a call to a peer, and those are bounded too."""
+"""Rows of one request that run concurrently. A forwarded command is a peer call, and those are limited too."""
 MAX_BYTES = 100 << 20
-"""Of an answer, as of a request: who asks for more (the configs of ten thousand topics with their docs) is not answered."""
+"""The maximum response size, the same as for requests. A request for more (the documented configs of 10,000 topics)
+gets no response.
+"""
 Refuse = Callable[[Any, int, str | None], Any]
-"""Makes what is answered from what was asked, an error code, and a text for people. With the code 0 it is how a good row begins."""
+"""Builds a response from the request, an error code and an error message. With code 0 it builds the base of a
+successful row.
+"""
 RowsResponse = Callable[[dict[str, Any]], Any]
-"""Answers the body of a request, now or by a Deferred."""
+"""Returns the response to a request body, or a Deferred of it."""
 
 
 def plain(_asked: Any, code: int, text: str | None) -> Any:
-    """An answer, or a row, that has nothing beside its error."""
+    """Build a response or row that has only error fields."""
     return {"error_code": code, "error_message": text}
 
 
 def same(*fields: str, **more: Any) -> Refuse:
-    """A row that repeats some fields of the one that was asked for. A row that is a mere name becomes the first field.
+    """Return a builder of rows that echo `fields` of the request row. A request row that is a plain name becomes the
+    first field.
 
-    :param more: what else stands in it.
+    :param more: additional fields of the row.
     """
 
     def refuse(row: Any, code: int, text: str | None) -> Any:
@@ -59,9 +64,10 @@ def parts(
     numbered: str = "partition_index",
     **more: Any,
 ) -> Refuse:
-    """A row about a topic, whose partitions have the error. The first two are the request's fields, `called` and `numbered` the answer's.
+    """Return a builder of topic rows with the error in each partition. The first two arguments name request fields;
+    `called` and `numbered` name response fields.
 
-    :param more: what else stands in the row of a partition.
+    :param more: additional fields of each partition's row.
     """
 
     def refuse(row: Any, code: int, text: str | None) -> Any:
@@ -74,12 +80,14 @@ def parts(
 
 
 def all_done(steps: Iterable[Coroutine[Any, Any, None]]) -> Deferred[list[None]]:
-    """Begin all steps now, side by side. Fires when the last one is done."""
+    """Run all steps concurrently. Fires when the last one is done."""
     return gatherResults([Deferred.fromCoroutine(step) for step in steps], consumeErrors=True)
 
 
 async def each_row(asked: Sequence[Any], act: Callable[[Any], Awaitable[Any]], refuse: Refuse) -> list[Any]:
-    """The answer's rows, in order. `act` carries one out, and may return more fields for it. What it raises refuses that row alone."""
+    """Run `act` on each row and return the response rows in order. `act` may return extra fields; an exception fails
+    only its row.
+    """
     rows: list[Any] = [None] * len(asked)
     left = enumerate(asked)
 
@@ -87,7 +95,7 @@ async def each_row(asked: Sequence[Any], act: Callable[[Any], Awaitable[Any]], r
         for at, row in left:
             try:
                 rows[at] = {**refuse(row, 0, None), **(await act(row) or {})}
-            except Exception as error:  # `code_of` logs those that nobody expects
+            except Exception as error:  # `code_of` logs unexpected ones
                 rows[at] = refuse(row, code_of(error), str(error) or None)
 
     await all_done(work() for _ in range(min(AT_ONCE, len(asked))))
@@ -95,37 +103,38 @@ async def each_row(asked: Sequence[Any], act: Callable[[Any], Awaitable[Any]], r
 
 
 class Rows:
-    """Where the rows of one call are."""
+    """Describes where the rows are in an API's request and response."""
 
     def __init__(
         self, asked: str, answered: str, *named: str, refuse: Refuse | None = None, in_slices: int = 0
     ) -> None:
-        """
-        :param asked: the list's field in the request; several, with spaces between them, if that depends on the version.
-        :param answered: its field in the answer.
-        :param named: the fields that say what a row is about. The answer repeats them.
-        :param refuse: makes a refused row that has more than those.
-        :param in_slices: rows of a slice, one or two milliseconds' worth; 0 for a request that is not taken apart.
+        """:param asked: the request field with the list; several names separated by spaces if it depends on the
+        version.
+        :param answered: the response field with the list.
+        :param named: the fields that identify a row, which the response echoes.
+        :param refuse: builds an error row, if it needs more than those fields.
+        :param in_slices: rows per slice, one or two milliseconds of work; 0 disables slicing.
         """
         self.asked, self.answered, self.named = asked.split(), answered, named
         self.refuse = refuse or same(*named)
         self.slice = in_slices
 
     def listed(self, body: Any) -> tuple[str, Sequence[Any]]:
-        """The field that has a request's rows, and these."""
+        """Return the name of the request field that holds the rows, and the rows."""
         for field in self.asked:
             if body.get(field):
                 return field, body[field]
         return "", ()
 
     def refuse_all(self, body: Any, code: int, text: str | None) -> Any:
-        """An answer that has its error in each row."""
+        """Build a response with the same error in every row."""
         return {"error_code": code, self.answered: [self.refuse(row, code, text) for row in self.listed(body)[1]]}
 
     async def each(self, body: Any, act: Callable[[Any], Awaitable[Any]], twice: str = "") -> Any:
-        """The answer of a call that carries out each row by itself (`each_row`).
+        """Process each row independently (`each_row`) and return the response.
 
-        :param twice: why a row is refused that stands there twice; it is answered once, as in Kafka. Empty: it is carried out twice.
+        :param twice: the error message for a duplicate row, which appears once in the response, as in Kafka. If empty,
+        duplicates are processed.
         """
         asked = self.listed(body)[1]
         if not twice:
@@ -143,7 +152,7 @@ class Rows:
         return {self.answered: await each_row([*{key(row): row for row in asked}.values()], unless_twice, self.refuse)}
 
     async def each_partition(self, body: Any, act: Callable[[str, Any], Awaitable[Any]]) -> Any:
-        """The same for rows that are topics with partitions. `act` gets the name of a topic, and the row of one of its partitions."""
+        """Like `each`, for topic rows with partitions. `act` receives the topic name and one partition's row."""
         (name,), topics = self.named, self.listed(body)[1]
         places = [(topic[name], part) for topic in topics for part in topic["partitions"]]
 
@@ -158,7 +167,7 @@ class Rows:
         }
 
     def in_slices(self, turns: Turns, request: wire.Request, call: RowsResponse) -> Any:
-        """What `call(request.body)` answers; at once if it is short."""
+        """Return the result of `call(request.body)`, computed in slices if the request is long."""
         if len(self.listed(request.body)[1]) > self.slice:
             return Deferred.fromCoroutine(self._in_turns(turns, request, call))
         return call(request.body)

@@ -1,7 +1,7 @@
-"""SchemaTopic: this node's copy of the schema registry, which follows the topic `_schemas`; and topics that take only known schemas.
+"""This node's copy of the schema registry, which follows the topic `_schemas`, and schema validation for topics.
 
-Each node asks the topic's leader for what is new: once a second, when the leader says that it has written, and before an answer that
-must not be old. So it needs no replica of its own.
+Each node fetches new records from the topic's leader: once a second, when the leader announces a write, and before a
+response that must not be stale. So it needs no replica of its own.
 """
 
 from __future__ import annotations
@@ -31,9 +31,9 @@ from nebula.schemas.values import framing
 from nebula.storage import DamagedLog
 
 PIECE = 64 << 10
-"""Bytes that are read and applied in one turn."""
+"""Bytes read and applied per reactor turn."""
 RESPONSE_TIMEOUT_S, PATIENCE_S, AGAIN_S = 1.0, 3.0, 0.05
-"""How long one piece may take, how long a leader is looked for, and the pause between two tries."""
+"""The timeout of one read, the time allowed for finding a leader, and the pause between retries."""
 TELL_S = 0.25
 """How long a change waits for the other nodes to have it."""
 STALE_S = 600.0
@@ -50,10 +50,10 @@ class SchemaTopic:
         self._cluster, self._replicas, self._peers, self._clock = cluster, replicas, peers, clock
         self.store = SchemaStore()
         self.offset: Offset = 0
-        """All before it is in the store."""
+        """All records before this offset are in the store."""
         self._topic_id = ""
         self._current_at = -math.inf
-        """The store has all that was acknowledged before this moment."""
+        """The store contains every write that was acknowledged before this time."""
         self._waiting: list[Deferred[bool]] = []
         self._sure = self._following = False
         self._missed: dict[int | str, float] = {}
@@ -70,7 +70,7 @@ class SchemaTopic:
         return self._cluster.live_leader(self.topic.partitions[0].group)[0] if self.topic is not None else None
 
     def led_here(self) -> Replica:
-        """:raises NotLeading: another node leads it, or none."""
+        """Return the local leader replica of `_schemas`. :raises NotLeading: this node is not the leader."""
         replica = self._replicas.by_name.get(TopicPartition(SCHEMAS_TOPIC, 0))
         if replica is None or not replica.serving:
             raise NotLeading(f"{SCHEMAS_TOPIC} is not led by {self._cluster.me.node}")
@@ -82,9 +82,9 @@ class SchemaTopic:
             self.catch_up(False)
 
     def catch_up(self, sure: bool = True) -> Deferred[bool]:
-        """Fires with True once the store has all that was acknowledged before the call, or with False if that cannot be had.
+        """Fire with True once the store has every write acknowledged before this call, or with False on failure.
 
-        :param sure: wait for a leader, and have it prove that it still leads. That wakes a partition which sleeps.
+        :param sure: wait for a leader and have it confirm its leadership. This wakes a sleeping partition.
         """
         done: Deferred[bool] = Deferred()
         self._waiting.append(done)
@@ -94,7 +94,9 @@ class SchemaTopic:
         return done
 
     def tell_all(self) -> Deferred[object]:
-        """Something was written here. Fires once the nodes have it, so that none refuses records of a new schema; or after TELL_S."""
+        """Announce a write. Fires after TELL_S, or once all nodes have it, so that none rejects records with a new
+        schema.
+        """
         others = [name for name in self._cluster.up() if name != self._cluster.me.node]
         told = [within(self._clock, TELL_S, self._peers.call(name, "schemas_changed", None)) for name in others]
         return DeferredList([self.catch_up(False), *told], consumeErrors=True).addCallback(lambda _outcomes: None)
@@ -112,7 +114,7 @@ class SchemaTopic:
                     if not sure or self._clock.seconds() - began > PATIENCE_S:
                         break
                     await pause(self._clock, AGAIN_S)
-                except Exception:  # or nobody would ever be answered again
+                except Exception:  # otherwise all later callers would wait forever
                     self.log.failure("{topic} cannot be followed", topic=SCHEMAS_TOPIC)
                     break
             for each in waiting:
@@ -179,12 +181,14 @@ class SchemaTopic:
             raise NotLeading(f"{SCHEMAS_TOPIC} cannot be read here: {error}") from error
         return base64.b64encode(b"".join(chunks)).decode(), min(end, replica.log.read_to) if chunks else end, end
 
-    # ── topics that take only known schemas ─────────────────────────────────────────────────────────────────────────
+    # ── schema validation ───────────────────────────────────────────────────────────────────────────────────────────
 
     def check(self, topic: str, parts: Sequence[str], batch: memoryview) -> None:
-        """Does each key or value, as `parts` says, name a schema of the subject TOPIC-key or TOPIC-value? Null passes.
+        """Check that each key or value (as selected by `parts`) is null or names a schema of the subject TOPIC-key or
+        TOPIC-value.
 
-        :raises RecordsRefused: no. :raises Overloaded: this node must ask first, and the producer is to send the batch again.
+        :raises RecordsRefused: a record is invalid. :raises Overloaded: this node must catch up first, and the producer
+        should retry.
         """
         problems: list[tuple[int, str]] = []
         known: dict[tuple[int | str, str], str] = {}

@@ -1,9 +1,9 @@
-"""NodeServer: the length-prefixed client protocol. Kafka's wire protocol over our own framing.
+"""The server for Kafka's length-prefixed wire protocol.
 
-Answers leave in request order per connection (gotcha 7). A request that waits (a long-poll fetch, a publish before its
-commit) holds back the answers behind it, never the requests: publishes are pipelined. While too many answers are owed or too
-many bytes wait to be sent, no request is looked at (gotcha 9): not even one that was read already, for a few hundred fetches of
-some megabytes fit into one read.
+Each connection sends responses in request order (gotcha 7). A waiting request (a long-poll fetch, an uncommitted write)
+delays later responses but not later requests, so produce requests are pipelined. While too many responses are pending
+or too many bytes are unsent, no request is processed (gotcha 9), not even one that was already read: a single read can
+hold hundreds of fetches of several megabytes each.
 """
 
 from __future__ import annotations
@@ -43,18 +43,20 @@ from nebula.wire.frames import SpeaksHTTP
 MAX_FRAME = 100 << 20
 """socket.request.max.bytes of Kafka."""
 FIRST_RESPONSE = 256 << 10
-"""Bytes of records in a client's first answer, if it asks for so many. Later ones grow with what it takes."""
+"""The maximum record bytes in a client's first response. The limit grows as the client reads."""
 PRODUCE = b"\0\0"
-"""How a publish begins: with the call's number."""
+"""The first bytes of a produce request: its API key."""
 FETCH = wire.NUMBERS["Fetch"]
 MAX_PENDING_RESPONSES = 256
-"""Answers owed to one connection before reading pauses; librdkafka pipelines far fewer."""
+"""Pending responses per connection before reading pauses; librdkafka pipelines far fewer."""
 MAX_PENDING_UNAUTHENTICATED = 8
-"""The same before a login. Four thousand tiny requests fit into one read, and a turn looks at so many of each connection."""
+"""The limit before authentication. One read can hold 4,000 tiny requests; a reactor turn processes only this many per
+connection.
+"""
 
 
 def queued(transport: Any, which: int = TIOCOUTQ) -> int:
-    """Bytes that the system has taken from us, and the client not yet from it; with FIONREAD, those that we have not read."""
+    """Bytes in the socket's send queue; with FIONREAD, in its receive queue."""
     try:
         return int.from_bytes(ioctl(transport.socket.fileno(), which, bytes(4)), "little")
     except (AttributeError, OSError):  # no socket, or gone
@@ -69,49 +71,51 @@ class ClientProtocol(FramedProtocol):
         super().__init__()
         self._server = server
         self.row: deque[ResponseSlot] = deque()
-        """An `ResponseSlot` for each answer that the client is owed, in the order of its requests."""
+        """One `ResponseSlot` per pending response, in request order."""
         self._singles = SingleBatchReader()
         self.refused = RefusedBatches()
         self.software = ""
         self.fetch_session: Session | None = None
         self.writable = Writable()
-        """What it may publish to, as far as that was asked (`client_sockets.py`)."""
+        """The topics that the client is known to be allowed to write to (`client_sockets.py`)."""
         self.max_responses = MAX_PENDING_RESPONSES
         self.paused = False
-        """No request is looked at now."""
+        """Whether request processing is paused."""
         self._blocked = False
         self._unsent = 0
-        """Bytes of answers that were filled and not sent; everyday publishes' do not count."""
+        """Bytes of completed but unsent responses, excluding those of the produce shortcut."""
         self._largest = 0
-        """Bytes of the largest answer."""
+        """The size of the largest response so far."""
         self._appetite = FIRST_RESPONSE
         self.high_water = min(HIGH_WATER, 2 * FIRST_RESPONSE)
         self._held = 0
-        """Batches of the latest publish that wait for room in their partitions (`apis/produce.py`), or a request that takes turns."""
+        """The number of reasons to pause: batches under back-pressure (`apis/produce.py`), or a request that spans
+        reactor turns.
+        """
         self._large = False
         """The latest large request counts in the node's `RequestMemory`."""
         self._waits = False
         """A large request has begun, and there is no memory for it yet."""
         self._leaving = False
-        """The node stops, and looks at no further request."""
+        """The node is stopping and processes no further requests."""
         self._later: deque[memoryview] = deque()
         """Requests that were read before the pause took hold: at most a buffer of them."""
         self.open = False
         self.listener = 0
         self._local: tuple[str, int] | None = None
         self._peer_host = "/"
-        """As `Caller` has them."""
+        """The client's address in the format of `Caller`."""
         self.at_close: set[Callable[[], object]] = set()
-        """Not more than answers are owed."""
+        """Close callbacks, at most one per pending response."""
         self.made = perf_counter()
         self.asked = 0.0
         """When the latest request came; 0 before the first."""
         self.login: ConnectionAuthentication | None = None
-        """How this client logs in; None if it need not."""
+        """The authentication state; None if authentication is disabled."""
         self._gate: ConnectionAuthentication | None = None
         self.principal = ANONYMOUS
         self.client_id: str | None = None
-        """What the client has called itself last."""
+        """The client ID of the latest request."""
 
     def connectionMade(self) -> None:
         super().connectionMade()
@@ -146,7 +150,9 @@ class ClientProtocol(FramedProtocol):
 
     @property
     def gate(self) -> ConnectionAuthentication | None:
-        """The client's `login` while it has to log in. It is asked about each frame before anything else looks at it."""
+        """The authentication state while the client must authenticate. It checks each frame before any other
+        processing.
+        """
         return self._gate
 
     @gate.setter
@@ -158,7 +164,7 @@ class ClientProtocol(FramedProtocol):
 
     @property
     def is_quiet(self) -> bool:
-        """Is nothing on its way, in either direction?"""
+        """Whether no request or response is in flight."""
         return not (self.row or self._held or self.pending_bytes or self._frames.begun or self.take_back)
 
     def admit(self, size: int) -> bool:
@@ -174,22 +180,24 @@ class ClientProtocol(FramedProtocol):
         self.flush_soon()
 
     def movement(self) -> object:
-        """What changes when the client sends or reads; None while its request waits for room in a partition."""
+        """A value that changes when the client sends or reads; None while its request is under back-pressure."""
         return None if self._held else (self._frames.missing, self.pending_bytes, len(self.row))
 
     def task(self) -> tuple[object, int] | None:
-        """What the client is in the middle of, and how many bytes of it are left; None while it is the node's turn."""
+        """The client's current transfer and its remaining bytes; None while the client is waiting for the node."""
         if self._blocked:
             return "answers", self.pending_bytes
         return (self.asked, self._frames.missing) if self._frames.begun and not self.paused else None
 
     def give_up(self, why: str = "does nothing in the middle of a large request, and others wait for memory") -> None:
-        """The client keeps memory for nothing."""
+        """Abort the connection of a client that holds memory without making progress."""
         self.warnings.warn(self.log, "stuck", "{peer} {why}: its connection is closed", peer=self._peer(), why=why)
         self.transport.abortConnection()
 
     def answer_limit(self) -> int:
-        """How many bytes an answer may have: twice as many as the client has taken at once. One that reads nothing gets little."""
+        """The maximum response size: twice the largest response that the client has read. A client that reads nothing
+        gets little.
+        """
         if 2 * self._largest > self._appetite and not (self._unsent or self.pending_bytes or queued(self.transport)):
             self._appetite = 2 * self._largest
             self.high_water = min(HIGH_WATER, 2 * self._appetite)
@@ -201,7 +209,7 @@ class ClientProtocol(FramedProtocol):
             self._let_go()
 
     def _let_go(self) -> None:
-        """Give its memory back, if the large request is complete and carried out."""
+        """Release the memory of the large request once it is fully received and processed."""
         if not (self._frames.missing or self._held or self._later):
             self._large = False
             self._server.request_memory.let_go(self)
@@ -213,7 +221,7 @@ class ClientProtocol(FramedProtocol):
             self._take(frame)
 
     def frame_error(self, error: DecodeError) -> None:
-        """One line, and the end of the connection. What it sent behind that is not looked at."""
+        """Log the error and close the connection, discarding any later requests."""
         self._later.clear()
         if isinstance(error, SpeaksHTTP):
             self.send([NO_HTTP])
@@ -267,7 +275,9 @@ class ClientProtocol(FramedProtocol):
         return not (self.row or self.pending_bytes) and self.transport.is_writable
 
     def take_up(self, received: bytes) -> None:
-        """Continue behind the fast path. A whole request, such as a fetch that was waiting there, is handled at the end of the turn."""
+        """Take over from the fast path. A complete request, such as a fetch that was waiting there, is handled when
+        this reactor turn ends.
+        """
         if len(received) < 4 or len(received) < 4 + int.from_bytes(received[:4], "big"):
             return super().take_up(received)
         self._hold()
@@ -281,7 +291,7 @@ class ClientProtocol(FramedProtocol):
         return begun
 
     def owe(self, slot: ResponseSlot) -> ResponseSlot:
-        """Keep a place for an answer behind those that are owed already."""
+        """Queue a slot for a response after the pending ones."""
         self.row.append(slot)
         if not self.asked and self.gate is None:
             self._server.connections.spoke(self)
@@ -291,7 +301,9 @@ class ClientProtocol(FramedProtocol):
         return slot
 
     def _unsupported(self, unsupported: wire.UnsupportedVersion) -> None:
-        """ApiVersions gets its version-0 answer with error 35 (KIP-511); anything else closes, as Kafka does."""
+        """Respond to ApiVersions with version 0 and error 35 (KIP-511). For any other API, close the connection, as
+        Kafka does.
+        """
         if unsupported.api_key != API_VERSIONS:
             text = "{peer} asks for what is not served, its connection is closed: {error}"
             self.warnings.warn(self.log, "not served", text, peer=self._peer(), error=unsupported)
@@ -323,7 +335,9 @@ class ClientProtocol(FramedProtocol):
             self._server.sockets.offer(self)
 
     def _failed(self, failure: Failure, request: wire.Request) -> None:
-        """A bug, bytes that do not decode, or acks=0 refused: the connection is closed, never left waiting."""
+        """Close the connection after a bug, an undecodable request, or an error with acks=0, so that the client does
+        not hang.
+        """
         error = failure.value
         if isinstance(error, DecodeError) and self.open:
             return self.frame_error(error)
@@ -333,10 +347,10 @@ class ClientProtocol(FramedProtocol):
             self.transport.abortConnection()
 
     def abort(self) -> None:
-        """End the connection at once: the only answer to a publish that expects none."""
+        """Close the connection immediately, which is the only way to report an error with acks=0."""
         self.transport.abortConnection()
 
-    # ── logging in ──────────────────────────────────────────────────────────────────────────────────────────────────
+    # ── authentication ──────────────────────────────────────────────────────────────────────────────────────────────
 
     @property
     def address(self) -> str:
@@ -355,11 +369,11 @@ class ClientProtocol(FramedProtocol):
         return shown
 
     def limit_frames(self, size: int | None = None) -> None:
-        """Take no larger frame from now on; None: the usual size, for the client has logged in."""
+        """Set the maximum frame size. None restores the default, once the client has authenticated."""
         self._frames.max = size or self.max_frame
         self.max_responses = MAX_PENDING_UNAUTHENTICATED if size else MAX_PENDING_RESPONSES
         if size is None:
-            self.writable = Writable()  # the old one says what whoever had logged in before may do
+            self.writable = Writable()  # the old cache holds the previous principal's permissions
             self._server.connections.spoke(self)
 
     def say(self, token: bytes) -> None:
@@ -370,7 +384,7 @@ class ClientProtocol(FramedProtocol):
         self.warnings.warn(self.log, "login", "{peer} {why}", peer=self._peer(), why=why)
 
     def refuse(self, why: str) -> None:
-        """Close the connection, with a line in the log. What was answered before still leaves."""
+        """Log the reason and close the connection. Earlier responses are still sent."""
         self.warnings.warn(self.log, "login", "{peer} {why}: its connection is closed", peer=self._peer(), why=why)
         self._later.clear()
         self.end()
@@ -380,8 +394,10 @@ class ClientProtocol(FramedProtocol):
         self.transport.loseConnection()
 
     def finish(self, looks: bool) -> bool:
-        """The node stops: close the connection as soon as the client has all answers; returned is whether it owes one. Unless the node
-        still `looks` at requests, those that it has not looked at get none: their clients know that nothing was done."""
+        """At shutdown, close the connection once the client has all its responses. Return whether any are pending.
+
+        If `looks` is false, unprocessed requests get no response, so their clients know that nothing was done.
+        """
         self.detach()
         asks = bool(self._later or self._frames.begun or queued(self.transport, FIONREAD))
         if not looks and not self._leaving:
@@ -392,19 +408,19 @@ class ClientProtocol(FramedProtocol):
             self.end()
         return owes
 
-    # ── answers ─────────────────────────────────────────────────────────────────────────────────────────────────────
+    # ── responses ───────────────────────────────────────────────────────────────────────────────────────────────────
 
     def slot_filled(self, slot: ResponseSlot, seconds: float) -> None:
-        """The request of `slot` took so long, its waits included."""
+        """Record the latency of the request in `slot`, including waits, and schedule a flush."""
         self._server.timings[slot.api].observe(seconds)
         self._server.sockets.ready(self)
 
     def flush_soon(self) -> None:
-        """An answer is known: at the end of the turn send those at the head of the row."""
+        """Schedule a flush for the end of this reactor turn."""
         self._server.sockets.ready(self)
 
     def flush(self) -> None:
-        """Send every answer at the head of the row that is done, in one burst."""
+        """Send the completed responses at the head of the queue in one write."""
         row, burst = self.row, list[Buffer]()
         while row and row[0].done:
             burst += row.popleft().chunks
@@ -421,13 +437,13 @@ class ClientProtocol(FramedProtocol):
             self.pause()
 
     def pause_requests(self, leave: Callable[[], None]) -> None:
-        """Look at no further request until `resume_requests`. `leave` is called if the connection ends."""
+        """Process no further requests until `resume_requests`. `leave` is called if the connection closes."""
         self._held += 1
         self.at_close.add(leave)
         self._hold()
 
     def resume_requests(self, leave: Callable[[], None]) -> None:
-        """It waits no more; what was read meanwhile is looked at in the end of the turn."""
+        """End one pause. Requests that were read meanwhile are processed at the end of this reactor turn."""
         self._held -= 1
         self.at_close.discard(leave)
         self.flush_soon()
@@ -441,7 +457,7 @@ class ClientProtocol(FramedProtocol):
         self._go_on()
 
     def _go_on(self) -> None:
-        """End the pause if nothing speaks for it any more: first with what was read already."""
+        """Resume if no reason to pause remains, starting with the requests that were already read."""
         if not self.paused or self._blocked or self._held or self._waits or self._leaving:
             return
         if self._unsent > self.high_water or len(self.row) >= self.max_responses // 2:
@@ -456,12 +472,12 @@ class ClientProtocol(FramedProtocol):
 
 
 def client_limits(most: int, most_each: int, refused: Callable[[str], str]) -> ConnectionLimits:
-    """How many clients may be connected, and from one address; 0 for the usual share. `refused`: see `ConnectionLimits`."""
+    """Create the total and per-address connection limits; 0 selects the default. For `refused`, see `ConnectionLimits`."""
     return ConnectionLimits(most or connections(allowed()), most_each, refused)
 
 
 class NodeServer(Factory):
-    """Factory of client connections; gathers the answers of one turn into one send per connection."""
+    """Creates client connections, and batches each one's responses into one send per reactor turn."""
 
     noisy = False
 
@@ -476,9 +492,9 @@ class NodeServer(Factory):
         log_in: Callable[[ClientProtocol], ConnectionAuthentication | None] = lambda _connection: None,
         limits: ConnectionLimits | None = None,
     ) -> None:
-        """Requests are answered by `dispatch`, but for the publishes that `everyday` accepts.
+        """`dispatch` handles all requests except the common-case produce requests that `everyday` accepts.
 
-        :param log_in: begins the login of each connection that needs one.
+        :param log_in: starts authentication on each connection that needs it.
         """
         self.request_memory = RequestMemory(reactor)
         self.connections = ConnectionLimits(connections(allowed())) if limits is None else limits
@@ -493,6 +509,6 @@ class NodeServer(Factory):
         return ClientProtocol(self)
 
     def close_all(self) -> None:
-        """End those that are left, at once."""
+        """Abort all remaining connections."""
         for connection in self.connections:
             connection.transport.abortConnection()

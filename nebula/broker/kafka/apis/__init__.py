@@ -1,1 +1,1 @@
-"""What a Kafka client may ask: one module for each family of calls, one function for each call. `../api_table.py` lists them."""
+"""The Kafka API handlers: one module per family of APIs, one method per API. `../api_table.py` lists them."""

@@ -35,7 +35,7 @@ from nebula.wire import bodies, errors
 NO_AUTHORIZER = errors.SECURITY_DISABLED, "no authorizer is configured: every client may do everything"
 DENY, ALLOW = 2, 3
 PERMISSIONS = {1: None, DENY: False, ALLOW: True}
-"""What a filter's number says about `Rule.allow`."""
+"""Maps a filter's permission type to `Rule.allow`."""
 USERS_SINCE = 3
 """First version whose clients know resources of the kind USER."""
 MAX_ACLS_PER_REQUEST = 1000

@@ -234,7 +234,9 @@ class AssignedGroupApi:
         return ask
 
     def _topology(self, body: bodies.StreamsGroupHeartbeatRequest, caller: Caller) -> StreamsTopology | None:
-        """What the member runs. :raises GroupError: it names topics that it must not, or may not see."""
+        """The member's topology. :raises GroupError: it names topics that are forbidden, or that the caller may not
+        describe.
+        """
         said = body["topology"]
         if said is None:
             return None
@@ -317,7 +319,8 @@ class AssignedGroupApi:
         called: str,
         details: Callable[[GroupOfKind], Mapping[str, Any]],
     ) -> Any:
-        """The answer of ConsumerGroupDescribe, ShareGroupDescribe or StreamsGroupDescribe. A group of another kind is not found.
+        """Build the response to ConsumerGroupDescribe, ShareGroupDescribe or StreamsGroupDescribe. A group of another
+        kind is not found.
 
         :param details: the fields that only this kind has, and the members. It may raise GroupError.
         """
@@ -456,7 +459,7 @@ def group_of_kind(shard: GroupShard, name: str, kind: type[GroupOfKind], called:
 def heartbeat_answer(
     answer: MembershipResult[TopicIdPartition], group: AssignedGroup[Any, Any, TopicIdPartition]
 ) -> Any:
-    """What a member hears that is assigned partitions."""
+    """Build the heartbeat response for a member that is assigned partitions."""
     assignment = None
     if answer.assigned is not None:
         topics = by_topic(answer.assigned)
@@ -478,9 +481,9 @@ VERSION = 7
 
 
 class InternalTopics:
-    """Creates the topics that applications of Kafka Streams keep their state in, with the rights of who runs them.
+    """Creates the internal topics of Kafka Streams applications, with the application's own permissions.
 
-    Members ask again with each heartbeat, so a topic that was refused is left alone for a while.
+    Members repeat the request with each heartbeat, so a refused topic is not retried for a while.
     """
 
     def __init__(

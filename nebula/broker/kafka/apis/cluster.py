@@ -288,7 +288,8 @@ class CoordinatorApi:
         keys, kind = body["coordinator_keys"] if version >= 4 else [body["key"]], body.get("key_type", GROUPS)
         topic = self._coordinators(kind)
         if topic is not None and any(self._leader(topic, key) != self.cluster.me.node for key in keys):
-            # Who lost its connection to a dying coordinator asks at once, and would be sent back there: it then waits a second.
+            # A client that lost its connection to a failing coordinator asks immediately. If sent back there, it would
+            # back off for a second.
             await self.cluster.peer_check.wait()
             await self.topics.ensure(topic.name)
             await self.cluster.wait_until(lambda: all(self._leader(topic, key) for key in keys), COORDINATOR_S)
@@ -325,7 +326,8 @@ def _none_of(key: str, kind: int, version: int) -> bodies.FindCoordinatorAnswerC
     text = f"{NAMES[kind]} are not served by this cluster"
     if kind == TRANSACTIONS:
         text += " before all its nodes are upgraded, and `nebula upgrade` was run"
-    # What ends the search in each client: librdkafka (version 2) knows the first code alone, Java tells the text with others.
+    # Use a code that stops the client's retries: librdkafka (version 2) knows only the first, and Java shows the
+    # message with others.
     final = errors.TRANSACTIONAL_ID_AUTHORIZATION_FAILED if version < 3 else errors.UNSUPPORTED_VERSION
     return _not_found(key, final, text)
 

@@ -1,10 +1,11 @@
-"""Calls about configs of topics, groups, brokers and the cluster: every config with its value, where that comes from, and what it does.
+"""The config APIs for topics, groups, brokers and the cluster. Each config has a value, a source and documentation.
 
-A change is checked here, decided by the controller's log, and in force on a node as soon as it has applied it. A node's own settings are
-read-only configs, under Kafka's names where it has them.
+A change is validated here, committed to the controller's log, and takes effect on each node when the node applies it. A
+node's own settings appear as read-only configs, under Kafka's names where these exist.
 
-What Kafka's protocol has no call for travels as configs too, so it needs a client's login and rights, and works from machines that cannot
-reach the node's HTTP port: reports (PREFIX), orders (ORDER), and what a coordinator knows of a group (PORTRAIT).
+Operations that have no Kafka API also travel as configs: reports (PREFIX), orders (ORDER), and a coordinator's view of
+a group (PORTRAIT). They thus use the client's authentication and ACLs, and work from machines that cannot reach the
+node's HTTP port.
 """
 
 from __future__ import annotations
@@ -44,7 +45,7 @@ if TYPE_CHECKING:
 TOPIC, BROKERS, BROKER_LOGGER, CLIENT_METRICS, GROUP = 2, 4, 8, 16, 32
 """Kafka's numbers of resource types."""
 ReportBuilder = Callable[[str, Caller], Awaitable[Any]]
-"""What the console's API answers to a path."""
+"""Returns the console API's response for a path."""
 CarryOutOrder = Callable[[str, str, Caller], Awaitable[None]]
 """Carries out what a person orders this node to do: its name and a value."""
 PORTRAIT = Definition(
@@ -64,11 +65,11 @@ NOT_BUILT = {
 PREFIX = "nebula.api/"
 """Then comes a path below /api, with its parameters."""
 MAX_STRING_BYTES = 32_767
-"""Bytes of a string in Kafka's protocol. A longer report is told in parts, which are configs of the same name."""
+"""The maximum string size in the Kafka protocol. A longer report is split into several configs of the same name."""
 
 
 class KafkaName(NamedTuple):
-    """What Kafka calls a setting."""
+    """Kafka's name for a setting."""
 
     kafka: str
     type: str
@@ -136,8 +137,9 @@ REASONS = (
 )
 """How names of Kafka's configs begin, and why they cannot be set; the first that fits counts."""
 CREDENTIALS = "credentials"
-"""The report of what the cluster checks passwords with, for a backup, and the order that sets one. Nobody can log in with it. Who has it
-can try out passwords without being noticed, so it is told only to those who may set all passwords."""
+"""The report that exports stored credentials for a backup, and the order that restores one. They cannot be used to
+authenticate, but they allow offline password guessing, so only callers who may set all passwords can read them.
+"""
 CredentialRow = tuple[str, str, int, str, str, str]
 """User, mechanism, iterations; salt, stored key and server key in hex."""
 RESOURCES = (TOPIC, BROKERS, BROKER_LOGGER, CLIENT_METRICS, GROUP)
@@ -212,7 +214,7 @@ class ConfigApi:
             )
 
     def _group_configs(self, name: str) -> list[bodies.DescribeConfigsAnswerConfigs]:
-        """What is set for a group, and the defaults. The group need not exist."""
+        """A group's configs, including defaults. The group need not exist."""
         cluster, mine = self.cluster.state.cluster_configs, self.cluster.state.group_configs.get(name, {})
         effective, usual, rows = in_effect(mine, cluster), usual_configs(self.settings), []
         for key, definition in sorted(GROUPS.items()):
@@ -288,7 +290,7 @@ class ConfigApi:
             yield Static(_definition(known, kind, ""), value, given)
 
     def _derived(self) -> Iterator[tuple[str, str, str, bool]]:
-        """What Kafka has as settings and here follows from others, or cannot be otherwise."""
+        """Kafka settings whose values are fixed in Nebula or derived from other settings."""
         settings, me = self.settings, str(self.cluster.my_id)
         nodes = len(self.cluster.state.nodes)
         placed = not settings.given.isdisjoint(PLACES)
@@ -363,7 +365,7 @@ class ConfigApi:
             raise ConfigRefused(str(error)) from error
 
     def _target(self, resource: ConfigResource) -> tuple[str, Mapping[str, str], Mapping[str, Definition]]:
-        """What kind of resource it is, what is set for it now, and what may be."""
+        """Return the resource's kind, its current configs, and the definitions of the allowed ones."""
         kind, name, state = resource["resource_type"], resource["resource_name"], self.cluster.state
         if not self.cluster.formed:
             raise NotCaughtUp("the cluster is not formed yet")
@@ -463,7 +465,7 @@ def topic_configs(own: Mapping[str, str], cluster: Mapping[str, str]) -> Iterabl
 
 
 def _static_row(static: Static) -> bodies.DescribeConfigsAnswerConfigs:
-    """What the node was told at its start, and the default if there is one."""
+    """The row of a static setting: its value at startup, and its default if it has one."""
     definition, value, given = static
     chain = [_link(definition.name, value, SOURCE_STATIC if given else SOURCE_DEFAULT)]
     if given and definition.default:

@@ -48,7 +48,7 @@ ADDS_SINCE = 5
 BEFORE_IDS = 8
 """The version of OffsetCommit whose answer has the same codes."""
 OFFSET_UNITS = 5
-"""What checking and encoding one offset takes of a `Pace`."""
+"""The cost of validating and encoding one offset, in `Pace` units."""
 
 
 @dataclass(slots=True)
@@ -56,7 +56,7 @@ class CheckedOffsets:
     """The offsets of a commit, before its group is asked."""
 
     topics: list[bodies.OffsetCommitAnswerTopics]
-    """The answer, with the errors of single partitions."""
+    """The response rows, with per-partition errors."""
     offsets: dict[tuple[str, int], Committed] = field(default_factory=dict)
     rows: dict[tuple[str, int], KeyedRow] = field(default_factory=dict)
     """The key and the value that each offset has in the log."""
@@ -114,7 +114,9 @@ class OffsetApi:
         checked: CheckedOffsets,
         producer: ProducerEpoch | None = None,
     ) -> list[bodies.OffsetCommitAnswerTopics]:
-        """Commit the offsets as one batch, in the turn in which the group allows it. `producer`: they belong to its transaction."""
+        """Commit the offsets as one batch, in the same reactor turn as the group's check. With `producer`, they are
+        part of its transaction.
+        """
         try:
             shard = self.groups.shard(body["group_id"], nameless=True)
             group, member = _committing(shard, body, version, self.groups.now(), in_transaction=producer is not None)
@@ -153,9 +155,10 @@ class OffsetApi:
         return 0 if known else self.partitions.unknown(meanwhile=errors.COORDINATOR_LOAD_IN_PROGRESS)
 
     async def offset_fetch(self, body: bodies.OffsetFetchRequest, version: int, caller: Caller) -> Any:
-        """OffsetFetch; answered once a heartbeat round has shown that no other node coordinates meanwhile.
+        """Handle OffsetFetch. The response waits for a heartbeat round to confirm that this node is still the
+        coordinator.
 
-        Before version 8 a request is about one group. A group asked for all its offsets is not told of topics that are gone.
+        Before version 8, a request covers one group. A request for all offsets of a group omits deleted topics.
         """
         stable = bool(body.get("require_stable"))
 

@@ -96,7 +96,8 @@ class GroupApi:
                     member.line = caller.connection
                 group.heartbeat(*beat)
         except GroupError as refused:
-            # As Kafka does: the session begins anew once the group is loaded, and aiokafka gives up for good when told of the loading.
+            # Hide COORDINATOR_LOAD_IN_PROGRESS, as Kafka does: the session restarts once the group is loaded, and
+            # aiokafka treats the error as fatal.
             if refused.kafka_code != errors.COORDINATOR_LOAD_IN_PROGRESS:
                 return {"error_code": code_of(refused)}
         return {"error_code": 0}

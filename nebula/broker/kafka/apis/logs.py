@@ -40,7 +40,9 @@ HIGH_WATERMARK = -1
 MAX_TIMEOUT_MS = 600_000
 """A caller waits for no longer: its connection answers nothing else meanwhile."""
 MAX_PRODUCERS = 20_000
-"""In an answer, before the last partition that is listed: some 50 ms. A partition may have 43,000, and be named many times."""
+"""Producers per response, not counting the last partition listed: about 50 ms. A partition may have 43,000, and be
+requested many times.
+"""
 
 
 @dataclass(eq=False, repr=False)
@@ -246,7 +248,7 @@ class LogApi:
 
 
 def _tell_offset(replica: Replica, timestamp: int, row: bodies.ListOffsetsAnswerPartitions, committed: bool) -> None:
-    """Into `row`; damage of the log is told as such, and leaves the other rows as they are."""
+    """Write the offset into `row`. Log corruption fails only this row."""
     try:
         _find(replica, timestamp, row, committed)
     except (DamagedLog, OSError) as error:

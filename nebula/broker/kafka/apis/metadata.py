@@ -1,7 +1,7 @@
-"""Metadata and DescribeTopicPartitions: nodes, topics, leaders; topics that do not exist yet are created on demand (gotchas 32, 33).
+"""Metadata and DescribeTopicPartitions: nodes, topics and leaders, with automatic topic creation (gotchas 32, 33).
 
-An answer may be long: ten thousand names, a topic of ten thousand partitions. It is made in slices, with turns of the
-reactor in between (`process/turns.py`), of rows that are kept as bytes (`TopicMetadataCache`).
+A response can list 10,000 topics or partitions. It is built in slices over several reactor turns (`process/turns.py`),
+from rows that are cached in encoded form (`TopicMetadataCache`).
 """
 
 from __future__ import annotations
@@ -31,21 +31,23 @@ from nebula.wire import bodies, errors
 IDS = 12
 """First version that takes topics by id."""
 ELECT_S = 0.25
-"""How long an answer waits for an election; it holds up what the same connection asks behind it."""
+"""How long a response waits for an election. It delays later responses on the same connection."""
 CREATE_S = 1.0
-"""How long an answer waits for a topic that is created because of it: the client can do nothing else meanwhile."""
+"""How long a response waits for an automatically created topic. The client can do nothing else meanwhile."""
 START_S = 1.0
-"""How long an answer waits for a node that has just started to know its cluster."""
+"""How long a response waits for a newly started node to load the cluster's metadata."""
 NOTHING: bodies.MetadataAnswer = {"brokers": [], "controller_id": -1, "topics": []}
-"""An answer that names no broker. librdkafka would never ask again after it, so a node that starts gives it to `ASKS_WHY` alone."""
+"""A response without brokers. librdkafka would never ask again after it, so a starting node sends it only to `ASKS_WHY`
+clients.
+"""
 ASKS_WHY = ("nebula",)
-"""Names of clients that take nothing from such an answer, ask the node what it waits for (DescribeCluster), and go to another one."""
+"""Clients that ignore an empty response, ask the node why it is waiting (DescribeCluster), and try another node."""
 WantedTopic = tuple[str | None, bytes | None]
 """A topic's name, or the id that says which it is."""
 
 
 class _Answer:
-    """One request on its way to its answer."""
+    """Builds the response to one Metadata request."""
 
     def __init__(self, api: MetadataApi, body: bodies.MetadataRequest, version: int, caller: Caller) -> None:
         self._api = api
@@ -61,9 +63,9 @@ class _Answer:
         self._topic_metadata.fresh()
 
     async def all_topics(self) -> bodies.MetadataAnswer | None:
-        """Nothing is created; what is deleted while the answer is made is not missed.
+        """List all topics, creating none. Topics that are deleted meanwhile are skipped.
 
-        A list that may be too short is not given: a topic that is missing would count as deleted.
+        A possibly incomplete list is never returned, because clients would treat a missing topic as deleted.
         """
         cluster = self._api.cluster
         await self._known()
@@ -78,7 +80,7 @@ class _Answer:
         return self._whole()
 
     async def named(self, topics: list[bodies.MetadataRequestTopics]) -> bodies.MetadataAnswer | None:
-        """Named topics: have them created, wait if that makes the answer better, and tell."""
+        """Describe the named topics, after creating missing ones and waiting briefly if that improves the response."""
         wants = list(dict.fromkeys(map(_want, topics)))
         await self._known()
         refused = await self._refused(wants)
@@ -99,7 +101,7 @@ class _Answer:
             await self._spend(PARTITION)
         return self._whole()
 
-    # ── rights ──────────────────────────────────────────────────────────────────────────────────────────────────────
+    # ── authorization ───────────────────────────────────────────────────────────────────────────────────────────────
 
     def _may(self, operation: Operation, name: str) -> bool:
         return self._api.authorizer.may(self._caller, operation, Resource.TOPIC, name)
@@ -157,8 +159,9 @@ class _Answer:
         self._data += data
 
     def _nothing(self) -> bodies.MetadataAnswer | None:
-        """The answer of a node that does not know its cluster yet. Kafka's brokers do not listen then. So most clients get no answer, but
-        the end of their connection, after which they try again, here or elsewhere."""
+        """The response of a node that has no cluster metadata yet. A Kafka broker would not be listening yet, so most
+        clients are disconnected instead, and retry here or on another node.
+        """
         if self._asks_why:
             return NOTHING
         self._caller.connection.end()
@@ -368,16 +371,12 @@ def _elected(row: bodies.MetadataAnswerPartitions) -> bodies.DescribeTopicPartit
     return {**row, "eligible_leader_replicas": [], "last_known_elr": []}
 
 
-# What Metadata tells of each topic, kept as bytes as long as nothing of it has changed.
-#
-# Rules:
-#
-# 1. The cluster's view reports each change of what a row says: a leader or a term changed here or was heard of, the voters
-#    changed, a replica was opened or closed. A topic that was itself replaced is told by its identity.
-# 2. Who is up, who has room and which ids nodes have stand in every row: `fresh`, called once a slice, throws all away if that changed.
-# 3. Making a topic's bytes may take several slices. They go on where the last one ended, whoever makes it: many clients
-#    that ask at once, after a leader's death say, pay for one encoding. What is forgotten meanwhile is finished for those
-#    who wait for it, and given to nobody else.
+# A cache of each topic's encoded metadata. Rules: 1. The cluster view reports every change that affects a row: a new
+# leader or term (local or remote), new voters, a replica opened or closed. A replaced topic is detected by its
+# identity. 2. Every row depends on which nodes are up, which have disk space, and the node IDs: `fresh`, called once
+# per slice, clears the cache if these change. 3. Encoding a topic may take several slices, and any request continues
+# where the last one stopped. So many simultaneous requests, as after a leader failure, share one encoding. An entry
+# that is invalidated meanwhile is finished only for the requests already waiting for it.
 
 METADATA = wire.NUMBERS["Metadata"]
 MAX_KEPT = 32 << 20
@@ -391,7 +390,7 @@ class MetadataForm(NamedTuple):
 
     version: int
     operations: int
-    """Which operations it may be told that it may do."""
+    """The authorized operations to report."""
 
 
 class CachedTopicRow:
@@ -432,7 +431,7 @@ class CachedTopic:
 
 
 class TopicMetadataCache(ClusterListener):
-    """One node's topics as they are told of."""
+    """Caches the encoded metadata of each topic on one node."""
 
     def __init__(self, cluster: ClusterView, replicas: Replicas) -> None:
         self._cluster, self._replicas = cluster, replicas
@@ -519,7 +518,9 @@ class TopicRows:
         }
 
     def partition(self, topic: Topic, index: int) -> bodies.MetadataAnswerPartitions:
-        """One partition. A follower in sync is, as far as is known here, one that is up with the disk that votes, and has room there."""
+        """Describe one partition. A follower counts as in sync if, as far as this node knows, it is up with its voting
+        disk and has free space.
+        """
         info, ids, up = topic.partitions[index], self.ids, self.up
         leader, term = self._view.live_leader(info.group)
         replicas = [ids.get(name, -1) for name in info.listed]

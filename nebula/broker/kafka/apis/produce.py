@@ -1,11 +1,12 @@
-"""Produce: checked batches into their logs; one Deferred per request, answered when all its batches are committed.
+"""The Produce API: validates batches and appends them. Each request has one Deferred, which fires when all its batches
+are committed.
 
-A publish of one plain batch has a short way (`client_sockets.py`), which leaves whatever is unusual to this call.
+A request with one plain batch takes a shortcut (`client_sockets.py`), which leaves all unusual cases to this module.
 
-Batches of a backup go into a topic that is being restored at the offsets that they had.
-A producer leaves a batch's base offset to the broker and sends 0. A batch of a backup has the complement of its offset there (5 is
-written as -6), so neither is taken for the other. Offsets that the backup does not have, since retention or compaction took their
-records, are covered by fillers (`nebula.records.compaction`).
+A topic that is being restored accepts backup batches at their original offsets. A producer sends base offset 0 and
+leaves the choice to the broker. A backup batch has the bitwise complement of its offset there (5 is written as -6), so
+the two cannot be confused. Offsets missing from the backup because of retention or compaction are covered by fillers
+(`nebula.records.compaction`).
 """
 
 from __future__ import annotations
@@ -64,11 +65,11 @@ ACKS = (-1, 0, 1)
 LOOKED_AT = MAX_RECORDS
 """Records that are looked at for one request, which takes a third of a second. Clients send the batches behind them again."""
 LEAST_WAIT_S = 1.0
-"""A batch may wait for room for as long as the request's timeout says, and at least so long."""
+"""A batch waits under back-pressure for the request's timeout, but at least this long."""
 
 
 class _Produce:
-    """One request: its answer, filled batch by batch, and how many batches are still to be committed."""
+    """One produce request: its response, filled in batch by batch, and the number of uncommitted batches."""
 
     __slots__ = ("answer", "body", "caller", "done", "left", "looked_at", "place", "version")
 
@@ -114,7 +115,7 @@ class _Produce:
     def held(
         self, api: ProduceApi, batch: bytearray | memoryview, header: Header, done: CommitCallback
     ) -> QueuedPublish:
-        """A batch that waits for room. One that is refused then is closed on where no answer is expected (acks=0)."""
+        """Wrap a batch for the back-pressure queue. With acks=0, a later rejection closes the connection."""
         body, connection = self.body, self.caller.connection
 
         def refused(error: Exception) -> None:
@@ -133,7 +134,7 @@ MAX_FILLERS = 4096
 
 @dataclass(eq=False, repr=False)
 class ProduceApi:
-    """Publishes that are no everyday ones (`ProduceShortcut`)."""
+    """Handles the produce requests that `ProduceShortcut` does not."""
 
     cluster: ClusterView
     replicas: Replicas
@@ -148,9 +149,11 @@ class ProduceApi:
     def produce(
         self, body: bodies.ProduceRequest, version: int, caller: Caller
     ) -> bodies.ProduceAnswer | Deferred[bodies.ProduceAnswer] | None:
-        """acks=1 waits like acks=all (acknowledgement rule 2); acks=0 is not answered, and closed on when refused.
+        """Handle Produce. acks=1 waits like acks=all (acknowledgement rule 2). acks=0 gets no response, and an error
+        closes the connection.
 
-        It is no coroutine: its one step is to wait for the last commit, and a coroutine would add a tenth to the CPU of a small publish.
+        This is not a coroutine: it only waits for the last commit, and a coroutine would add 10% to the CPU time of a
+        small request.
         """
         responses: list[bodies.ProduceAnswerResponses] = []
         call = _Produce({"responses": responses, "throttle_time_ms": 0}, body, caller, version)
@@ -266,7 +269,7 @@ class ProduceApi:
     def _put(
         self, call: _Produce, replica: Replica, batch: bytearray | memoryview, header: Header, done: CommitCallback
     ) -> None:
-        """Put a batch into the log, now or when there is room. :raises NebulaError: it is refused."""
+        """Append a batch, or queue it under back-pressure. :raises NebulaError: the batch is rejected."""
         if (
             header.is_transactional
             and call.version >= ADDS_SINCE
@@ -280,7 +283,7 @@ class ProduceApi:
 
 
 def _moved(responses: list[bodies.ProduceAnswerResponses]) -> bool:
-    """Is somebody else told to lead? Then the answer says where that is (KIP-951)."""
+    """Whether any row names another leader. The response must then include its address (KIP-951)."""
     return any("current_leader" in row for response in responses for row in response["partition_responses"])
 
 
@@ -433,15 +436,11 @@ def _told(code: int, version: int) -> int:
     return errors.INVALID_PRODUCER_EPOCH if code == errors.PRODUCER_FENCED else code
 
 
-# Back-pressure: publishes that wait for room in a partition's pipeline.
-#
-# A leader takes so many bytes beyond its commit (`raft.leader.MAX_UNCOMMITTED`). A publish that comes on top of them is not
-# refused: it stands in line here, and is appended when commits have made room. Meanwhile no further request of its connection
-# is looked at, so the order holds, and TCP slows the client down. Other connections go on.
-#
-# A publish in line is refused only if this node leads the partition no more, if nothing was committed for STILL_S (no majority writes), or
-# if the client's own timeout for the request is over. A connection has one request in line; `connection_limits.py` bounds the memory of
-# all of them.
+# Back-pressure. A leader accepts a limited number of uncommitted bytes (`raft.leader.MAX_UNCOMMITTED`). Further batches
+# are queued here and appended as commits free up space. Meanwhile their connection's later requests are not processed,
+# which preserves order and lets TCP slow the client down. Other connections are unaffected. A queued batch is rejected
+# only if this node loses leadership, if nothing is committed for STILL_S (there is no quorum), or if the request times
+# out. Each connection has at most one queued request, and `connection_limits.py` limits their total memory.
 
 STILL_S = 5.0
 """How long nothing is committed before those in line are refused. A leader that hears no majority steps down after a second;
@@ -529,7 +528,7 @@ class PublishQueue:
         self._replica.appends.reserve(bool(self._row))
 
     def _go_on(self) -> None:
-        """Append as many as there is room for; refuse all where this node leads no more."""
+        """Append as many queued batches as fit. Reject all of them if this node has lost leadership."""
         replica = self._replica
         while self._row and not (replica.leads and replica.appends.full):
             held = next(iter(self._row))
@@ -570,12 +569,12 @@ class PublishQueues:
         return sum(line.length for line in self._lines.values())
 
     def holds(self, replica: Replica, producer_id: int) -> bool:
-        """Does a batch of this producer wait for room there?"""
+        """Whether a batch of this producer is queued for `replica`."""
         line = self._lines.get(replica)
         return line is not None and line.holds(producer_id)
 
     def wait(self, replica: Replica, held: QueuedPublish) -> None:
-        """Let a batch wait until `replica` has room."""
+        """Queue a batch until `replica` can accept it."""
         line = self._lines.get(replica)
         if line is None:
             line = self._lines[replica] = PublishQueue(replica, self)

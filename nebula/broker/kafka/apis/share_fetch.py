@@ -90,7 +90,7 @@ class ShareSession:
 
 class ShareSessions:
     def __init__(self, over: Callable[[MemberKey], None], most: int = SESSIONS, partitions: int = PARTITIONS) -> None:
-        """`over` is told whose session has ended."""
+        """`over` is called with the member whose session has ended."""
         self._over = over
         self._most = most
         self._partitions = partitions
@@ -160,7 +160,7 @@ if TYPE_CHECKING:
     ShareRows = dict[TopicIdIndex, bodies.ShareFetchAnswerPartitions]
 
 MAX_RESPONSE_BYTES = 52_428_800
-"""One answer never holds more than this, and one first batch."""
+"""The maximum response size, which only the first batch may exceed."""
 NOTHING = Given([], [])
 STRICT = 1
 """The mode in which a member gets no more records than it asks for."""
@@ -180,11 +180,11 @@ class ShareFetchAttempts:
         self._wanted = Wanted(nbytes, body["max_records"], body.get("share_acquire_mode") == STRICT, body["batch_size"])
         self._alone = body.get("last_tries") != WITH_OTHERS
         self.last_try = False
-        """A record on its last try is in the answer, or waits."""
+        """Whether a record on its last delivery attempt is in the response or waiting."""
         self._least = body["min_bytes"]
-        """The answer waits until there are so many bytes, or its time is over."""
+        """The response waits for this many bytes, or until the timeout."""
         self._more = False
-        """It is given at once, though it is empty: the next request looks further."""
+        """Whether to respond immediately even if empty, so that the next request scans further."""
         self._watched: list[LedSharePartition] = []
 
     def start(self) -> ShareRows | Deferred[ShareRows]:
@@ -235,7 +235,7 @@ class ShareFetchAttempts:
         return False
 
     def _partition(self, place: TopicIdIndex, wanted: Wanted) -> tuple[bodies.ShareFetchAnswerPartitions | None, Given]:
-        """The row of the answer, if there is anything to tell, and what is in it."""
+        """Return the partition's response row (None if there is nothing to report) and a summary of its content."""
         try:
             led = self._api.led_partition(self._caller, self._session.key.group, place)
         except CallRefused as refused:
@@ -270,7 +270,7 @@ MOVED = frozenset((errors.NOT_LEADER_OR_FOLLOWER, errors.FENCED_LEADER_EPOCH))
 
 
 class AcknowledgementOutcome(NamedTuple):
-    """What came of the answers for one partition."""
+    """The result of the acknowledgements for one partition."""
 
     code: int = 0
     text: str | None = None
@@ -308,7 +308,7 @@ class ShareApi:
     async def share_fetch(
         self, body: bodies.ShareFetchRequest, version: int, caller: Caller
     ) -> bodies.ShareFetchAnswer:
-        """It takes what the member says of the records that it has, and gives it others."""
+        """Handle ShareFetch: apply the member's acknowledgements, then acquire more records for it."""
         try:
             member = self.member_of(body)
             session = self._session(body, member, caller)
@@ -350,7 +350,9 @@ class ShareApi:
         }  # fmt: skip
 
     def member_of(self, body: Any) -> MemberKey:
-        """Who asks. :raises CallRefused: the request does not say it, or some node does not know share groups yet."""
+        """Identify the member. :raises CallRefused: the request lacks an ID, or some node does not support share groups
+        yet.
+        """
         if not self.cluster.finalized(SHARE_GROUPS):
             text = "Some node of this cluster does not know share groups yet. Finish the upgrade first."
             raise CallRefused(errors.UNSUPPORTED_VERSION, text)
@@ -373,7 +375,7 @@ class ShareApi:
     async def acknowledge(
         self, caller: Caller, member: MemberKey, topics: Iterable[Any], *, renews: bool
     ) -> dict[TopicIdIndex, AcknowledgementOutcome]:
-        """Take the answers of a request. Those of one partition count together, or not at all. `renews`: it may ask for more time."""
+        """Apply a request's acknowledgements, atomically per partition. `renews`: whether they may renew locks."""
         waits: dict[TopicIdIndex, Deferred[int] | AcknowledgementOutcome] = {}
         for topic in topics:
             for row in topic["partitions"]:

@@ -51,7 +51,7 @@ class ShareOffsetApi:
     async def describe_share_group_offsets(
         self, body: bodies.DescribeShareGroupOffsetsRequest, version: int, caller: Caller
     ) -> bodies.DescribeShareGroupOffsetsAnswer:
-        """What a group has not read has the start -1."""
+        """Handle DescribeShareGroupOffsets. A partition that the group has not read has start offset -1."""
         return {"groups": [await self._described(asked, caller) for asked in body["groups"]]}
 
     async def _described(

@@ -38,14 +38,14 @@ from nebula.wire import bodies, errors
 LEADERS_S = 1.0
 """How long CreateTopics waits for the new partitions' leaders before it answers all the same."""
 MAX_TOPICS = 2000
-"""Most topics of one request: its answer has all configs of each."""
+"""The maximum number of topics per request, since the response includes all configs of each."""
 DESCRIBED = 500
-"""Topics of one request whose configs are in the answer: each is some forty rows, and a turn is not to last seconds."""
+"""Topics per request whose configs are returned. Each has about forty, and a reactor turn must not last seconds."""
 
 
 PREFERRED, UNCLEAN = 0, 1
 WAIT_S = 10.0
-"""How long an answer waits for transfers at most, whatever the client asks: they take a few round trips."""
+"""The maximum wait for leadership transfers, whatever the client requests. They take a few round trips."""
 
 
 @dataclass(eq=False, repr=False)

@@ -36,7 +36,7 @@ FENCED_SINCE = 2
 MANY_SINCE = 4
 """First version of AddPartitionsToTxn with several transactions."""
 NEXT_EPOCH_SINCE = 5
-"""First version of EndTxn whose clients go on with the epoch in the answer."""
+"""The first version of EndTxn whose clients continue with the epoch from the response."""
 LABELS = {status.label: status for status in TransactionStatus}
 """States as ListTransactions filters by them."""
 
@@ -99,7 +99,7 @@ class TransactionApi:
     async def _added(
         self, name: str, asker: ProducerEpoch, topics: AddedTopics, version: int, *, verify: bool = False
     ) -> list[ResultRow]:
-        """The answer's rows. If one partition does not exist, none is added, as in Kafka."""
+        """Add the partitions and return the response rows. If one does not exist, none is added, as in Kafka."""
         places = [(topic["name"], index) for topic in topics for index in topic["partitions"]]
         unknown = self.partitions.unknown(meanwhile=errors.COORDINATOR_LOAD_IN_PROGRESS)
         codes = {place: 0 if self._exists(place) else unknown for place in places}
@@ -150,7 +150,7 @@ class TransactionApi:
         return {"error_code": code}
 
     async def end_txn(self, body: bodies.EndTxnRequest, version: int, caller: Caller) -> bodies.EndTxnAnswer:
-        """EndTxn: answered once it is certain how the transaction ends. Its partitions are told after that."""
+        """Handle EndTxn. The response is sent once the outcome is decided; the markers are written afterwards."""
         asker = ProducerEpoch(body["producer_id"], body["producer_epoch"])
         try:
             row = await self.transactions.end(
@@ -230,7 +230,7 @@ class TransactionApi:
     async def write_txn_markers(
         self, body: bodies.WriteTxnMarkersRequest, version: int, caller: Caller
     ) -> bodies.WriteTxnMarkersAnswer:
-        """WriteTxnMarkers, for partitions that this node leads: one answer for many transactions."""
+        """Handle WriteTxnMarkers for partitions that this node leads. One request covers many transactions."""
         codes: dict[MarkerRow, int] = {}
         answers: list[bodies.WriteTxnMarkersAnswerMarkers] = []
         wanted: list[list[tuple[str, list[MarkerRow]]]] = []

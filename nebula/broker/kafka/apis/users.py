@@ -1,8 +1,9 @@
-"""Calls about who clients are: logins, users and their passwords (KIP-554), and delegation tokens (KIP-48, 373).
+"""The APIs for SASL authentication, SCRAM credentials (KIP-554) and delegation tokens (KIP-48, 373).
 
-A client sends a salted password. What the cluster keeps is made from it, and cannot be used to log in.
+A client sends a salted password. The cluster stores keys derived from it, which cannot be used to authenticate.
 
-A token is for its owner, who may have had it made by somebody else, the requester. These two and the renewers may renew it and end it.
+A token belongs to its owner, but another principal, the requester, may have created it. The owner, the requester and
+the renewers may renew or expire it.
 """
 
 from __future__ import annotations
@@ -47,7 +48,7 @@ MAX_RENEWERS, MAX_PRINCIPAL_LENGTH = 10, 260
 
 @dataclass(eq=False, repr=False)
 class UserApi:
-    """Users, and their logins (`nebula.broker.kafka.auth`)."""
+    """Handles user management and authentication requests (`nebula.broker.kafka.auth`)."""
 
     cluster: ClusterView
     turns: Turns
@@ -103,7 +104,7 @@ class UserApi:
         return {"results": await each_row(list(asked), alter, self.ALTERED.refuse)}
 
     def _commands(self, user: str, rows: list[Any]) -> list[UserCommand]:
-        """What is to be decided. :raises CallRefused: one of the changes is not possible."""
+        """Build the controller commands for one user. :raises CallRefused: one of the changes is invalid."""
         mechanisms = [NUMBERS.get(row["mechanism"], "") for row in rows]
         if not all(mechanisms):
             raise CallRefused(errors.UNSUPPORTED_SASL_MECHANISM, f"Known mechanisms: {', '.join(HASHES)}.")
@@ -142,7 +143,7 @@ class UserApi:
 
 
 def _credential(user: str, mechanism: str, row: bodies.AlterUserScramCredentialsRequestUpsertions) -> SetCredential:
-    """A new password. :raises CallRefused: clients could not log in with it, or it would be weak."""
+    """Build the command that sets a credential. :raises CallRefused: the credential would be unusable or weak."""
     salt, iterations = bytes(row["salt"]), row["iterations"]
     wrong = ""
     if not 1 <= len(user) <= MAX_USER_NAME_LENGTH or not user.isprintable() or is_ambiguous(user):
@@ -229,7 +230,7 @@ class TokenApi:
         return await self._ended(bytes(body["hmac"]), body["expiry_time_period_ms"], caller)
 
     async def _ended(self, password: bytes, period_ms: int, caller: Caller) -> Any:
-        """Let a token end after a period. Its id is in the answer for the audit log alone."""
+        """Make a token expire after `period_ms`. The response includes its ID only for the audit log."""
         token, now = None, self.wall_ms()
         try:
             self._check(caller)
@@ -249,8 +250,9 @@ class TokenApi:
     def describe_delegation_token(
         self, body: bodies.DescribeDelegationTokenRequest, version: int, caller: Caller
     ) -> bodies.DescribeDelegationTokenAnswer:
-        """DescribeDelegationToken: the caller's tokens, and those that the caller may see. Kafka tells the passwords of the latter, too;
-        here they are left out, since whoever sees one can log in with it."""
+        """Handle DescribeDelegationToken: return the caller's tokens and those it may describe. Unlike Kafka, omit the
+        HMACs of the latter, since an HMAC is enough to authenticate.
+        """
         try:
             self._check(caller)
         except CallRefused as refused:

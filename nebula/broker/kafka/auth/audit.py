@@ -1,10 +1,10 @@
-"""The audit log: who logged in, who was refused what, and who changed what, one JSON object a line.
+"""The audit log: authentications, denied operations and changes, one JSON object per line.
 
-It is for whoever has to find out later. So a change is always told, and only what repeats itself is left out: the same login or the same
-refusal within a minute. Nothing secret is written: callers name things, and never pass contents.
+Every change is logged. Only repetitions are omitted: the same authentication or denial within a minute. No secrets are
+written, because callers pass names and never contents.
 
-Anybody may fail to log in as often as the network carries it. Without a bound the log would fill the disk, so each kind of event has so
-many lines a period. What was left out is counted, and the count is written.
+Anyone can cause authentication failures at network speed, which would fill the disk. So each kind of event is limited
+to a number of lines per period, and the number of omitted events is logged.
 """
 
 from __future__ import annotations
@@ -29,13 +29,13 @@ LINES = 200
 """Lines of one kind of event that are written in a period: a script that creates topics one by one stays below it."""
 PERIOD_S = 10.0
 REPEATED_S = 60.0
-"""A login or a refusal that is just like one before is left out for so long."""
+"""Seconds for which an identical authentication or denial is not logged again."""
 REMEMBERED = 10_000
-"""Logins and refusals that are remembered for this. Beyond, all are forgotten, and told once more."""
+"""The number of events remembered for deduplication. When it is exceeded, all are forgotten."""
 NAMES = 100
 """Names in one line: a request may create two thousand topics."""
 MAX_TEXT_LENGTH = 256
-"""Characters of one text. Whoever logs in chooses the name that is written."""
+"""The maximum length of a logged string. Clients choose the user names that are logged."""
 
 
 class Actor(Protocol):
@@ -62,20 +62,20 @@ class Audit:
         self._counts: Counter[str] = Counter()
         """Lines of each kind in this period, also those that were left out."""
         self._told: dict[tuple[str, ...], float] = {}
-        """Logins and refusals, and when each was told."""
+        """When each authentication or denial was last logged."""
 
     def login(self, who: Actor, mechanism: str, refused: str = "") -> None:
-        """Somebody logged in, or tried to. `refused`: why not. `who.principal` is then the name that was claimed."""
+        """Log an authentication attempt. On failure, `refused` is the reason and `who.principal` the claimed name."""
         self._once("login", who, mechanism, (), refused)
 
     def denied(self, who: Actor, operation: str, resource: str) -> None:
-        """Somebody has no right to do that: ``denied(caller, "Write", "Topic:orders")``."""
+        """Log a denied operation: ``denied(caller, "Write", "Topic:orders")``."""
         self._once("denied", who, operation, (resource,), "no right")
 
     def changed(self, who: Actor, what: str, names: Iterable[str], refused: str = "") -> None:
-        """Somebody changed topics, configs, rights, users or the like: ``changed(caller, "CreateTopics", ["orders"])``.
+        """Log a change to topics, configs, ACLs, users or similar: ``changed(caller, "CreateTopics", ["orders"])``.
 
-        `refused`: why nothing was changed, if it was not.
+        `refused` is the reason if the change failed.
         """
         self._tell("changed", who, what, tuple(names), refused)
 

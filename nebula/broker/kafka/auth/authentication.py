@@ -1,4 +1,4 @@
-"""Logins: what all connections of a node share when their clients log in, and the way of each to a principal (`AuthenticationSession`)."""
+"""Client authentication: the state that a node's connections share, and each connection's `AuthenticationSession`."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ if TYPE_CHECKING:
     from nebula.broker.process.clock import Timer
 
 CAUGHT_UP_S = 5.0
-"""How long a login waits for a node that has just started and does not know the users yet; less than clients wait."""
+"""How long authentication waits for a newly started node to load the users; less than client timeouts."""
 
 
 FIRST = "admin"
@@ -48,7 +48,7 @@ FIRST = "admin"
 
 
 class AuthenticationClaim(NamedTuple):
-    """Who logs in, or says so, and from where."""
+    """The identity that a client claims, and its address."""
 
     principal: str
     host: str
@@ -71,8 +71,8 @@ class Authenticator(ClusterListener):
         fetches: JobRunner,
         optional: bool = False,
     ) -> None:
-        """:param fetches: waits for an identity provider.
-        :param optional: may clients log in where they need not? So they can be changed one by one before they have to.
+        """:param fetches: runs requests to the identity provider.
+        :param optional: allow authentication although it is not required, so that clients can migrate one by one.
         :raises StartRefused: a setting is not valid.
         """
         self._cluster, self._authorizer, self._settings, self._tokens = cluster, authorizer, settings, tokens
@@ -153,12 +153,14 @@ class Authenticator(ClusterListener):
         return found.stored_key if found is not None else None
 
     def begin(self, connection: KafkaConnection) -> AuthenticationSession | None:
-        """The login of a new connection; None if clients need not log in here."""
+        """Start authentication for a new connection; None if authentication is disabled."""
         guarded = self._authorizer.enabled
         return AuthenticationSession(connection, self, needed=guarded) if guarded or self._optional else None
 
     def _bearers(self, fetches: JobRunner) -> Verifier | None:
-        """Who judges tokens; None if none are taken. :raises StartRefused: a setting is missing, or the keys cannot be had."""
+        """Create the bearer token verifier; None without OAuth. :raises StartRefused: a setting is missing, or the keys
+        are unavailable.
+        """
         s = self._settings
         given = {"oauth_keys": s.oauth_keys, "oauth_issuer": s.oauth_issuer, "oauth_audience": s.oauth_audience}
         missing = [name for name, value in given.items() if not value]
@@ -190,11 +192,14 @@ class Authenticator(ClusterListener):
         return known
 
     def plain(self, address: str) -> PlainExchange:
-        """A login by the password itself, from there."""
+        """Start a SASL/PLAIN exchange with a client at `address`."""
         return PlainExchange(lambda user: self.credential_for(address, user, self._any_mechanism(user)), self.checks)
 
     def by_password(self, address: str, user: str, password: str) -> Reply | Deferred[Reply]:
-        """A login by HTTP, as a user or with a delegation token's id and password. :raises CredentialsRejected: (perhaps as failure) no."""
+        """Authenticate an HTTP client by a user's password, or by a delegation token's ID and HMAC.
+
+        :raises CredentialsRejected: (possibly through the Deferred) the credentials are invalid.
+        """
         token = self._tokens.living(user)
         right = self._tokens.password(token) if token is not None else None
         if right is not None and hmac.compare_digest(b64encode(right), password.encode()):
@@ -202,7 +207,7 @@ class Authenticator(ClusterListener):
         return self.plain(address).answer(f"\0{user}\0{password}".encode())
 
     def by_bearer(self, token: str) -> Reply:
-        """A login by HTTP with a token of the identity provider. :raises CredentialsRejected: it is not to be trusted."""
+        """Authenticate an HTTP client by a bearer token. :raises CredentialsRejected: the token is invalid."""
         if self._verifier is None:
             raise CredentialsRejected("this node takes no bearer tokens")
         return Reply(b"", self._verifier.verify(token))
@@ -217,7 +222,9 @@ class Authenticator(ClusterListener):
         return next(iter(sorted(self._passwords(user))), next(iter(HASHES)))
 
     def by_certificate(self, connection: KafkaConnection) -> Proved | None:
-        """Who the client is by its certificate; None if it has shown none. :raises CredentialsRejected: the certificate names nobody."""
+        """Identify the client by its certificate; None if it presented none. :raises CredentialsRejected: no rule maps
+        it to a user.
+        """
         certificate = connection.certificate() if connection.certificate is not None else None
         return user_of(certificate, self._rules) if certificate is not None else None
 
@@ -231,21 +238,23 @@ class Authenticator(ClusterListener):
         self._authorizer.audit.login(AuthenticationClaim(f"User:{user}", address), mechanism)
 
     def credential_for(self, address: str, user: str, mechanism: str) -> SetCredential:
-        """The user's credential, for somebody who logs in from there. :raises CredentialsRejected: they failed too often."""
+        """Return the user's credential for an attempt from `address`. :raises CredentialsRejected: too many attempts
+        have failed.
+        """
         if self._failures.too_many(address, self._tried(user)):
             raise CredentialsRejected("it has failed too often, and has to wait", user)
         return self.credential(user, mechanism)
 
     def _tried(self, user: str) -> tuple[str, ...]:
-        """What somebody tries to guess: the user's passwords as they are now."""
+        """The key under which failures are counted: the user and the current credentials."""
         return user, *(each.stored_key for each in self._passwords(user).values())
 
     def _passwords(self, user: str) -> dict[str, SetCredential]:
-        """What the user's passwords are checked with, by mechanism; nothing for who has none."""
+        """The user's credentials by mechanism; empty for an unknown user."""
         return self._cluster.state.access.users.credentials.get(user, {})
 
     def credential(self, user: str, mechanism: str) -> SetCredential:
-        """What a user's password is checked with. Who has none is given a made-up one, which is always the same and fits no password."""
+        """Return the user's credential. An unknown user gets a deterministic fake one that matches no password."""
         users = self._cluster.state.access.users
         found = self._passwords(user).get(mechanism)
         if found is not None:
@@ -256,8 +265,9 @@ class Authenticator(ClusterListener):
         return SetCredential(user, mechanism, ITERATIONS, salt.hex(), stored.hex(), server.hex())
 
     async def informed(self) -> bool:
-        """Wait until this node knows all users that its clients may have heard of: a user who was made at another node just now is
-        not to be told that the password is wrong. False: the node does not know enough to judge."""
+        """Wait until this node knows every user that its clients may know, so that a user just created through another
+        node is not rejected. Return False if the node has not caught up.
+        """
         cluster = self._cluster
         await cluster.wait_until(lambda: cluster.caught_up and not self._first_on_way, CAUGHT_UP_S)
         await cluster.wait_for_seen_topics()
@@ -295,7 +305,7 @@ def _rule(text: str) -> NameRule:
 
 
 def user_of(certificate: x509.Certificate, rules: Sequence[NameRule]) -> Proved:
-    """Who a certificate belongs to. :raises CredentialsRejected: no rule fits."""
+    """Map a certificate to a user. :raises CredentialsRejected: no rule matches."""
     for rule in rules:
         found = [_fit(pattern, _names(certificate, name)) for name, pattern in rule]
         if None not in found:
@@ -315,7 +325,7 @@ def _names(certificate: x509.Certificate, name: str) -> list[str]:
 
 
 def _fit(pattern: re.Pattern[str], names: list[str]) -> tuple[str, ...] | None:
-    """What the only name that fits has for the user. Two that fit name two users: then nobody is meant."""
+    """The captured groups of the only matching name. None if no name matches, or if several do, which is ambiguous."""
     fits = [match.groups() for match in map(pattern.fullmatch, names) if match is not None]
     return fits[0] if len(fits) == 1 else None
 
@@ -328,13 +338,13 @@ MAX_COUNTED_NAMES = 50_000
 
 
 class Failures:
-    """Who fails to log in again and again from one address has to wait, even with the right password.
+    """Locks out an address after repeated authentication failures, even if it then sends the correct password.
 
-    The name counts with the address, so that one program with an old password does not lock out others on its machine. All names
-    together count too, for whoever tries one password with many names.
+    Failures are counted per address and user, so that one program with an old password does not lock out others on its
+    machine. They are also counted per address alone, against password spraying.
 
-    Each password has its own count. While it is replaced, a program that knows the new one already fails at nodes that do not: it must
-    not have to wait once they do.
+    Each password has its own count. During a password change, a program with the new password fails on nodes that still
+    have the old one, and must not be locked out once they catch up.
     """
 
     def __init__(self, seconds: Callable[[], float]) -> None:
@@ -344,7 +354,7 @@ class Failures:
         self._until = 0.0
 
     def count(self, address: str, tried: Hashable) -> None:
-        """A login has failed. `tried` is the user, and which password that user has now."""
+        """Count a failed authentication. `tried` identifies the user and the current password."""
         self._renew()
         for key in {(address, 0), (address, hash(tried))}:
             if key in self._counts or len(self._counts) < MAX_COUNTED_NAMES:
@@ -362,26 +372,27 @@ class Failures:
 
 
 AUTHENTICATION_TIMEOUT_S = 30.0
-"""From the connection to the end of the login. A client on a busy machine may need long for TLS and SCRAM, and would begin anew each time.
-Whoever says nothing at all is closed earlier (see `connection_limits.py`)."""
+"""Seconds from connecting to the end of authentication. A client on a busy machine may be slow at TLS and SCRAM, and
+would start over after each timeout. A client that sends nothing is closed earlier (see `connection_limits.py`).
+"""
 FAILED_S = 0.1
-"""Between the answer that a login failed and the end of the connection. The client reads it, and does not try again at once."""
+"""Seconds between a failure response and the disconnect, so that the client reads it and does not retry immediately."""
 MAX_FRAME = 64 << 10
-"""Of a client that has not logged in yet."""
+"""The maximum frame size before authentication."""
 SESSION_S = 3600.0
-"""How long a login lasts, if its proof does not end before."""
+"""The session lifetime, unless the credential expires sooner."""
 WRONG = "The user name or the password is wrong, or there were too many failures: then wait a minute."
-"""The same for all causes: a stranger must not learn which names exist."""
+"""One message for all causes, so that an unauthenticated client cannot learn which users exist."""
 MAX_SESSION_S = 30 * 86_400.0
-"""How long a client with a certificate is served on one connection, unless the certificate ends before."""
+"""The session lifetime of a client with a certificate, unless the certificate expires sooner."""
 CERTIFICATE = "certificate"
-"""How such a client logs in, for the audit log."""
+"""The mechanism name of certificate authentication in the audit log."""
 API_VERSIONS, HANDSHAKE, AUTHENTICATE = 18, 17, 36
 HEAD = struct.Struct(">h")
 
 
 class AuthenticationStage(Enum):
-    """Where a login is, and which calls it takes there."""
+    """The stages of authentication, and the APIs allowed in each."""
 
     NEW = frozenset({API_VERSIONS, HANDSHAKE})
     CHOSEN = frozenset({API_VERSIONS, AUTHENTICATE})
@@ -393,28 +404,28 @@ class AuthenticationStage(Enum):
 
 
 class AuthenticationSession:
-    """One connection's way from its first frame to a principal.
+    """The authentication state machine of one connection.
 
     ::
 
-        ApiVersions* -> SaslHandshake -> SaslAuthenticate, as often as the mechanism wants -> served
+        ApiVersions* -> SaslHandshake -> SaslAuthenticate, as often as the mechanism needs -> served
 
-    Everything else before the end closes the connection. The order of a client's frames decides, not their time: what a client sends
-    behind a SaslAuthenticate is not even decoded before that is answered.
+    Any other request before that closes the connection. Only the order of frames matters, not their timing: a frame
+    that follows a SaslAuthenticate is not even decoded until the response is ready.
 
-    A session ends after a while. The client may log in again on the same connection, as the same user, and goes on as if nothing had
-    happened (KIP-368). What else it asks for after the end closes the connection.
+    Sessions expire. The client may reauthenticate as the same user on the same connection, and continue without
+    interruption (KIP-368). Any other request after expiry closes the connection.
     """
 
     def __init__(self, connection: KafkaConnection, authenticator: Authenticator, needed: bool = True) -> None:
-        """`needed`: is the client served only once it has logged in?"""
+        """`needed`: whether the client must authenticate before it is served."""
         self._connection = connection
         self._authenticator = authenticator
         self._stage = AuthenticationStage.NEW
         self._exchange: Exchange | None = None
         self._mechanism = ""
         self._first: tuple[str, str] | None = None
-        """User and mechanism of the first login."""
+        """The user and mechanism of the first authentication."""
         self._timer: Timer | None = (
             authenticator.clock.callLater(AUTHENTICATION_TIMEOUT_S, self._late) if needed else None
         )
@@ -456,7 +467,9 @@ class AuthenticationSession:
         return False
 
     def _look_at_certificate(self) -> bool:
-        """With the first frame the TLS handshake is over. A client that has shown a certificate need not log in. False: it is refused."""
+        """On the first frame, when the TLS handshake is complete, authenticate by client certificate if there is one.
+        False if it is rejected.
+        """
         if not self._unseen:
             return True
         self._unseen = False
@@ -575,7 +588,7 @@ class AuthenticationSession:
         self._timer = None if self._ended else self._authenticator.clock.callLater(seconds, call)
 
     def connection_lost(self) -> None:
-        """Nobody logs in any more."""
+        """End the session and cancel its timer."""
         self._ended = True
         self._authenticator.served.discard(self)
         self._set_timer(0, _nothing)
@@ -606,12 +619,12 @@ class AuthenticationSession:
 
 
 def answer(code: int, text: str | None, token: bytes = b"", lifetime_ms: int = 0) -> bodies.SaslAuthenticateAnswer:
-    """An answer to SaslAuthenticate."""
+    """Build a SaslAuthenticate response."""
     return {"error_code": code, "error_message": text, "auth_bytes": token, "session_lifetime_ms": lifetime_ms}
 
 
 def _nothing() -> None:
-    """Who waits for a login has nothing to tidy up."""
+    """Do nothing: a request that waits for authentication needs no cleanup."""
 
 
 # PLAIN (RFC 4616): the client sends its password. So it is taken only over TLS, and is checked like SCRAM's on a thread of its own.
@@ -629,7 +642,9 @@ class Checks:
         self._waiting = 0
 
     def compute(self, function: Callable[[], T]) -> Deferred[T]:
-        """What `function` returns. :raises CredentialsRejected: (as failure) too many wait already."""
+        """Run `function` as a background job. :raises CredentialsRejected: (through the Deferred) too many jobs are
+        pending.
+        """
         if self._waiting >= MAX_PENDING_PASSWORDS:
             return fail(CredentialsRejected("too many passwords wait to be checked"))
         outcome: Deferred[T] = Deferred()
@@ -662,7 +677,7 @@ class PlainExchange:
         self._checks = checks
 
     def answer(self, token: bytes) -> Deferred[Reply]:
-        """What the client says: whom it acts for (itself, or empty), its name, and the password."""
+        """Check the PLAIN message: an authorization ID (empty or the user), the user name and the password."""
         try:
             acts_for, user, password = token.decode().split("\0")
         except ValueError:

@@ -48,7 +48,7 @@ ALL = {kind: sum(1 << operation for operation in existing) for kind, existing in
 MAX_CACHED_DECISIONS = 20_000
 """Answers that are remembered. When there are more, all are forgotten; each takes some microseconds to find again."""
 MAX_CACHED_NAME_LENGTH = 249
-"""Letters of a name whose answer is remembered: no topic has more, and strangers choose the names."""
+"""The longest resource name whose decision is cached. No topic name is longer, and names are untrusted input."""
 
 
 def requester(caller: Caller) -> Requester:
@@ -72,12 +72,12 @@ class Authorizer:
 
     @property
     def enabled(self) -> bool:
-        """Must clients log in, and are their rights checked?"""
+        """Whether authentication is required and ACLs are enforced."""
         return self._auth == "on" or (self._auth == "auto" and self._identity.auth_required)
 
     @property
     def auto_create(self) -> bool:
-        """Does using a topic create it? Not in a guarded cluster, unless a setting says so: there topics are made on purpose."""
+        """Whether topics are created automatically. With authentication, this must be enabled explicitly."""
         return self._settings.auto_create and (not self.enabled or "auto_create" in self._settings.given)
 
     def fresh(self) -> Acls:
@@ -91,7 +91,7 @@ class Authorizer:
         return acls
 
     def may(self, caller: Caller, operation: Operation, resource: Resource, name: str) -> bool:
-        """Has the caller the right to do that? In an open cluster everybody has every right."""
+        """Whether the caller may perform the operation. Everything is allowed when authorization is disabled."""
         if not self.enabled:
             return True
         acls = self.fresh()
@@ -129,12 +129,13 @@ class Authorizer:
                 raise CallRefused(CODES[resource], self.denied(caller, operation, resource, name))
 
     def allowed(self, caller: Caller, resource: Resource, name: str = CLUSTER_NAME) -> int:
-        """What the caller may do to one resource, a bit for each operation (KIP-430). In an open cluster that is everything that exists for
-        it."""
+        """The caller's authorized operations on a resource, as a bit mask (KIP-430). Without authorization, all that
+        apply to the resource.
+        """
         if not self.enabled:
             return ALL[resource]
         return sum(1 << each for each in EXISTING[resource] if self.may(caller, each, resource, name))
 
     def verdict(self, asked: Requester, operation: Operation, resource: Resource, name: str) -> AccessDecision:
-        """The answer with its reason, for people."""
+        """The access decision with its reason, for display."""
         return may(self.cluster.state.access.acls, self.super_users, asked, operation, resource, name)

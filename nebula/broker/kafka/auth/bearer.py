@@ -75,7 +75,9 @@ class BearerExchange:
         self._refused: CredentialsRejected | None = None
 
     def answer(self, token: bytes) -> Reply:
-        """The client's token, or its acknowledgement. :raises CredentialsRejected: the login is over."""
+        """Handle the client's token, or its acknowledgement of an error. :raises CredentialsRejected: authentication
+        has failed.
+        """
         if self._refused is not None:
             raise self._refused
         try:
@@ -105,7 +107,7 @@ RENEWED_S = 3600.0
 LATE_S = 10.0
 """How long the provider may take."""
 MAX_RESPONSE_BYTES = 1 << 20
-"""Bytes of its answer."""
+"""The maximum size of the identity provider's response."""
 
 
 NAME = f"nebula/{__version__}"

@@ -11,28 +11,28 @@ MAX_MESSAGE_BYTES = 1024
 
 
 class CredentialsRejected(Exception):
-    """The client has not proved who it is. The text is for this node's log: the client is told the same for every cause."""
+    """Authentication failed. The message is for the node's log; the client gets the same message for every cause."""
 
     def __init__(self, text: str, user: str = "") -> None:
         super().__init__(text)
         self.user = user
-        """Who it says it is."""
+        """The user name that the client claimed."""
 
 
 class Proved(NamedTuple):
-    """Who the client is."""
+    """The authenticated identity of a client."""
 
     user: str
     until_ms: int | None = None
     """When the proof ends, by the wall clock; None if it has no end of its own."""
     token: str = ""
-    """The id of the delegation token that was used; empty for other logins."""
+    """The ID of the delegation token that was used; empty for other credentials."""
     key_id: str | None = None
     """The id of the identity provider's key that signed the bearer token; None for other credentials."""
 
 
 class Reply(NamedTuple):
-    """What the client's token is answered with."""
+    """The server's reply to a SASL token."""
 
     token: bytes
     proved: Proved | None = None
@@ -41,4 +41,6 @@ class Reply(NamedTuple):
 
 class Exchange(Protocol):
     def answer(self, token: bytes) -> Reply | Deferred[Reply]:
-        """The reply to the client's next token. :raises CredentialsRejected: (perhaps as failure) that ends the login."""
+        """Reply to the client's next token. :raises CredentialsRejected: (possibly through the Deferred) authentication
+        has failed.
+        """

@@ -1,14 +1,14 @@
-"""Rights: what a call needs, and what is answered for the part of a request that its caller has no right to.
+"""Request authorization: the ACLs that an API requires, and the response to the denied parts of a request.
 
-`api_table.py` names the rights of each call. `judge` is the gate that every request passes, before anything in it is looked at. A refused
-part is taken out of the request and gets its own error in the answer; the others go on.
+`api_table.py` lists the required ACLs of each API. Every request passes `judge` before it is processed. A denied part
+is removed from the request and gets its own error in the response; the rest proceeds.
 
 Rules:
 
-1. Whether a refused topic exists is not told. So the name is judged, not the topic.
-2. A refused row repeats what the client said, and adds nothing: the row of a name has no id, and that of an id no name.
-3. Fetch sessions and questions about "all topics" name nothing that could be judged here. Such calls ask `Authorizer.may` themselves; the
-   table has their right as `CheckedByCall`.
+1. A denial does not reveal whether the topic exists. So the name is checked, not the topic.
+2. A denied row only echoes the request: a row requested by name has no ID, and one requested by ID has no name.
+3. Fetch sessions and requests for all topics name nothing that could be checked here. Their handlers call
+   `Authorizer.may` themselves, and the table lists their ACL as `CheckedByCall`.
 """
 
 from __future__ import annotations
@@ -30,10 +30,10 @@ from nebula.cluster.access.acls import (
 )
 
 AclTarget = tuple[Resource, str]
-"""What is asked for."""
+"""The type and name of the resource to authorize."""
 IN_ROWS = None
 Finish = Callable[[Any], Any]
-"""Adds to an answer, or takes from it."""
+"""Adds rows to a response, or removes them."""
 
 
 class RequestRefused(Exception):
@@ -63,15 +63,15 @@ class CheckedRequest:
 
 @dataclass(frozen=True, slots=True)
 class RequiredAcl:
-    """The right to do something to what a request is about. Subclasses find out what that is."""
+    """An operation that must be allowed on a request's resource. Subclasses determine the resource."""
 
     operation: Operation
     resource: Resource
 
     def judge(self, _asked: CheckedRequest) -> Finish | None:
-        """Take out of the request what is refused. Returns what is to be done with the answer.
+        """Remove the denied parts from the request, and return a function that adjusts the response.
 
-        :raises RequestRefused: nothing is left of it.
+        :raises RequestRefused: the whole request is denied.
         """
         raise NotImplementedError
 
@@ -127,7 +127,7 @@ class EachRow(RequiredAcl):
         return lambda answer: {**answer, rows.answered: [*answer[rows.answered], *refused]}
 
     def _named(self, asked: CheckedRequest, row: Any) -> AclTarget | None:
-        """What a row names. None: an id that no topic has, which the call refuses."""
+        """The resource that a row names. None for an unknown topic ID, which the handler rejects."""
         if isinstance(row, str):
             return self.resource, row
         name = row.get(asked.rows.named[0])
@@ -158,7 +158,7 @@ class ShownRows(RequiredAcl):
 
 
 def judge(rights: tuple[RequiredAcl, ...], call: Callable[[Any], Any], asked: CheckedRequest) -> Any:
-    """What `call` answers to as much of a request as its caller has the rights for, and the refusals of the rest."""
+    """Pass the authorized part of a request to `call`, and add errors for the rest to its response."""
     try:
         finishes = [finish for right in rights if (finish := right.judge(asked)) is not None]
     except RequestRefused as refused:
@@ -178,13 +178,13 @@ def judge(rights: tuple[RequiredAcl, ...], call: Callable[[Any], Any], asked: Ch
 
 
 def _unless_silent(body: Any, answer: Any) -> Any:
-    """A producer that expects no answer (acks=0) learns of a refusal by the end of its connection (gotcha 8)."""
+    """Return the error response, or close the connection of a producer that expects no response (acks=0, gotcha 8)."""
     if body.get("acks") == 0:
         raise CloseConnection
     return answer
 
 
-# Short names for the table of calls, and the rights that only some calls need.
+# Short names for the API table, and the checks that only some APIs need.
 
 READ, WRITE, CREATE, DELETE = Operation.READ, Operation.WRITE, Operation.CREATE, Operation.DELETE
 ALTER, DESCRIBE = Operation.ALTER, Operation.DESCRIBE
@@ -198,13 +198,13 @@ TRANSACTIONS = 1
 
 
 def configured(_asked: CheckedRequest, row: Any) -> AclTarget:
-    """What has the configs that a row is about. Those of brokers are the cluster's."""
+    """The resource whose configs a row refers to. Broker configs belong to the cluster resource."""
     kind = CONFIGURED.get(row["resource_type"])
     return (kind, row["resource_name"]) if kind is not None else (CLUSTER, CLUSTER_NAME)
 
 
 def coordinated(asked: CheckedRequest, key: Any) -> AclTarget:
-    """What a coordinator is looked for."""
+    """The group or transactional ID whose coordinator is requested."""
     return (TRANSACTIONAL_ID if asked.body.get("key_type") == TRANSACTIONS else GROUP), key
 
 

@@ -21,10 +21,10 @@ BY_TOKEN = ",tokenauth=true"
 
 
 class TokenCredentials(Protocol):
-    """What SCRAM needs to know of delegation tokens."""
+    """The delegation token lookups that SCRAM needs."""
 
     def credential(self, token_id: str, mechanism: str) -> Deferred[SetCredential | None]:
-        """What the proof is checked with; None if there is no such token."""
+        """The token's SCRAM credential; None if there is no such token."""
 
     def proved(self, token_id: str) -> Proved:
         """Whom a token stands for. :raises CredentialsRejected: it has ended."""
@@ -36,7 +36,9 @@ class ScramExchange:
     def __init__(
         self, mechanism: str, credential: Callable[[str, str], SetCredential], tokens: TokenCredentials
     ) -> None:
-        """`credential` has one for every user's name and mechanism, made up if need be: a stranger must not learn who exists."""
+        """`credential` must return one for any user and mechanism, fake if necessary, so that clients cannot learn
+        which users exist.
+        """
         self._mechanism = mechanism
         self._credential = credential
         self._tokens = tokens
@@ -44,7 +46,7 @@ class ScramExchange:
         self._server = ScramMechanism(mechanism).make_server(self._look_up)
         self._begun = False
         self._known: SetCredential | None = None
-        """What the proof is checked with."""
+        """The credential against which the client's proof is verified."""
         self._of_token: SetCredential | None = None
         self._by_token = False
         self._refused_name = ""

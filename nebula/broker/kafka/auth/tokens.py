@@ -26,7 +26,7 @@ MAX_CACHED_CREDENTIALS = 1000
 
 
 class TokenKeys:
-    """What a node knows of tokens beside the cluster's state."""
+    """Derives the HMACs of delegation tokens, which are not part of the cluster's state."""
 
     def __init__(
         self,
@@ -50,14 +50,14 @@ class TokenKeys:
         self._credentials: dict[tuple[DelegationToken, str], SetCredential] = {}
 
     def keys(self) -> Mapping[str, bytes]:
-        """What passwords are computed with, by the names of the secrets, the one to use first."""
+        """The HMAC keys by the name of their cluster secret, the current one first."""
         if self.secrets() != self._made_of:
             self._made_of = self.secrets()
             self._keys = {secret.name: secret.derive("delegation tokens", 64) for secret in self._made_of}
         return self._keys
 
     def password(self, token: DelegationToken) -> bytes | None:
-        """What the token's owner was given; None if the secret that it was made with is no longer accepted."""
+        """The token's HMAC; None if the secret that created it is no longer accepted."""
         key = self.keys().get(token.secret)
         return hmac.digest(key, token.id.encode(), "sha512") if key is not None else None
 
@@ -100,7 +100,7 @@ class TokenKeys:
         return self.compute(partial(credential, token_id, b64encode(password).decode(), mechanism)).addCallback(made)
 
     def proved(self, token_id: str) -> Proved:
-        """Who logs in with a token. :raises CredentialsRejected: it has ended meanwhile."""
+        """The identity that a token authenticates. :raises CredentialsRejected: the token has expired."""
         token = self.living(token_id)
         if token is None:
             raise CredentialsRejected("the token has ended", token_id)
