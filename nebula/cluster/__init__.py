@@ -1,16 +1,16 @@
-"""What committed records mean: the cluster's state, and what its topics ask for.
+"""The replicated state machines: the cluster's state, and the rules that its topics impose.
 
-The controller's log (Raft group 0) holds *commands*. Every node applies them to its own `ClusterState`, in the log's order. So after
-the same command all nodes know the same topics, nodes and placements, and each answers Metadata from its own memory. Nothing here asks
-a peer, a clock or a disk: the state and the bytes of a command decide what it does.
+The controller's log (Raft group 0) holds *commands*. Every node applies them to its own `ClusterState`, in the log's
+order. So after the same command all nodes know the same topics, nodes and placements, and each answers Metadata from
+its own memory. Nothing here asks a peer, a clock or a disk: the state and the bytes of a command decide what it does.
 
 - `commands`: all commands, and their JSON form, which is what the log holds.
 - `state`: `ClusterState`, and what each command does to it. A snapshot of it can replace the log's beginning.
 - `needed_levels`: which commands must wait until all nodes know them.
 - `topics`, `placement`, `moves`: topics as applied, where new replicas go, and how a partition's row changes while replicas move.
 - `configs`, `config_edits`: the configs that a topic can have, and changes of them.
-- `admission`: what a topic lets in. `json_forms`: commands and snapshots are read by their types.
-- `cleaning`: what of a log may be deleted.
+- `admission`: which batches a topic accepts. `json_forms`: commands and snapshots are read by their types.
+- `cleaning`: which parts of a log may be deleted.
 - `producers`: the sequence numbers that each replica remembers, so that a retry is stored once.
 - `groups`: consumer groups.
 - `transactions`: the states of transactional ids.
@@ -19,10 +19,12 @@ Rules:
 
 1. `apply` is deterministic. Random ids and placements are drawn *before* a command is proposed, and travel in it. `apply` itself draws
    numbers that must be unique (of nodes, groups, producers) from counters in the state.
-2. `apply` never raises for a command that decodes. A refusal ("the topic exists") is a result, and the same on every node. A check before
+2. `apply` never raises for a command that decodes. A refusal ("the topic exists") is a result, and the same on every
+   node. A check before
    proposing only gives a clearer error: another command may come first.
-3. No id is given twice, not even after its owner was deleted. A group id names files on disk, clients remember node ids, and producer ids
-   tell duplicates.
+3. No id is given twice, not even after its owner was deleted. A group id names files on disk, clients remember node
+   ids, and producer ids
+   identify duplicates.
 4. Results are dicts of JSON values, because a node that forwarded a command gets its result over the network.
 
 Caveat: deleting a topic forgets its configs at once. Its files go when each replica applies the deletion.

@@ -1,7 +1,8 @@
-"""Admission: what a topic lets in. Its configs are read once for each change of them, and not once for each publish.
+"""Validates batches against a topic's configs. The configs are parsed once per change, not once per produce request.
 
-A batch is checked (`check`) and then taken in (`take`): its records are looked at where the topic demands something of each, and it is
-stored with the time and the compression that the topic wants. Nothing here knows a disk, a clock or a client.
+A batch is first checked (`check`), then prepared (`take`): its records are inspected if the topic has per-record
+requirements, and it gets the timestamp and compression that the topic specifies. This module uses no disk, clock or
+client.
 """
 
 from __future__ import annotations
@@ -43,7 +44,7 @@ PLAIN = {
 
 
 class Admission(NamedTuple):
-    """What a topic's configs say of the batches that it takes."""
+    """The topic configs that apply to incoming batches."""
 
     configs: Mapping[str, str]
     """Those that this was read from."""
@@ -58,7 +59,7 @@ class Admission(NamedTuple):
     append_time: bool = False
     """The broker says when a record was made."""
     codec: int | None = None
-    """What batches are compressed with; None for what the producer has chosen."""
+    """The compression codec for stored batches; None keeps the producer's."""
     level: int | None = None
     """Of the codec; None for the library's choice."""
     restoring: bool = False
@@ -152,14 +153,13 @@ def _too_large(codec: int, size: str, max_bytes: int) -> RefusedBatch:
     return RefusedBatch("too_large", f"{size} bytes as {wanted}; max.message.bytes is {max_bytes}")
 
 
-# What a topic demands of each record: a key if it is compacted, and a time within its bounds (gotchas 22, 23, 39).
-#
-# A batch is believed by its header as long as that can be right. Where it cannot, or where the topic is compacted, the records
-# are looked at: each one that is refused is named, and the header gets the largest time there is. Clients leave it at -1, and
-# retention, compaction and ListOffsets go by it.
+# Per-record requirements: a key if the topic is compacted, and a timestamp within its bounds (gotchas 22, 23, 39). A
+# plausible batch header is trusted. Otherwise, or if the topic is compacted, the records are inspected: each rejected
+# one is reported, and the header gets the largest timestamp. Some clients leave that field at -1, but retention,
+# compaction and ListOffsets depend on it.
 
 NAMED = 10_000
-"""Records that are named one by one: 2 MB of an answer. A small batch can hold millions."""
+"""The maximum number of rejected records reported individually: 2 MB of response. A small batch can hold millions."""
 OWN = LOG_APPEND_TIME | HORIZON
 """Attributes that are the broker's to set."""
 NO_TIME = -1

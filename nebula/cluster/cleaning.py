@@ -32,7 +32,7 @@ The others are checked when these are compacted."""
 
 
 class SegmentSummary(NamedTuple):
-    """What retention needs to know of a segment."""
+    """The facts about a segment that retention needs."""
 
     base: Offset
     end: Offset
@@ -42,7 +42,7 @@ class SegmentSummary(NamedTuple):
 
 
 class NeededOffsets(NamedTuple):
-    """What consumer groups still need of one partition (`nebula.cluster.groups.offsets`)."""
+    """The offsets that consumer groups still need in one partition (`nebula.cluster.groups.offsets`)."""
 
     known: bool
     """Have all coordinators answered?"""
@@ -195,7 +195,7 @@ class CompactionConfig(NamedTuple):
 
 
 class CompactionGain(NamedTuple):
-    """What a compaction pass over a log would gain."""
+    """The estimated benefit of compacting a log."""
 
     segments: int
     """How many segments, from the first on, are old enough to be compacted."""
@@ -212,9 +212,10 @@ def compaction_gain(
     policy: CompactionConfig,
     first_ms: Callable[[int], int],
 ) -> CompactionGain:
-    """What a compaction pass over `pieces` would gain; they are compacted up to the offset `clean` already.
+    """Estimate the benefit of compacting `pieces`, which are already compacted up to the offset `clean`.
 
-    `first_ms` reads the time of a piece's first batch, and returns 0 or less if there is none. It is called only where it matters.
+    `first_ms` reads the time of a piece's first batch, and returns 0 or less if there is none. It is called only where
+    it matters.
     """
     count = 0
     while count < len(pieces) and (not policy.lag_ms or pieces[count].newest_ms <= now_ms - policy.lag_ms):

@@ -140,7 +140,7 @@ class AddPartitions:
 
 @dataclass(frozen=True, slots=True)
 class Reassign:
-    """Move a partition to other replicas. Without replicas, give up the reassignment that is under way."""
+    """Move a partition to other replicas. An empty list cancels the reassignment in progress."""
 
     topic: str
     index: int

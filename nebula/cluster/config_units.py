@@ -59,7 +59,7 @@ def _counted(name: str, value: str, units: Mapping[str, int], told: str) -> int:
 
 
 def in_words(name: str, value: str | None) -> str:
-    """What a number of milliseconds or bytes comes to, if that is a round one; otherwise nothing."""
+    """Express a round number of milliseconds or bytes in a larger unit; otherwise return an empty string."""
     if value == NO_LIMIT or (value == "-1" and name.endswith((".ms", ".bytes"))):
         return "no limit"
     number = int(value) if value and value.isdecimal() else 0

@@ -83,7 +83,7 @@ def _number(kind: type[int] | type[float], text: str, what: str) -> int | float:
 
 
 def _unit(name: str) -> str:
-    """What a number counts, where its name says it."""
+    """The unit that a config's name implies, as a suffix for messages."""
     return next((f" of {unit}" for ending, unit in UNITS.items() if name.endswith(ending)), "")
 
 

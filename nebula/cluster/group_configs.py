@@ -1,4 +1,4 @@
-"""What can be set for one group, and the cluster's defaults and bounds for share groups. The names are Kafka's."""
+"""Per-group configs, and the cluster's defaults and bounds for share groups. The names are Kafka's."""
 
 from __future__ import annotations
 
@@ -134,7 +134,7 @@ SHARE_DEFAULTS: dict[str, Definition] = {
         ),
     )
 }  # fmt: skip
-"""What can be set for all share groups of a cluster."""
+"""The cluster-wide configs of share groups."""
 
 
 def _bounds(each: Definition, cluster: Mapping[str, str]) -> tuple[int, int]:
@@ -144,7 +144,7 @@ def _bounds(each: Definition, cluster: Mapping[str, str]) -> tuple[int, int]:
 
 
 def in_effect(own: Mapping[str, str], cluster: Mapping[str, str]) -> Mapping[str, str]:
-    """What is set for a group or for all groups. A value beyond bounds that were narrowed since counts as the nearest one within."""
+    """Merge a group's configs with the cluster's. A value outside bounds that were narrowed later is clamped."""
     if SHARE_DEFAULTS.keys().isdisjoint(cluster):
         return own
     found = {each.name: cluster[name] for each in INHERITED if (name := cluster_name(each.name)) in cluster} | dict(own)

@@ -38,7 +38,7 @@ def reached(info: PartitionPlacement, goal: tuple[NodeName, ...]) -> PartitionPl
 
 
 def adding(info: PartitionPlacement) -> tuple[NodeName, ...]:
-    """New replicas of a reassignment that is under way."""
+    """The replicas that a reassignment in progress is adding."""
     return tuple(name for name in info.target if name not in info.replicas)
 
 

@@ -24,7 +24,7 @@ NO_MACHINES: Mapping[Any, str] = {}
 
 
 def _places(racks: Mapping[Any, str], machines: Mapping[Any, str]) -> Callable[[Any], tuple[object, object]]:
-    """What says where a node stands: its machine, and its rack."""
+    """Return a function that gives a node's machine and rack."""
 
     def places(node: Any) -> tuple[object, object]:
         machine = (machines.get(node) or (machine_of(node) if isinstance(node, str) else node),)
@@ -66,10 +66,10 @@ def choose(
 
 
 def controller_voters(nodes: Sequence[NodeName], racks: Mapping[NodeName, str]) -> list[NodeName]:
-    """The nodes that should vote for the cluster's leader: an odd number of them, five at most.
+    """Choose the controller's voters: an odd number of nodes, at most five.
 
-    From three machines on, each has one of them at most. With fewer machines the loss of one may always take the majority, and three
-    voters at least survive the loss of a worker.
+    With three or more machines, each has at most one voter. With fewer, losing a machine can always cost the majority,
+    but three voters at least survive the loss of a worker.
     """
     machines = len({machine_of(node) for node in nodes})
     count = machines if machines > 2 else len(nodes)

@@ -95,7 +95,7 @@ class ProducerState:
 
     def __init__(self) -> None:
         self.rows: Producers = {}
-        """For the kernel, too, which changes it while clients publish: so it is the same dictionary always."""
+        """Shared with the C extension, which updates it on the fast path, so this dictionary must never be replaced."""
         self.size = 0
         """Roughly how many bytes of memory they take."""
         self.transactions = PartitionTransactions()
@@ -378,7 +378,7 @@ class AbortedTransaction(NamedTuple):
 class AbortedTransactions:
     """The aborted transactions of a partition, in the order of their ends. Each takes 32 bytes.
 
-    The log has the end of each: readers who are told of one leave out all that its producer wrote, up to there.
+    Each has an abort marker in the log. A consumer that is given one skips its producer's records up to that marker.
     """
 
     def __init__(self) -> None:
@@ -504,7 +504,7 @@ class PartitionTransactions:
 
     @classmethod
     def decode(cls, data: bytes) -> PartitionTransactions:
-        """What `encode` made. Bytes behind it are ignored."""
+        """Decode the output of `encode`, ignoring trailing bytes."""
         numbers, found = array("q"), cls()
         numbers.frombytes(data[: len(data) // 8 * 8])
         rows = iter(_big_endian(numbers))

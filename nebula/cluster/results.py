@@ -1,4 +1,4 @@
-"""What a command of the controller's log results in."""
+"""The results of controller commands."""
 
 from __future__ import annotations
 

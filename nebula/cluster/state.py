@@ -123,7 +123,7 @@ class ClusterState:
         self.group_configs: dict[str, dict[str, str]] = {}
         """Consumer group -> the configs that were set for it. The group itself need not exist."""
         self.access = Access()
-        """Who may do what."""
+        """Users, ACLs, quotas and tokens."""
         self.level: Level = FIRST
         """The finalized level: what every node knows, and may use."""
         self.next_group: GroupID = 1
@@ -150,7 +150,7 @@ class ClusterState:
     def apply(self, command: bytes) -> Result:
         """Apply one committed command and return its result.
 
-        :raises DecodeError: the command is of a newer version, or damaged. The caller must stop.
+        :raises DecodeError: the command is of a newer version, or corrupt. The caller must stop.
         """
         return self.carry_out(decode(command))
 
@@ -440,7 +440,7 @@ class ClusterState:
             return
         access = state.pop("access")  # the first key; thousands of users are a part of their own
         before, key, behind = _json(state).rpartition(b'"topics":[')  # only the version follows it
-        yield from (b"{", b'"access":')  # two parts, so that the users are encoded in a turn of their own
+        yield from (b"{", b'"access":')  # two parts, so that the users get a reactor turn of their own
         yield _json(access) + b"," + before[1:] + key
         pieces = _topic_pieces(topics)
         while part := b"".join(islice(pieces, PARTITIONS_A_PART)):
@@ -451,7 +451,7 @@ class ClusterState:
     def decode(cls, encoded: bytes) -> ClusterState:
         """The state in a snapshot that `encode` made.
 
-        :raises DecodeError: it is damaged, or has another version.
+        :raises DecodeError: it is corrupt, or has another version.
         """
         try:
             fields = from_first_form(json.loads(encoded))

@@ -58,7 +58,7 @@ class PartitionPlacement:
     """The voters when the group was created, with their disks at that time. On those disks a replica's log begins with these
     voters; any other replica begins without a vote (durability rule 5). Empty once the group has moved."""
     target: tuple[NodeName, ...] = ()
-    """What `replicas` is to become; empty when nothing is under way."""
+    """The goal of the reassignment in progress; empty if there is none."""
     leaving: tuple[NodeName, ...] = ()
     """Nodes that an abandoned reassignment brought in, and that still have to go."""
     term: Term = 0

@@ -21,7 +21,7 @@ FORMATS = {
     "csv": "text/csv; charset=utf-8",
     "ndjson": "application/x-ndjson",
 }
-"""What a table can be written as, and the media type of each."""
+"""The output formats of a table, with their media types."""
 
 
 def need(*packages: str) -> None:

@@ -1,4 +1,4 @@
-"""Record batches become columns of bytes. With the kernel in C no Python runs for a record, and mostly none for a batch."""
+"""Converts record batches to columns of bytes. With the C extension, no Python runs per record, and usually none per batch."""
 
 from __future__ import annotations
 
@@ -29,11 +29,12 @@ RAW = pa.schema([
 def raw_rows(
     data: Buffer, place: TopicPartition, first: Offset, end: Offset, hidden: Hidden | None = None
 ) -> Iterator[tuple[pa.RecordBatch, Offset]]:
-    """The records from `first` to before `end`, as tables of the schema `RAW`, each with the offset behind the batches read so far.
+    """The records from `first` to before `end`, as tables of the schema `RAW`, each with the offset behind the batches
+    read so far.
 
     A table may be empty. The last batch may be cut off; without a whole one nothing comes.
 
-    :raises CorruptRecords: a batch is damaged.
+    :raises CorruptRecords: a batch is corrupt.
     """
     found = native.columns(data, first, end, True) if native.columns and hidden is None else None
     if found is not None:
@@ -68,7 +69,7 @@ def _decompressed(batch: memoryview, header: Header) -> Buffer:
 
 
 def _of_plain(plain: bytearray, place: TopicPartition, first: Offset, end: Offset) -> pa.RecordBatch:
-    """The records of uncompressed batches. Python reads them where there is no kernel in C, or to say which one is damaged."""
+    """The records of uncompressed batches. Python parses them if the C extension is missing, or to identify a corrupt one."""
     found = native.columns(plain, first, end, False) if native.columns else None
     if found is not None:
         return _of_buffers(place.partition, found[1])
@@ -89,7 +90,7 @@ def _of_plain(plain: bytearray, place: TopicPartition, first: Offset, end: Offse
 
 
 def _of_buffers(partition: int, made: list[bytes]) -> pa.RecordBatch:
-    """A table of what the kernel has filled: offsets, times, where each record's headers end, and four columns of bytes."""
+    """Build a table from the C extension's buffers: offsets, timestamps, the end of each record's headers, and four binary columns."""
     offsets, times, ends, *cells = map(pa.py_buffer, made)
     count = offsets.size // 8
     keys, values, names, contents = (

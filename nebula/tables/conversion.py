@@ -1,7 +1,7 @@
 """Converts decoded values to what Arrow stores in a column of a given type, and refuses any that would change.
 
-Arrow's own conversion truncates 1.5 to 1 and drops the digits of a time that the column has no room for. A stated type also parses text,
-because every cell of a CSV file is published as text.
+Arrow's own conversion truncates 1.5 to 1 and drops the digits of a time that the column cannot represent. A stated type
+also parses text, because every cell of a CSV file is published as text.
 """
 
 from __future__ import annotations

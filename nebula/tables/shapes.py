@@ -125,7 +125,7 @@ class Shape:
         self._far_times: set[str] = set()
         """The paths of those that had a time outside NANOSECOND_YEARS."""
         self.skipped = 0
-        """Odd records that were left out."""
+        """The number of invalid records that were skipped."""
         self._settle()
 
     # ── finding ──
@@ -271,7 +271,7 @@ class Shape:
         }
 
     def notices(self) -> list[str]:
-        """What the user should know about the columns."""
+        """Notices for the user about the columns."""
         if not self._fielded:
             return []
         notices = [
@@ -288,7 +288,9 @@ class Shape:
         return notices
 
     def widened(self, raw: pa.RecordBatch) -> pa.Table | None:
-        """Like `rows`, but types that were found grow with these records. None if they did, or if one is odd that may not be."""
+        """Like `rows`, but widen the inferred types to fit these records. None if the types changed, or an invalid
+        record is not allowed.
+        """
         before = self.schema
         pairs = raw["headers"].flatten()
         for part, column in (("key", raw["key"]), ("header", pairs.field("value")), ("value", raw["value"])):
@@ -315,7 +317,7 @@ class Shape:
         return self._joined(raw, self._parts(raw, 0, odd, False) if self._fielded else [], odd)
 
     def _parts(self, raw: pa.RecordBatch, at: int, odd: dict[int, str], widen: bool) -> list[pa.Table]:
-        """The fields of records that begin with row `at`. `odd` gets why rows have none."""
+        """Decode the fields of the records starting at row `at`. `odd` collects the reason for each invalid row."""
         if not len(raw):
             return []
         if self._values == "json":
@@ -414,7 +416,7 @@ class Shape:
             self._found[name] = None if name in self._stated else _merged(self._found.get(name), value, MAX_DEPTH)
 
     def _joined(self, raw: pa.RecordBatch, parts: list[pa.Table], odd: dict[int, str]) -> pa.Table:
-        """The records' own columns and the fields, with the odd ones treated."""
+        """Join the records' own columns with the decoded fields, and apply the policy for invalid records."""
         times = raw["time"]
         if len(raw) and pc.min(times).as_py() < 0:
             times = pc.if_else(pc.equal(times, -1), None, times)
@@ -484,7 +486,7 @@ def _as_text(column: pa.Array) -> pa.Array | None:
 
 
 def _array(objects: list[Any], kind: pa.DataType, at: int, odd: dict[int, str], why: str = "") -> pa.Array:
-    """Objects as a column, with null for those that Arrow refuses. `odd` gets their rows, counted from `at`."""
+    """Objects as a column, with null for those that Arrow refuses. `odd` collects their rows, counted from `at`."""
     try:
         return pa.array(objects, kind)
     except UNREADABLE as wrong:

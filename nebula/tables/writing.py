@@ -1,4 +1,4 @@
-"""Tables as Arrow's stream, Parquet, CSV or lines of JSON, piece by piece: so a file or an answer can be larger than memory."""
+"""Writes tables incrementally as an Arrow stream, Parquet, CSV or JSON lines, so a file or response can be larger than memory."""
 
 from __future__ import annotations
 

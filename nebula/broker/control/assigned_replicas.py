@@ -36,8 +36,9 @@ from nebula.cluster.topics import INTERNAL, PartitionPlacement, Topic
 from nebula.model import GroupID, NodeName, TopicPartition, Voter
 
 OPENED_A_TURN, TURN_S = 50, 0.015
-"""Replicas made or opened in one turn at most, and after how many seconds it takes no more of them: a disk that is busy may
-take long for every new file, and a turn of an election timeout would cost this node all that it leads."""
+"""The maximum number of replicas created or opened per reactor turn, and the time limit in seconds. A busy disk can be
+slow for every new file, and a stall as long as the election timeout would cost this node all its leaderships.
+"""
 ReplicaOpened = Callable[[Replica, bool], None]
 """Called with a replica that was opened, maybe again, and whether it is the one that should lead."""
 
@@ -53,8 +54,9 @@ class AssignedReplicas:
         later: Callable[[Callable[[], None], bool], None] | None = None,
         clock: Callable[[], float] = time.perf_counter,
     ) -> None:
-        """`later` makes a call in a turn of its own, and is told whether replicas were made or opened in this one; without it everything is
-        opened at once."""
+        """`later` schedules a call for a later reactor turn; its second argument is whether this one created or opened
+        replicas. Without it, everything is opened immediately.
+        """
         self._clock = clock
         self._later = later
         self._state = ClusterState()
@@ -113,7 +115,7 @@ class AssignedReplicas:
         self._replicas.sweep(kept, state.next_group)
 
     def open_topic(self, topic: Topic, first: int = 0, end: int | None = None) -> None:
-        """Open this node's replicas of the partitions from `first` to `end`: those that one turn does not take later."""
+        """Open this node's replicas of the partitions from `first` to `end`, over several reactor turns if necessary."""
         self._open_soon(info.group for info in topic.partitions[first:end] if self._me in info.hosts)
 
     def caught_up(self) -> None:
@@ -131,7 +133,7 @@ class AssignedReplicas:
         self._open_soon(sorted(missing - self._replicas.groups.keys()))
 
     def resume(self) -> None:
-        """The disk has room again: open the replicas that found none."""
+        """Open the replicas that could not be opened while the disk was full."""
         self._open_soon(sorted(self._replicas.without_room))
 
     def reopened(self, groups: Iterable[GroupID]) -> None:
@@ -197,7 +199,7 @@ class AssignedReplicas:
         return self._replicas.opening and self._replicas.on_disk(group, str(tp))
 
     def _configure_all(self, names: Iterator[str]) -> None:
-        """The defaults of all topics have changed. One turn takes some of them."""
+        """Apply changed cluster-wide defaults to all topics, over several reactor turns."""
         began = self._clock()
         for name in names:
             if name in self._state.topics.topics:
@@ -206,7 +208,7 @@ class AssignedReplicas:
                 return self._later(lambda: self._configure_all(names), False)
 
     def _configure(self, topic: Topic, first: int = 0, end: int | None = None) -> None:
-        """What open replicas keep of the topic's configs is set anew."""
+        """Apply the topic's configs to its open replicas."""
         configured = _configured(topic)
         for info in topic.partitions[first:end]:
             replica = self._replicas.groups.get(info.group)
@@ -235,7 +237,7 @@ def _configured(topic: Topic) -> tuple[int, int, bool]:
 
 
 def _set(replica: Replica, info: PartitionPlacement, segment_bytes: int, min_durable: int, caching: bool) -> None:
-    """A publish never waits for more replicas than its partition has, before or after a move."""
+    """Configure a replica. A write never waits for more replicas than the partition has before or after a reassignment."""
     least = min(min_durable, len(info.replicas), len(info.goal))
     replica.configure(segment_bytes=segment_bytes, min_durable=least, caching=caching)
 
@@ -246,8 +248,8 @@ def caches(topic: Topic) -> bool:
 
 
 class WantedVoters:
-    """Who should vote in each group, by the controller's assignment and the registered disks. It is kept up with the controller's
-    commands, because gathering it anew takes long where there are many partitions.
+    """The desired voters of each group, from the controller's assignment and the registered disks. Updated with each
+    command, because recomputing it is slow with many partitions.
     """
 
     def __init__(self) -> None:

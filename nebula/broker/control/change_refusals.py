@@ -58,7 +58,7 @@ class PlacementRefused(ClusterChangeRefused):
 
 
 class NoReassignment(ClusterChangeRefused):
-    """A reassignment was to be given up, and none is under way."""
+    """There is no reassignment in progress to cancel."""
 
     code = "NEB-1109"
 
@@ -111,9 +111,10 @@ KINDS: dict[str, type[NebulaError]] = {
 
 
 def judged(outcome: Any) -> Any:
-    """What came of a command, if it was carried out.
+    """Return the result of a successful command.
 
-    :raises ClusterChangeRefused: it was not. :raises BadConfig, BadTopicName: nor was it because of a value or a name.
+    :raises ClusterChangeRefused: the command was refused. :raises BadConfig, BadTopicName: it had an invalid value or
+    name.
     """
     if isinstance(outcome, dict) and outcome.get("error"):
         raise KINDS.get(outcome.get("kind", ""), ClusterChangeRefused)(outcome["error"])

@@ -34,10 +34,10 @@ def hello(
     space: DiskSpace | None = None,
     opening: Callable[[], bool] = lambda: False,
 ) -> Hello:
-    """What this node says of itself on every connection to a peer.
+    """Build the hello that this node sends on every connection to a peer.
 
-    :param members: the names that this node was started with, its own among them.
-    :param opening: does it open its replicas still?
+    :param members: the node names that this node was started with, including its own.
+    :param opening: whether it is still opening its replicas.
     """
     host, raft = addresses.raft_address
     return {
@@ -59,7 +59,7 @@ def hello(
 
 
 class FormationStep(Enum):
-    """What an empty node does now."""
+    """The next action of an empty node."""
 
     CREATE = "created"
     TAKE_UP = "took up"
@@ -78,11 +78,11 @@ class FormationDecision(NamedTuple):
     founded: Level = 0
     """The level of a cluster that this node founds with others: all of them know it."""
     why: str = ""
-    """What this node waits for, as the log says it."""
+    """The reason for waiting, for the log."""
 
 
 def decide_formation(me: Voter, members: frozenset[NodeName], hellos: Hellos) -> FormationDecision:
-    """What an empty node does now (pure; see the rule above).
+    """Decide the next action of an empty node (pure; see the rule above).
 
     :param members: the names that this node was started with, its own among them.
     :param hellos: the last hello of every peer that is connected.
@@ -126,7 +126,7 @@ class ClusterFormation:
         self._hellos = hellos
         self._rng = rng
         self.awaited = ""
-        """What an empty node waits for, as people are told it."""
+        """The reason why an empty node is waiting, for display."""
 
     def tick(self) -> bool:
         """Called at the start and on every hello. True if this node, which belonged to no cluster, belongs to one now."""

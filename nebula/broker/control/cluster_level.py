@@ -25,9 +25,9 @@ class LevelsReport(TypedDict):
     """The id of the node that was asked."""
     finalized: Level
     newest: Level
-    """What that node knows."""
+    """The highest level that the reporting node supports."""
     nodes: dict[NodeName, Level | None]
-    """What each node knows; None if it cannot be reached."""
+    """The highest level that each node supports; None if it is unreachable."""
 
 
 class ClusterLevel:
@@ -48,7 +48,7 @@ class ClusterLevel:
         }
 
     def report(self) -> LevelsReport:
-        """What `nebula upgrade` and `nebula doctor` go by."""
+        """The report that `nebula upgrade` and `nebula doctor` use."""
         me = self._view.state.nodes.get(self._view.me.node)
         return {
             "id": me.node_id if me is not None else 0,

@@ -47,7 +47,7 @@ from nebula.records.record import build_batch, read_records
 CONTROLLER_TOPIC = "controller"
 """Directory name of group 0; it is no topic, clients cannot name it."""
 APPLY_BYTES = 1 << 13
-"""So much of the controller's log is applied in one turn: some thirty commands, or one large one."""
+"""Bytes of the controller's log applied per reactor turn: about thirty commands, or one large one."""
 
 SEGMENT_BYTES = 1 << 20
 """Of group 0's log: small, so that what a snapshot covers can be deleted soon."""
@@ -84,14 +84,15 @@ class Controller:
         on_applied: Callable[[Command, Result], None] = lambda _command, _outcome: None,
         on_restored: Callable[[ClusterState], None] = lambda _before: None,
     ) -> None:
-        """:param later: makes a call in a turn of its own.
-        :param on_applied: hears of each command that was applied, and of what came of it.
-        :param on_restored: hears of the state that was replaced by a snapshot of the leader's."""
+        """:param later: schedules a call for a later reactor turn.
+        :param on_applied: called with each applied command and its result.
+        :param on_restored: called with the previous state when a leader's snapshot replaces it.
+        """
         self.replica = replica
         self._any_peer = any_peer
         self._later = later
         self._resting = False
-        """More is committed than one turn applies, and the next turn was asked for."""
+        """Whether applying is paused until an already scheduled reactor turn."""
         self.state = ClusterState()
         self.applied: Offset = 0
         self._grown = 0
@@ -102,7 +103,7 @@ class Controller:
         self._forward = forward
         self._results: dict[Offset, Deferred[Result]] = {}
         self._asked: dict[Deferred[Any], NodeName] = {}
-        """What other nodes were asked as the leader and have not answered."""
+        """Pending requests that were forwarded to a leader, with that node's name."""
         self._late: set[Deferred[Any]] = set()
         """Those of them whose node was the leader no more at the last look."""
         self._on_applied = on_applied
@@ -271,7 +272,7 @@ class Controller:
     # ── applying ────────────────────────────────────────────────────────────────────────────────────────────────────
 
     def committed(self, commit: Position) -> None:
-        """Apply what is committed. If that is much, the rest follows in the next turns."""
+        """Apply committed commands. A large backlog is spread over several reactor turns."""
         until = self._grown + APPLY_BYTES
         while self.applied < commit.offset:
             if self._resting:

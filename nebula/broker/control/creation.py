@@ -61,7 +61,7 @@ class TopicCreation:
         self.creating: set[str] = set()
         """Topics being created because a client, or a group, uses them."""
         self._coming = 0
-        """Partitions whose creation is under way."""
+        """The number of partitions being created."""
 
     def plan(
         self,

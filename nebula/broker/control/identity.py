@@ -1,6 +1,7 @@
-"""Identity: who this node is: its name, the incarnation of its disk, its cluster, and the record of the cluster's birth.
+"""This node's identity: its name, its disk's incarnation, its cluster, and the cluster's founding record.
 
-`identity.json` in the data directory is replaced atomically. How a node gets its cluster is told in `cluster_formation.py`.
+`identity.json` in the data directory is replaced atomically. `cluster_formation.py` explains how a node gets its
+cluster.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ WORKER_IDS = 1000
 
 
 class Identity:
-    """What `identity.json` says."""
+    """The contents of `identity.json`."""
 
     def __init__(self, disk: Disk, path: str, node: NodeName, incarnation: str) -> None:
         self._disk = disk
@@ -40,7 +41,9 @@ class Identity:
         self.secured = False
         """Does the node speak only to those that have its secret?"""
         self.auth_required = False
-        """Do its clients log in, unless a setting says otherwise? Not yet if the cluster was open first, and nobody has asked for it."""
+        """Whether clients must authenticate, unless a setting overrides it. In a cluster that was first open, this must
+        be requested.
+        """
 
         self.token = ""
         """The id of the token by which the node has joined."""
@@ -119,7 +122,7 @@ class Identity:
             self.save()
 
     def guard(self) -> None:
-        """Clients log in from now on."""
+        """Require clients to authenticate from now on."""
         if not self.auth_required:
             self.auth_required = True
             self.save()

@@ -20,7 +20,7 @@ class Links(Protocol):
     """Where each node listens for the others."""
 
     def hellos(self) -> dict[NodeName, Hello]:
-        """What the connected nodes have said of themselves."""
+        """The hello of each connected node."""
 
     def connected(self, voter: Voter) -> bool:
         """Is this node connected to the one with this disk?"""
@@ -38,7 +38,7 @@ class Links(Protocol):
         """Has its process ended, as far as can be seen from here?"""
 
     def call(self, name: NodeName, method: str, params: Any) -> Deferred[Any]:
-        """Call another node. Fires with its answer, or fails with a NebulaError."""
+        """Call another node. Fires with its response, or fails with a NebulaError."""
 
     def greet_again(self) -> None:
         """Say hello on all connections: what this node says of itself has changed."""
@@ -60,4 +60,4 @@ class Addresses(Protocol):
     @property
     def advertised_as(self) -> list[str]: ...
     def told(self, number: int, local: tuple[str, int] | None) -> tuple[str, int] | None:
-        """The address that a client is told which came through a listener, and to the address `local` of this machine."""
+        """The address to advertise to a client that connected to the address `local` through listener `number`."""

@@ -44,9 +44,11 @@ UNLED, LED_WITHIN_S = 100, 5.0
 """No more replicas are made while more than so many groups are awake without a leader, for so many seconds at most. On a machine with
 little time their elections would hold each other up, and be begun again and again."""
 REOPENED_A_TURN = 50
-"""Most replicas that are opened in one turn after a start. On a busy machine, where each takes ten milliseconds, `TURN_S` counts."""
+"""The maximum number of replicas opened per reactor turn at startup. On a busy machine, where each takes 10 ms,
+`TURN_S` applies first.
+"""
 HEARD_A_TURN = 500
-"""Leaderships of another node that are noted in one turn."""
+"""The number of another node's leaderships recorded per reactor turn."""
 LOOK, LOOK_STARTING = 1.0, 0.05
 """Seconds between the looks at everything that is done now and then; and the same until this node is ready."""
 LOOK_MOVING = 0.1
@@ -54,7 +56,7 @@ LOOK_MOVING = 0.1
 
 
 class ClusterMembership(ReplicaListener):
-    """What this node does as a member of its cluster."""
+    """Performs this node's duties as a cluster member."""
 
     def __init__(
         self,
@@ -288,13 +290,13 @@ class ClusterMembership(ReplicaListener):
                 self._links.greet_again()
             self._removal.tick(controller)
             compact = partial(self._host.drain.guard, controller.replica, controller.compact)
-            if len(state.topics.by_group) > PARTITIONS_A_PART:  # this turn has been long enough
+            if len(state.topics.by_group) > PARTITIONS_A_PART:  # defer it, to avoid stalling the reactor
                 self._clock.callLater(0, compact)
             else:
                 compact()
 
     def _reached(self, group: GroupID, goal: tuple[Voter, ...]) -> None:
-        """Tell the controller; what is lost is told again at the next look."""
+        """Report a finished reassignment to the controller. A lost report is repeated at the next tick."""
         told = self.view.submit(FinishReassign(group, tuple(voter.node for voter in goal)))
         told.addErrback(lambda failure: failure.trap(NebulaError) and None)
 
@@ -311,7 +313,7 @@ class ClusterMembership(ReplicaListener):
 
 
 def _some(files: Iterator[GroupID], seconds: Callable[[], float]) -> list[GroupID]:
-    """The groups of the replicas that one turn has opened; none if there are no more."""
+    """Open as many replicas as one reactor turn allows, and return their groups; empty if none are left."""
     opened, began = list[GroupID](), seconds()
     for group in files:
         opened.append(group)
@@ -335,9 +337,9 @@ AT_ONCE = 100
 
 
 class FullDiskHandover:
-    """A node whose disk is full lets those lead that have room. Until it has room again, clients publish there.
+    """Transfers leadership from a node with a full disk to nodes with free space, so that clients can keep writing.
 
-    Hellos say whose disk is full.
+    Each node's hello reports whether its disk is full.
     """
 
     def __init__(self, replicas: Replicas, links: Links, space: DiskSpace) -> None:
@@ -347,7 +349,7 @@ class FullDiskHandover:
         self._said = False
 
     def tick(self) -> bool:
-        """Called once a second. True if the others must be told of a change."""
+        """Called once a second. Return True if the disk's state has changed and must be announced."""
         full = self._space.full
         if full:
             self._replicas.hand_over(self.has_room, AT_ONCE)
@@ -361,9 +363,9 @@ class FullDiskHandover:
 
 
 class LeaderAnnouncements:
-    """Tells the other nodes which groups this one leads, so that their answers to clients name it.
+    """Announces the groups that this node leads, so that other nodes can direct clients to it.
 
-    Lost messages are sent again when the nodes meet again.
+    Lost announcements are repeated when the nodes reconnect.
     """
 
     def __init__(self, replicas: Replicas, links: Links, reactor: Clock) -> None:
@@ -371,10 +373,12 @@ class LeaderAnnouncements:
         self._links = links
         self._reactor = reactor
         self._news: list[Replica] = []
-        """Replicas that lead since this turn."""
+        """New leaderships that have not been announced yet."""
 
     def add(self, replica: Replica) -> None:
-        """This node leads `replica` now. The others hear of it at the end of the turn: a node's death moves all that it led at once."""
+        """Record a new leadership. Announcements are batched per reactor turn, because a node failure moves many
+        leaderships at once.
+        """
         if not self._news:
             at_turn_end(self._reactor, self._spread)
         self._news.append(replica)
@@ -508,7 +512,7 @@ class Registration:
         self._rack = rack
         self._stopped = False
         self._forgotten = False
-        """A peer says that this node was unregistered while it was away; its own copy of the log may not know yet."""
+        """Whether a peer reports that this node was unregistered while it was down. The local log may not show that yet."""
         self._asking = False
         """Something is on its way to the controller."""
         self._read_point: Offset | None = None
@@ -559,7 +563,7 @@ class Registration:
         self.look_soon()
 
     def look_soon(self) -> None:
-        """The next step of a start may be possible: a leader, an answer, or our own registration came. It need not wait for a look."""
+        """Try the next startup step without waiting for a tick, after a leader, a response or this node's registration has appeared."""
         if not self._view.caught_up:
             at_turn_end(self._reactor, self._go_on)
 

@@ -1,9 +1,9 @@
-"""ReplicaMover: moves the groups this node leads towards the controller's goal, one membership step at a time.
+"""Reassigns the groups that this node leads towards the controller's goal, one membership change at a time.
 
-The controller's assignment is the goal, each group's own log the truth (membership rule 2). A step is one entry of the group's
-log: a learner is added, promoted once it has caught up, a voter removed once all wanted ones vote. A leader that is to go hands
-over first. When the members are those wanted, and that is committed, the controller is told: only then do the nodes that
-have left delete their files.
+The controller's assignment is the goal, and each group's own log is authoritative (membership rule 2). Each step is one
+entry in the group's log: add a learner, promote it once it has caught up, and remove a voter once all desired voters
+are present. A leader that is to be removed transfers leadership first. Once the desired membership is committed, the
+controller is notified, and only then do the removed nodes delete their files.
 """
 
 from __future__ import annotations
@@ -177,10 +177,11 @@ class ReplicaMover:
             members.transfer(heir)  # its successor removes it, without an election in between
 
     def _recorded(self, replica: Replica) -> bool:
-        """Does the log say who the members are, and is that committed? A change of an earlier leader is, once this one serves at all.
+        """Whether the log has a committed membership entry. An earlier leader's entry is committed once this leader is
+        serving.
 
-        If they never changed, only the founders know: the controller told them when it created the group, and forgets it now. A founder
-        that has not made its replica yet would never learn that it votes.
+        If the membership never changed, only the founders know it: the controller gave it to them at creation and is
+        about to forget it. A founder that has not created its replica yet would never learn that it is a voter.
         """
         members = replica.members
         if members.since == START:

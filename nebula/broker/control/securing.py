@@ -1,7 +1,8 @@
-"""Securing: whether a node that starts belongs to a secured cluster, and which secret it has.
+"""Determines whether a starting node belongs to a secured cluster, and its cluster secret.
 
-On loopback a cluster is open unless it is given a secret. Beyond it a node does not start without one, unless it is told to be open: else
-whoever reaches its ports could read, change and erase everything. A node that founds a cluster alone makes the secret by itself.
+On loopback, a cluster is open unless it is given a secret. On other addresses, a node needs a secret unless it is
+explicitly configured as open; otherwise anyone who reaches its ports could read, change and erase everything. A node
+that founds a cluster alone generates the secret.
 """
 
 from __future__ import annotations
@@ -136,15 +137,14 @@ def _make(path: str) -> Secret:
     return Secret(text.encode())
 
 
-# Joining: a new node gets the cluster's secret with a token, before it starts.
-#
-# It asks the port for nodes of one of its `--peers`. It sends the token only over TLS, to a node whose certificate is signed by the
-# authority that the token names. So nobody else gets to see the token, and no secret is taken from a stranger.
+# Joining: before it starts, a new node exchanges a token for the cluster secret at the peer port of one of its
+# `--peers`. It sends the token only over TLS, to a node whose certificate is signed by the authority that the token
+# names. So no one else sees the token, and no secret is accepted from an unauthenticated server.
 
 PATIENCE_S = 5.0
 """Seconds for each step with one peer."""
 MAX_RESPONSE_BYTES = 64 << 10
-"""Bytes of an answer: some secrets."""
+"""The maximum size of the join response, which holds a few secrets."""
 _LENGTH = Struct(">I")
 
 

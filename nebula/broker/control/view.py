@@ -37,9 +37,9 @@ CHANGE_S, AGAIN_S = 5.0, 0.05
 """How long a call that changes something may wait for that, and between two questions: longer than an election, and less than clients
 wait."""
 ABREAST_S = 0.25
-"""How long an answer about topics waits for what other nodes know already; a heartbeat brings it."""
+"""How long a metadata response waits for changes that other nodes have already applied. A heartbeat delivers them."""
 PATIENCE_S = 1.0
-"""How long after a group was first seen without a leader an answer may wait for one; an election takes a tenth."""
+"""How long responses may wait for a leader after a group is first seen without one. An election takes about 0.1 s."""
 
 
 class ClusterView(ReplicaListener):
@@ -81,7 +81,7 @@ class ClusterView(ReplicaListener):
 
     @property
     def state(self) -> ClusterState:
-        """What the controller has decided, as far as this node has applied it. Empty until the cluster is formed."""
+        """The cluster state as applied on this node. Empty until the cluster is formed."""
         return self.controller.state if self.controller is not None else self._unformed
 
     def finalized(self, level: Level) -> bool:
@@ -241,8 +241,9 @@ class ClusterView(ReplicaListener):
         return name, term
 
     def _reached(self, group: GroupID, name: NodeName) -> bool:
-        """Is the leader there? Where its disk is known, a node that came back with another one is not the leader; and nobody is
-        told of a leader that is not in the list of nodes."""
+        """Whether the leader is reachable. A node that came back with a different disk is not the leader (if the disk
+        is known), and a node that is missing from the broker list is never reported as leader.
+        """
         if name in self.absence:
             return False
         local = self._replicas.groups.get(group)
@@ -285,11 +286,12 @@ class ClusterView(ReplicaListener):
         return self._waits.wait(check, seconds)
 
     def wait_for_seen_topics(self) -> Deferred[None]:
-        """Fires once this node knows of all topics that a client may have heard of from another node before it came here.
+        """Fire once this node knows every topic that a client may have learned of from another node, or after
+        ABREAST_S.
 
-        Nodes apply what the controller decides within milliseconds of each other. librdkafka gives up what it holds for
-        partitions that an answer does not name; so no answer may know less than the one before it. Unlike `wait_for_controller` this asks
-        no more of the controller than a sign of life. After ABREAST_S it fires all the same.
+        Nodes apply the controller's commands within milliseconds of each other. librdkafka discards its queued records
+        for partitions that a response omits, so no response may be older than the previous one. Unlike
+        `wait_for_controller`, this needs only a liveness check from the controller.
         """
         controller, peer_check = self.controller, self.peer_check
         if controller is None:
@@ -338,12 +340,12 @@ UNREACHABLE_S = 10.0
 
 
 class UnreachableNodes:
-    """Who has been away for a while. Clients' lists leave those nodes out, as Kafka's leave out fenced brokers.
+    """The nodes that have been unreachable for a while. Metadata omits them, as Kafka omits fenced brokers.
 
-    Tools ask every node that is listed for its groups, and fail or wait for half a minute where one of them is dead. A node that
-    is restarted stays listed: clients would lose its address for nothing.
+    Tools query every listed node for its groups, and fail or hang for half a minute if one is down. A node that merely
+    restarts stays listed, so that clients keep its address.
 
-    What one node knows of the others' absence: looked at now and then, so who goes is missed a second late.
+    Reachability is polled, so a failure is noticed up to a second late.
     """
 
     def __init__(self, clock: Callable[[], float], there: Callable[[NodeName], bool]) -> None:
@@ -353,7 +355,7 @@ class UnreachableNodes:
         """At most the nodes that are registered."""
 
     def tick(self, registered: Iterable[NodeName]) -> None:
-        """Who of those that belong to the cluster is not there?"""
+        """Update the set of registered nodes that are unreachable."""
         now = self._clock()
         self._since = {name: self._since.get(name, now) for name in registered if not self._there(name)}
 
@@ -377,12 +379,13 @@ MAX_WAITS = 1000
 
 
 class PeerCheck:
-    """Finds out who has died just now, and what the controller has decided.
+    """Detects nodes that have just failed, and learns how far peers have applied the controller's log.
 
-    Whoever lost its connection to a dying node asks at once, and may be quicker than the end of our own connection: the kernel
-    closes a process' sockets one by one, over tens of milliseconds. So every peer is asked for a sign of life; one that
-    answers was alive after the client's question. Each answers with the end of what it has applied of the controller's log,
-    for the client may come from there. One round at a time: who comes meanwhile waits for the next.
+    A client that loses its connection to a dying node asks for metadata immediately, possibly before this node's own
+    connection closes: the OS closes a process's sockets one by one, over tens of milliseconds. So every peer is pinged,
+    and one that responds was alive after the client's request. Each response has the peer's applied offset in the
+    controller's log, since the client may have come from that peer. One round runs at a time; later callers wait for
+    the next.
     """
 
     def __init__(self, reactor: Clock, links: Links, controller: Callable[[], NodeName | None] = lambda: None) -> None:
@@ -480,7 +483,7 @@ class BoundedWaits:
         return done.addBoth(over)
 
     def changed(self) -> None:
-        """Something changed: look once, at the end of the turn."""
+        """Schedule one check of the waiting conditions at the end of this reactor turn."""
         if self._waits:
             self._look_soon()
 

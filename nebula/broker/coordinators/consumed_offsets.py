@@ -1,11 +1,12 @@
-"""How far the consumer groups of the whole cluster have read. Retention spares what some group still needs.
+"""How far the consumer groups of the whole cluster have read, so that retention keeps what a group still needs.
 
-Each coordinator knows only its own groups, and each node only some states of share groups. So every node is asked, and retention goes by
-those answers alone. If nobody answers for some partition of the topics that have them, nothing is known, and rule 3 of
-`nebula.cluster.cleaning` holds. A commit that comes after the answers is not seen: if a group moves back at that very moment, the records
-there may be deleted.
+Each coordinator knows only its own groups, and each node only some share group states. So all nodes are queried, and
+retention uses only their responses. If no node responds for some partition of the internal topics, the result is
+unknown, and rule 3 of `nebula.cluster.cleaning` applies. A commit made after the responses is missed: if a group
+rewinds at that very moment, the records there may be deleted.
 
-A node may begin to lead a partition while the answers are on their way. It did not ask about that partition, so it knows nothing of it.
+A node may become a partition's leader while the responses are in flight. It did not ask about that partition, so the
+result for it is unknown.
 """
 
 from __future__ import annotations
@@ -42,7 +43,7 @@ class ConsumedResponse(TypedDict):
 
 
 class ConsumedOffsets:
-    """What the nodes answered, put together."""
+    """The merged responses of all nodes."""
 
     def __init__(self, partitions: int, question: Question, states: int = 0) -> None:
         """`partitions`: how many the groups' topic has; `states`: how many the topic of share groups' states has. Each must be answered
@@ -60,7 +61,7 @@ class ConsumedOffsets:
             self._floors[key] = min(lives, default=None), min(every, known_every)
 
     def needs(self, idle_ms: int, place: TopicPartition) -> NeededOffsets:
-        """What groups want of one partition. A group is live while it has members or has committed within `idle_ms`."""
+        """The offsets that groups still need in one partition. A group is live if it has members or committed within `idle_ms`."""
         if self._missing or (idle_ms, place.topic) not in self._asked:
             return NeededOffsets(False)
         return NeededOffsets(True, *self._floors.get((idle_ms, place.topic, place.partition), (None, None)))
@@ -79,7 +80,7 @@ class ConsumedRounds:
         self._clock = clock
 
     async def ask(self, question: Question) -> ConsumedOffsets:
-        """What groups have consumed of the topics in `question`."""
+        """Query all nodes for the consumed offsets of the topics in `question`."""
         groups, states = (
             len(topic.partitions) if topic is not None else 0 for topic in map(self._cluster.topic, (TOPIC, STATES))
         )

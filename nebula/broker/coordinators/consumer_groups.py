@@ -88,7 +88,7 @@ class GroupShard(Shard):
         self.doubt_ms = owner.doubt_ms
         self.groups: dict[str, AnyGroup] = {}
         self.nbytes = 0
-        """What they take, about."""
+        """Approximate memory use in bytes."""
         self.members_bytes: Counter[str] = Counter()
         """The part of it that is for members, by the addresses of their clients."""
         self._outdated: dict[str, list[bytes]] = {}
@@ -308,7 +308,9 @@ class GroupShard(Shard):
     def heartbeat(
         self, group: AssignedGroup[Any, Any, AnyPlace], ask: MemberHeartbeat[Any, AnyPlace]
     ) -> Deferred[MembershipResult[AnyPlace]]:
-        """Fires with the answer when all that it tells is committed. :raises GroupError: (as failure) the member is refused."""
+        """Fire with the response once the changes that it reports are committed. :raises GroupError: (as failure) the
+        member is refused.
+        """
         return replied(partial(group.heartbeat, ask, self.now())).addBoth(self._tidied, group)
 
     def _tidied(self, outcome: T, group: AnyGroup) -> T:
@@ -389,9 +391,9 @@ class GroupShard(Shard):
         return len(gone)
 
     def delete(self, group: AnyGroup) -> Deferred[None]:
-        """Delete a group with its offsets. Until that is committed, clients are told to ask again.
+        """Delete a group and its offsets. Until the deletion is committed, clients get a retriable error.
 
-        :raises GroupError: (as failure) it stays.
+        :raises GroupError: (as failure) the group was not deleted.
         """
         if not group.seal():  # somebody else's deletion is on its way: asked again, there is no group
             return fail(GroupError(errors.COORDINATOR_NOT_AVAILABLE if group.state == DEAD else errors.NON_EMPTY_GROUP))
@@ -437,14 +439,15 @@ class Coordinators(CoordinatedTopic[GroupShard]):
             raise GroupError(errors.INVALID_GROUP_ID)
         shard = self.shard_of(group)
         if isinstance(found := shard.groups.get(group), ConsumerGroup) and found.wake_at == 0 and found.only_classic:
-            # It becomes classic now, or a member would join in one protocol and go on in the other.
+            # Convert the group to classic now; otherwise a member would join with one protocol and continue with the
+            # other.
             found.tick(self.now())
         return shard
 
     def portrait(self, name: str) -> dict[str, Any] | None:
-        """What this coordinator knows of a group, for people; None if there is no such group.
+        """Describe a group for display; None if there is no such group.
 
-        :raises GroupError: another node coordinates it, or it is not loaded yet.
+        :raises GroupError: another node coordinates the group, or it is not loaded yet.
         """
         group = self.shard(name, nameless=True).groups.get(name)
         if group is None:
@@ -485,7 +488,7 @@ class Coordinators(CoordinatedTopic[GroupShard]):
 
 
 def limits(settings: NodeSettings) -> GroupSettings:
-    """What a node's settings say of groups, in the units that groups count in."""
+    """Convert a node's settings to those of classic groups."""
     return GroupSettings(
         session_min_ms=round(settings.group_session_min * 1000),
         session_max_ms=round(settings.group_session_max * 1000),
@@ -498,7 +501,7 @@ def limits(settings: NodeSettings) -> GroupSettings:
 
 
 def consumer_limits(settings: NodeSettings) -> ConsumerGroupSettings:
-    """What a node's settings say of groups with the consumer protocol."""
+    """Convert a node's settings to those of groups with the consumer protocol."""
     return ConsumerGroupSettings(
         session_s=settings.group_consumer_session,
         heartbeat_s=settings.group_consumer_heartbeat,
@@ -507,7 +510,7 @@ def consumer_limits(settings: NodeSettings) -> ConsumerGroupSettings:
 
 
 def streams_limits(settings: NodeSettings) -> StreamsGroupSettings:
-    """What a node's settings say of groups of Kafka Streams. They have the same settings as other groups."""
+    """Convert a node's settings to those of Kafka Streams groups, which share the settings of other groups."""
     return StreamsGroupSettings(
         session_s=settings.group_consumer_session,
         heartbeat_s=settings.group_consumer_heartbeat,
@@ -563,11 +566,11 @@ class GroupShards(Shards[GroupShard]):
 
     @property
     def nbytes(self) -> int:
-        """What the groups of all shards take, about."""
+        """Approximate memory use of the groups of all shards, in bytes."""
         return sum(shard.nbytes for shard in self._shards.values())
 
     def members_bytes(self) -> Counter[str]:
-        """What members take, by the addresses of their clients."""
+        """The memory use of members, by client address."""
         taken: Counter[str] = Counter()
         for shard in self._shards.values():
             taken.update(shard.members_bytes)
@@ -720,7 +723,7 @@ def replied(request: Callable[[GroupReply[T]], None]) -> Deferred[T]:
 
 
 def _passed(failure: Failure, refused: list[Failure] | None = None) -> None:
-    """What a sweep could not delete, the next one will."""
+    """Ignore a refused deletion; the next sweep retries it."""
     failure.trap(GroupError)
     if refused is not None:
         refused.append(failure)

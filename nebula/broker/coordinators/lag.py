@@ -31,7 +31,7 @@ from nebula.records.batch import read_header
 from nebula.storage import DamagedLog
 
 ROUND_S = 10.0
-"""Seconds for which an answer is used: people watch lag over minutes."""
+"""Seconds for which a measurement is reused. Lag is usually watched over minutes."""
 MAX_PLACES = 10_000
 """(group, partition) pairs that are asked about in one round. If there are more, the log says so once, and the rest is left out."""
 ASKED = 500
@@ -91,13 +91,13 @@ class LagWatch:
         self._asked_at = float("-inf")
         self._told = False
         self._going = False
-        """A round is under way."""
+        """Whether a measurement is in progress."""
         self._waiting = WaitList[None]()
         self.measured_at = float("-inf")
         """When the latest round was over, in the clock's seconds."""
 
     def rows(self) -> list[PartitionLag]:
-        """Return the latest answers. If they are old, a new round begins, and the next call has its answers."""
+        """Return the latest measurements. If they are stale, start a new round, whose results a later call returns."""
         now = self._clock.seconds()
         if now - self._asked_at >= ROUND_S and not self._going:
             self._asked_at, self._going = now, True

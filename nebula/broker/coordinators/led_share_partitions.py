@@ -59,7 +59,7 @@ class LedSharePartitions:
         self._clock = clock
         self._led: dict[ShareKey, LedSharePartition] = {}
         self._outcomes: dict[GroupTopic, Counter[ShareOutcome]] = {}
-        """What happened to records since this node began to lead partitions of the topic for the group."""
+        """Counts of record outcomes per group and topic, since this node began to lead their partitions."""
         self._given_up_earlier: dict[GroupTopic, int] = {}
         """The jobs given up by groups whose outcomes were dropped when they became idle, the oldest first."""
         self._look_at = 0.0
@@ -163,14 +163,16 @@ WriteLetters = Callable[["LedSharePartition", RecordSpan], Awaitable[None]]
 
 
 class LedSharePartition:
-    """A partition that this node leads, as one share group reads it: its state machine, and the state that outlives it.
+    """One share group's view of a partition that this node leads: the state machine and its persistent state.
 
-    1. The state is read before a record is given out, and nothing is given out where the group's coordinator has not begun yet.
-    2. What members answer is stored before they hear that it counts. One write is under way at a time, and has all that came until then.
-    3. When the leadership goes, or a later leader has the state, it ends: nothing more is given out, and whoever waits asks the new
+    1. The state is read before any record is delivered, and nothing is delivered until the group's coordinator has
+       initialized the partition.
+    2. Acknowledgements are stored before they are confirmed. One write is in flight at a time, and includes all earlier
+       changes.
+    3. When leadership is lost, or a later leader owns the state, delivery stops and waiting members are sent to the new
        leader.
 
-    Fits `WatchedPartition`: it moves when there may be more for members.
+    Implements `WatchedPartition`: watchers are notified when more records may be available.
     """
 
     log = Logger()
@@ -208,7 +210,7 @@ class LedSharePartition:
         """The version of the machine that the stored state is of."""
         self._writing = False
         self._waiting = WaitList[int]()
-        """Who waits for the next write."""
+        """Callers waiting for the next write."""
         self._watchers: dict[Callable[[], None], None] = {}
         self._load()
 
@@ -262,7 +264,7 @@ class LedSharePartition:
             try:
                 if not self.replica.serving:
                     raise ShareRefused(errors.NOT_LEADER_OR_FOLLOWER)
-                # What comes while the member waits is new to it.
+                # Records that arrive while the member waits count as new.
                 end = self.replica.high_watermark if end is None else end
                 self._state = await self._states.read(self.key, self.term)
                 if self._state.start == UNKNOWN:  # another node may just have taken a config that says where to begin
@@ -343,8 +345,9 @@ class LedSharePartition:
             Deferred.fromCoroutine(self._bury(machine)).addErrback(self._failed)
 
     async def _bury(self, machine: SharePartition) -> None:
-        """It is stored that these records were given up. Now their dead letters are written, and then they count as archived. After a
-        crash the next leader writes the letters again."""
+        """Write the dead letters of records whose abandonment is already stored, then archive these records. After a
+        crash, the next leader writes the dead letters again.
+        """
         for letter in machine.letters():
             await self._write_letters(self, letter)
             if not self.alive:
@@ -354,7 +357,7 @@ class LedSharePartition:
         self.settle()
 
     async def _store(self) -> int:
-        """Until somebody takes it: what members were told of the records before depends on it."""
+        """Store the state, retrying until it is accepted: earlier responses to members depend on it."""
         while self.alive:
             try:
                 await self._states.write(self.key, self._state)
@@ -374,7 +377,7 @@ class LedSharePartition:
         self.end(errors.UNKNOWN_SERVER_ERROR)
 
     def end(self, code: int) -> None:
-        """It is of no use any more. Whoever waits is told `code`."""
+        """Stop serving the partition, and fail waiting callers with `code`."""
         self.ended = self.ended or code
         self._waiting.fire(code)
         self.moved()
@@ -421,23 +424,23 @@ class LedSharePartition:
 # Giving records of a led partition to a member of a share group: the log is read, and what is available in it is noted as the member's.
 
 READS = 20
-"""Reads of the log for one member in one turn. Some may find only what the group may not have."""
+"""Log reads per member and reactor turn. Some may find only records that the group must not receive."""
 BATCHES = 2_000
-"""Batches that are looked at for one member in one turn: some milliseconds."""
+"""Batches scanned per member and reactor turn, which takes a few milliseconds."""
 MANY = 1 << 31
 
 
 class Wanted(NamedTuple):
-    """What a member asks for."""
+    """The limits of a member's fetch."""
 
     nbytes: int
     records: int
     strict: bool = False
-    """It wants no more records than that. Otherwise it gets whole batches, and may get more."""
+    """Whether the record limit is strict. Otherwise the member gets whole batches, which may exceed it."""
     batch: int = 0
-    """How many records it likes to have in one row of the answer."""
+    """The preferred number of records per row of the response."""
     alone: bool = True
-    """It has no other records, so it may get one on its last try."""
+    """Whether the member holds no other records, and so may get a record on its last delivery attempt."""
 
 
 class Given(NamedTuple):
@@ -448,7 +451,9 @@ class Given(NamedTuple):
     more: bool = False
     """The log goes on behind what was looked at, which had nothing for the group."""
     last_try: bool = False
-    """It is one record on its last try. Without rows: such a record is next, and waits for a member that has no others."""
+    """Whether this is a single record on its last attempt. Without rows: such a record is next, and waits for a member
+    with no others.
+    """
 
     @property
     def nbytes(self) -> int:
@@ -490,8 +495,9 @@ def give(led: LedSharePartition, member: str, wanted: Wanted, now: float) -> Giv
 
 
 def waiting_bytes(led: LedSharePartition, wanted: Wanted) -> int:
-    """About how large the batches are that a member could get now, counted up to `wanted.nbytes`. If more lies there than one answer takes,
-    they are that large. :raises DamagedLog, OSError: the log cannot be read."""
+    """Estimate the bytes that a member could acquire now, up to `wanted.nbytes`. If more is available than one response
+    holds, return that limit. :raises DamagedLog, OSError: the log cannot be read.
+    """
     machine, replica, settings, found = led.machine, led.replica, led.settings, 0
     if machine is None or not replica.serving:
         return 0
@@ -522,7 +528,7 @@ def _aborted(replica: Replica, first: Offset, end: Offset, settings: ShareSettin
 
 
 class Giving:
-    """What one member gets of one partition in one answer, while the log is gone through."""
+    """Collects one member's records from one partition for one response, while the log is scanned."""
 
     def __init__(
         self, machine: SharePartition, member: str, wanted: Wanted, now: float, settings: ShareSettings

@@ -1,8 +1,8 @@
-"""Shards: the partitions of an internal topic that this node leads, and which keys it answers for.
+"""Shards: the partitions of an internal topic that this node leads, and the keys that it therefore serves.
 
-A shard is one partition in one term. It is loaded from its log in slices, then written to, then let go. What its records mean is a state
-machine's business: that of groups, of transactions, or of share groups' states. The clock comes from outside, so the simulator runs this
-very code.
+A shard is one partition in one term. It is loaded from its log in slices, written to, and finally unloaded. The state
+machine of groups, transactions or share states interprets its records. The clock is injected, so the simulator runs the
+same code.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ BATCH_MAX = 16 << 20
 
 
 class Shard(ABC):
-    """What is in memory is ahead of the log by what is not yet committed."""
+    """One loaded partition of an internal topic. Its in-memory state includes changes that are not committed yet."""
 
     def __init__(self, index: int, replica: Replica, wall_ms: Callable[[], int]) -> None:
         self.index = index
@@ -71,9 +71,9 @@ class Shard(ABC):
         return self._loading is None
 
     def load(self, budget: int) -> int:
-        """Go on loading, for about so many bytes; returns how many.
+        """Load about `budget` more bytes, and return the number loaded.
 
-        :raises DamagedLog, OSError: the log cannot be read. Damage stops the replica; else this may be tried again.
+        :raises DamagedLog, OSError: the log cannot be read. Corruption stops the replica; other errors may be retried.
         """
         if self._loading is None:
             return 0
@@ -138,11 +138,11 @@ class Shard(ABC):
 
     @abstractmethod
     def abandon(self) -> None:
-        """The leadership is lost: whoever waits for an answer asks the next coordinator."""
+        """Handle the loss of leadership: send waiting requests to the next coordinator."""
 
 
 ROW_COST = 256
-"""What taking up one key costs beside its bytes, in bytes of reading."""
+"""The fixed cost of loading one key, expressed in bytes read."""
 
 
 class OpenValue(NamedTuple):
@@ -272,7 +272,7 @@ class Loading:
 
 
 SLICE_BYTES = 64 << 10
-"""Bytes of logs that are loaded in one turn of the reactor: some milliseconds."""
+"""Log bytes loaded per reactor turn, which takes a few milliseconds."""
 RETRY_S = 1.0
 """Seconds between tries to load a log that the disk refused to read."""
 S = TypeVar("S", bound=Shard)
@@ -348,7 +348,7 @@ class Shards(Generic[S]):
             self._clock.callLater(0, self._load)
 
     def _unread(self, shard: S, error: Exception) -> None:
-        """A damaged log has stopped its replica. But if the disk refused to read, it may work another time."""
+        """Schedule a retry after a read error. A corrupt log has already stopped its replica and is not retried."""
         if shard.alive:
             self.log.warn("{name} cannot be read now, its clients wait: {error}", name=shard.replica.name, error=error)
             self._unread_shards.append(shard)

@@ -36,16 +36,16 @@ MAX_SHARD_BYTES = 256 << 20
 
 
 class ShareStateShard(Shard):
-    """What share groups have done with partitions, in one partition of ``__share_group_state``.
+    """The share partition states in one partition of ``__share_group_state``.
 
-    What is in memory is ahead of the log; whoever asked is answered when the log has it.
+    The in-memory state is ahead of the log; a request completes once the log has its change.
     """
 
     def __init__(self, index: int, replica: Replica, clock: DatedClock) -> None:
         super().__init__(index, replica, clock.wall_ms)
         self.states: dict[ShareKey, ShareState] = {}
         self.nbytes = 0
-        """What they take, about."""
+        """Approximate memory use in bytes."""
         self._flying: Counter[ShareKey] = Counter()
         """How many changes of a state the log does not have yet."""
 
@@ -173,7 +173,7 @@ def _size(key: ShareKey, state: ShareState | None) -> int:
 CALL = "share_states"
 """The name of the call between nodes."""
 FORM = (str, [[object]])
-"""What is to be done, and rows of a key's three parts and what else it takes."""
+"""The schema of the peer call: the operation, and rows with the key's three parts and further arguments."""
 AGAIN = frozenset((
     errors.COORDINATOR_LOAD_IN_PROGRESS, errors.COORDINATOR_NOT_AVAILABLE, errors.NOT_COORDINATOR,
 ))  # fmt: skip
@@ -224,7 +224,7 @@ class ShareStates(CoordinatedTopic[ShareStateShard]):
         return _state(state)
 
     async def ask(self, what: str, rows: Sequence[StateRow], patience_s: float = PATIENCE_S) -> list[StateResult]:
-        """Ask whoever has the states, again and again while that may help. The answers are in the order of the rows."""
+        """Send the rows to the nodes that own their states, retrying retriable errors. The results are in the order of the rows."""
         until = self._clock.seconds() + patience_s
         found: list[StateResult] = [(errors.COORDINATOR_NOT_AVAILABLE, None)] * len(rows)
         left = list(range(len(rows)))

@@ -1,4 +1,4 @@
-"""TransactionCoordinators: the transactional ids that this node coordinates. Kafka's calls about transactions begin here."""
+"""The transactional IDs that this node coordinates; the entry point of the transaction APIs."""
 
 from __future__ import annotations
 
@@ -66,9 +66,9 @@ class TransactionShard(Shard):
         """Ids whose transactions still need markers."""
         self._changing: set[str] = set()
         self._waiting: dict[str, list[Deferred[None]]] = {}
-        """Who waits for an id to be settled."""
+        """Callers waiting for each ID to settle."""
         self.nbytes = 0
-        """What the rows take, about."""
+        """Approximate memory use of the rows, in bytes."""
 
     def take_up(self, key: bytes, value: bytes) -> None:
         self._keep(formats.read_key(key), formats.read_value(value))
@@ -101,8 +101,8 @@ class TransactionShard(Shard):
     def change(self, name: str, transition: Transition) -> Deferred[Transaction]:
         """Make a transition of one id; fires with its new row once that is committed.
 
-        :raises ProducerIdNeeded: by the transition; nothing was changed.
-        :raises TransactionRefused: (as failure) the transition refuses, another change is under way, or the log does not take it now.
+        :raises ProducerIdNeeded: by the transition; nothing was changed. :raises TransactionRefused: (as failure) the
+        transition refuses, another change is in progress, or the log does not take it now.
         """
         before = self.rows.get(name)
         if name in self._changing:
@@ -140,7 +140,7 @@ class TransactionShard(Shard):
             self.write(records, lambda _code: None)
 
     async def settle(self, name: str) -> None:
-        """Wait until no change of the id is under way and its last transaction has all its markers, for `SETTLED_S` at most."""
+        """Wait, at most `SETTLED_S`, until the ID has no change in progress and its last transaction has all its markers."""
         if name in self._changing or name in self.ending:
             done: Deferred[None] = Deferred()
             self._waiting.setdefault(name, []).append(done)
@@ -190,9 +190,9 @@ ENTER_CALL = "enter_transaction"
 ENTER_S, ENTER_AGAIN_S = 2.0, 0.02
 """Seconds for which a coordinator that cannot say yet is asked again, and between two questions."""
 LOADING_S = 1.0
-"""Seconds that a producer waits for its shard to be loaded. Told to try again, clients would wait for half a second at least."""
+"""Seconds that a producer's request waits for its shard to load. After a retriable error, clients would wait at least half a second."""
 SETTLED_S = 0.5
-"""Seconds for which a new transaction waits for the end of the last one. Then its client is told to try again."""
+"""Seconds that a new transaction waits for the previous one to complete, before its client gets a retriable error."""
 TRIES = 5
 """Questions about one batch while markers come."""
 AGAIN = frozenset((
@@ -266,7 +266,7 @@ class TransactionCoordinators(CoordinatedTopic[TransactionShard]):
             await self._confirm(shard)
 
     async def end(self, name: str, asker: ProducerEpoch, commit: bool, next_epoch: bool) -> Transaction:
-        """EndTxn: the transaction counts, or does not. From here on that cannot change, and the partitions are told."""
+        """Handle EndTxn: commit or abort. The outcome is then final, and the markers are sent to the partitions."""
         now_ms = self._clock.wall_ms()
         return await self._change(
             name, lambda row, fresh: transitions.end(row, asker, commit, now_ms, fresh, next_epoch=next_epoch)
@@ -478,7 +478,7 @@ class MarkerSender:
             self._find(missing)
 
     def _leader(self, place: TransactionPartition) -> NodeName | None:
-        """Who leads the partition; "" if nobody does right now, None if there seems to be no such partition."""
+        """The partition's leader; "" if it has none right now, None if the partition seems not to exist."""
         topic = self._cluster.topic(place[0])
         if topic is None or place[1] >= len(topic.partitions):
             return None
@@ -590,7 +590,7 @@ MarkerRow = tuple[str, int, int, int, bool, int]
 """Topic, partition, producer id, epoch, whether the transaction counts, and the coordinator's epoch."""
 MARKER_FORM = (str, int, int, int, bool, int)
 RESPONSE_TIMEOUT_S = 1.0
-"""A partition that has not committed its marker by then does not hold up the answers for the others. Its coordinator asks again."""
+"""After this time, a partition that has not committed its marker stops delaying the others' results. The coordinator retries it."""
 CODES: dict[type[Exception], int] = {
     InvalidProducerEpoch: errors.INVALID_PRODUCER_EPOCH,
     CoordinatorFenced: errors.TRANSACTION_COORDINATOR_FENCED,
@@ -598,7 +598,7 @@ CODES: dict[type[Exception], int] = {
 
 
 class TransactionalOffsets(Protocol):
-    """What holds the offsets that wait for their transactions."""
+    """The store of offsets that are pending in open transactions."""
 
     def takes_markers(self, place: TopicPartition) -> bool:
         """Does it know all that the partition holds, so that a marker may follow?"""

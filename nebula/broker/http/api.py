@@ -27,16 +27,20 @@ CHALLENGE = b'Basic realm="Nebula", charset="UTF-8"'
 
 
 class ConsoleSource(Protocol):
-    """What HTTP must know of it; `broker.http.console.console.Console` fits by shape. Its failures may have a `status` and a `remedy`."""
+    """The console interface that the HTTP server needs, implemented by `broker.http.console.console.Console`. Its
+    failures may have a `status` and a `remedy`.
+    """
 
     def reader(self, authorization: str, host: str) -> object:
-        """Who asks, by the header of that name and the address. It fails if people must log in."""
+        """Identify the user by the Authorization header and the address. Fails if authentication is required and missing."""
 
     def answer(self, path: list[str], query: Query, reader: Any) -> Awaitable[Mapping[str, object]]:
-        """What a path says."""
+        """The response for an API path."""
 
     def follow(self, query: Query, after: str, reader: Any) -> Callable[[Tell], Callable[[], None]]:
-        """What begins a stream; and that gives what ends it. `after`: the last place that the reader knows."""
+        """Return a function that starts a stream and returns its stop function. `after` is the last position that the
+        reader has seen.
+        """
 
     def records(self, query: Query, reader: Any) -> AsyncIterator[SearchLine]:
         """The lines of a search."""
@@ -56,7 +60,7 @@ class Leaf(Resource):
         self.console = console
 
     def reader(self, request: Request) -> object:
-        """Who asks."""
+        """Identify the user of a request."""
         return self.console().reader(*who(request))
 
     def reply(self, request: Request, answer: Callable[[object], Awaitable[object]]) -> int:
@@ -76,7 +80,7 @@ class Leaf(Resource):
         return NOT_DONE_YET
 
     def failed(self, error: Any, request: Request) -> tuple[int, bytes]:
-        """An error as the API tells of it. What nobody expected is in the node's log, and not in the answer."""
+        """Build the API's error response. The details of an unexpected error go to the node's log, not into the response."""
         status = getattr(error, "status", 500)
         code = "NEB-0000"
         text = "This answer failed."
@@ -155,12 +159,12 @@ async def following(lines: AsyncIterator[SearchLine]) -> SearchLine | None:
 
 @implementer(IPushProducer)
 class PacedSender:
-    """Knows whether the socket of a request has room, and whether its client has gone."""
+    """Tracks whether a request's socket has buffer space, and whether its client has disconnected."""
 
     def __init__(self, request: Request) -> None:
         self._request = request
         self._room: Deferred[None] | None = None
-        """Fires when the socket has room; None while it has."""
+        """Fires when the socket is writable again; None while it is writable."""
         self._gone = False
         request.notifyFinish().addErrback(lambda _gone: self.stopProducing())
 
@@ -169,7 +173,7 @@ class PacedSender:
             self._room = Deferred()
 
     def resumeProducing(self) -> None:
-        """There is room again, or nobody who needs it."""
+        """Wake the sender: the socket is writable again, or the client has disconnected."""
         room, self._room = self._room, None
         if room is not None:
             room.callback(None)
@@ -314,7 +318,7 @@ def send(request: Request, status: int, body: bytes) -> None:
 
 
 def who(request: Request) -> tuple[str, str]:
-    """What somebody says to log in, and from where."""
+    """Return the request's Authorization header and client address."""
     said = (request.getHeader(b"authorization") or b"").decode("latin-1")
     return said, str(getattr(request.getClientAddress(), "host", ""))
 

@@ -21,7 +21,7 @@ CUT = 64 << 10
 
 
 class RecordSchemas(Protocol):
-    """What a node's schema registry knows of records."""
+    """The interface through which the node's schema registry decodes records."""
 
     def describes(self, topic: str) -> bool: ...
     def decoded(

@@ -25,7 +25,7 @@ class IncompleteDownload(NebulaError):
 
 
 def encoded(answer: object) -> bytes:
-    """An answer as JSON. :raises ValueError: it has an endless number, which no browser can read."""
+    """Encode a response as JSON. :raises ValueError: it has a non-finite number, which browsers cannot parse."""
     return json.dumps(answer, ensure_ascii=False, separators=(",", ":"), allow_nan=False).encode("utf-8", "replace")
 
 
@@ -104,7 +104,7 @@ class RecordTable:
         self._bytes = 0
 
     def add(self, record: RecordRow) -> bytes:
-        """What can be sent now."""
+        """Add a record, and return the bytes that can be sent now."""
         structure = _structure(record["value"])
         row: dict[str, object] = {
             "partition": record["partition"], "offset": record["offset"], "time": _moment(record["ts"]), "key": _text(record["key"]),

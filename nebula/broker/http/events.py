@@ -104,7 +104,7 @@ class Stream:
             self._waiting.clear()
             self._over(self)
 
-    # What the request asks of its producer.
+    # The producer interface, which the request calls.
 
     def pauseProducing(self) -> None:
         self._full = True

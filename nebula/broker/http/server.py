@@ -40,7 +40,7 @@ from nebula.model import NebulaError
 IDLE_S = 60.0
 """Seconds without a request, or for one to be sent, before a connection is closed."""
 MAX_DISCARDED_BYTES = 128 << 20
-"""A request that goes on beyond so many bytes loses its connection without an answer."""
+"""A request that exceeds this size is disconnected without a response."""
 INDEX = b"""<!doctype html><title>Nebula</title><h1>Nebula</h1><ul><li><a href="healthz">healthz</a><li><a href="readyz">readyz</a>
 <li><a href="metrics">metrics</a><li><a href="events">events</a></ul>
 """
@@ -165,7 +165,9 @@ class SmallRequest(Request):
         self.finish()
 
     def handleContentChunk(self, data: bytes) -> None:
-        """Take a part of its body. One that is too long is read on without being kept, for most clients hear no answer before."""
+        """Receive a chunk of the body. An oversized body is read and discarded, because most clients read no response
+        before they finish.
+        """
         self._taken += len(data)
         if self._taken <= MAX_BODY_BYTES:
             super().handleContentChunk(data)
@@ -205,7 +207,7 @@ class QuietSite(Site):
             self.check(*who(request), [*(request.prepath or ()), *(request.postpath or ()), b""][0] in WHOLE)
 
     def getResourceFor(self, request: Request) -> Any:
-        """The page, unless a browser was sent here under a foreign name, or whoever asks from elsewhere has to log in."""
+        """Return the resource, or a refusal if the Host header is foreign or a remote client must authenticate."""
         if not (request.method + request.uri).isascii():  # Twisted fails to say what is wrong with them
             return RefusalPage(lambda: NO_ASCII)
         if not is_own(request):
@@ -228,9 +230,9 @@ class QuietSite(Site):
 
 
 OPEN = (b"/healthz", b"/readyz")
-"""What balancers and supervisors ask. It names no topic."""
+"""The paths for load balancers and supervisors. They reveal no topic names."""
 WHOLE = (b"events",)
-"""What tells of all topics and groups, and so needs a right. Whoever gathers metrics only logs in."""
+"""The paths that reveal all topics and groups, and so need an ACL. Scraping metrics needs only authentication."""
 NO_ASCII = 400, TEXT, b"an address has ASCII letters, and %XX for all others\n"
 FOREIGN = 421, TEXT, b"this node answers here to localhost, to addresses, and to this machine's name\n"
 
@@ -266,11 +268,12 @@ class HttpServer:
         max_connections: int = MAX_CONNECTIONS,
         origins: frozenset[str] = frozenset(),
     ) -> None:
-        """:param listen: begins to listen with a factory and gives the port, or raises StartRefused.
-        :param console: gives the node's console once the node has begun. Without it there is none.
-        :param has_tls: does the port that `listen` gives speak TLS too? Then only health is told without it, beyond loopback.
-        :param rest: answers for the schema registry, and for records.
-        :param aside: calls a function with arguments off the reactor's thread.
+        """:param listen: listens with a factory and returns the port, or raises StartRefused.
+        :param console: returns the node's console once the node has started. Without it, there is no console.
+        :param has_tls: whether the port also accepts TLS. If so, remote plaintext clients get only the health
+        endpoints.
+        :param rest: serves the schema registry and the records API.
+        :param aside: calls a function with arguments outside the reactor thread.
         """
         self._source = source
         self._aside = aside
@@ -346,7 +349,7 @@ class HttpServer:
 # Requests that cross a network without TLS, though the node has it. Passwords and records must not be read on the way.
 
 HOST = re.compile(r"[\w.-]+(:\d{1,5})?|\[[0-9a-fA-F:.%]+\](:\d{1,5})?", re.ASCII)
-"""What a client may say of where it has connected to."""
+"""The valid forms of a Host header."""
 
 
 def host_of(request: Request) -> str:
@@ -361,9 +364,11 @@ def is_in_clear(request: Request) -> bool:
 
 
 def sent_on(request: Request) -> tuple[int, str]:
-    """The status and text for such a request. A browser that has not said anything secret goes on by TLS, at the same port.
+    """The status and text for a plaintext request. A browser that sent no credentials is redirected to TLS on the same
+    port.
 
-    A script that has sent a password is told so: it would send the password again and again before it follows.
+    A script that sent a password gets an error instead: with a redirect, it would keep sending the password in
+    plaintext first.
     """
     host, path = host_of(request), request.uri.decode("latin-1")
     there = f"https://{host}{path}" if HOST.fullmatch(host) and path.startswith("/") else ""
@@ -380,7 +385,7 @@ def sent_on(request: Request) -> tuple[int, str]:
 
 PATHS = (b"topics", b"subjects", b"schemas", b"config", b"mode", b"compatibility", b"contexts", b"associations", b"v1")
 STALLED_S = 60.0
-"""Seconds for which a client may read nothing of an answer before it loses its connection."""
+"""Seconds after which a client that reads none of its response is disconnected."""
 AT_ONCE = 256 << 10
 """Bytes that are handed to the socket between two looks at whether it is full."""
 

@@ -63,7 +63,7 @@ class HttpCall(NamedTuple):
     """By their names in lower case."""
     body: bytes
     who: tuple[str, str]
-    """What the client says to log in, and its address."""
+    """The client's Authorization header and address."""
     raw_headers: Sequence[tuple[str, bytes]] = ()
     """All headers with their exact bytes, including repeated ones. Names are in lower case."""
     origin_allowed: bool = False

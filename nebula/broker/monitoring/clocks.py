@@ -1,11 +1,14 @@
-"""ClusterClock: the date on a node. A majority of the machines has the right time.
+"""The cluster's wall-clock time on a node, assuming that a majority of the machines have the correct time.
 
-Each node asks the others for their time, and notes how it relates to a clock of its own that nobody sets. So it knows their time from
-then on, also when its own wall clock jumps, and while they are away.
+Each node asks the others for their time and records the offset from its own monotonic clock. So it still knows their
+time when its own wall clock jumps, or while they are down.
 
-1. A node goes by its own wall clock, unless most machines contradict it in the same direction. Then it goes by the nearest of theirs.
-2. Where no majority agrees, as between two machines, nobody knows who is right. What expires waits for as long as they differ.
-3. The workers of one machine have one clock, and one vote. Nodes of the first release do not tell their time, and have no vote.
+1. A node uses its own wall clock, unless a majority of machines disagree in the same direction. It then uses the
+   nearest of theirs.
+2. Without a majority, as with two machines, the correct time is unknown. Expiry is postponed by the difference between
+   the clocks.
+3. The workers of one machine share one clock and one vote. Nodes of the first release do not report their time and have
+   no vote.
 """
 
 from __future__ import annotations
@@ -25,9 +28,9 @@ from nebula.worker_names import machine_of
 ALIKE_S = 5.0
 """Clocks that differ by no more agree."""
 EVERY_S, ACCOUNT_S = 10.0, 50.0
-"""Seconds between two questions to a node, and so many more where the answer is a whole account."""
+"""Seconds between requests to a node, and the additional seconds if it responds with a full account."""
 RESPONSE_TIMEOUT_S = 4.0
-"""An answer that takes longer says too little of when it was given."""
+"""A slower response says too little about when the time was read."""
 UNKNOWN_MS = 1 << 42
 """The doubt of a node that has heard nobody yet: more than the time since 1970."""
 

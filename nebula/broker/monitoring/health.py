@@ -31,7 +31,7 @@ LOST_DISK = "a new disk; the old one has the vote"
 FIRST_WARNING_S = 5.0
 WARN_EVERY_S = 60.0
 SHOWN = 5
-"""An answer names so many replicas, and counts the others."""
+"""The number of replicas named in a response; the rest are counted."""
 
 
 class Health:
@@ -104,11 +104,11 @@ class Health:
             self.log.warn(text, node=self._cluster.me.node, missing=missing)
 
     def alive(self) -> str:
-        """Empty if the node works; otherwise why it does not. The reactor's loop runs, or there would be no answer."""
+        """Return why the node is not live, or an empty string. A response already proves that the reactor is running."""
         return "the node is stopping: its disk failed" if self._disk_failed else ""
 
     def ready(self) -> Deferred[list[str]]:
-        """What is missing; empty when the node is ready. All who ask at the same time get the same answer."""
+        """Fire with the reasons why the node is not ready; empty if it is. Concurrent callers share one check."""
         mine = self._others.add()
         if self._asking is None:
             self._asking = Deferred.fromCoroutine(self._missing())
@@ -133,7 +133,7 @@ class Health:
         behind, unfit = list(goals.items()), await self._unfit()
         deadline = self._clock.seconds() + GRACE_S
         while True:
-            # What was right once is not looked at again: a node that starts may have thousands of replicas, and no time.
+            # A replica that has caught up once is not checked again: a starting node may have thousands, and is busy.
             while behind and not self._behind(*behind[-1]):
                 behind.pop()
             while unfit and not self._wrong(unfit[-1][0]):
@@ -187,7 +187,7 @@ class Health:
         return found
 
     def _why(self, unfit: list[tuple[GroupID, str]]) -> list[str]:
-        """What people are told of them, by reason."""
+        """Describe the unready replicas, grouped by reason."""
         found: dict[str, list[str]] = {}
         for group, name in unfit:
             found.setdefault(self._wrong(group), []).append(name)
@@ -252,7 +252,7 @@ class Health:
                 return
 
     async def _leaders(self, groups: Iterable[GroupID]) -> tuple[dict[NodeName, list[GroupID]], dict[GroupID, Replica]]:
-        """What to ask which other leader about, and the replicas whose groups have none."""
+        """Return the groups to query at each remote leader, and the replicas whose groups have no leader."""
         asks: dict[NodeName, list[GroupID]] = {}
         leaderless: dict[GroupID, Replica] = {}
         async for group in Pace(Turns(self._clock)).through(groups, UNITS):

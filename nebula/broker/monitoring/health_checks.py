@@ -1,8 +1,9 @@
-"""Troubles: what somebody has to see to although the node runs, in words for whoever is woken by it.
+"""Health checks: problems that need an operator although the node is running, worded for the person on call.
 
-This is the one judge of them. `nebula doctor` and the console show its sentences, the metric `nebula_trouble` has a series for each, and
-`nebula generate prometheus --alerts` an alert for each kind. A node judges what it knows best: its disk, its certificates, the partitions
-that it leads and the groups that it coordinates. Clocks and topics are known to all, so several nodes may say the same of them.
+This is the only place that detects them. `nebula doctor` and the console show the messages, the metric `nebula_trouble`
+has a series for each problem, and `nebula generate prometheus --alerts` has an alert for each kind. A node checks what
+it knows best: its disk, its certificates, the partitions it leads and the groups it coordinates. All nodes know the
+clocks and topics, so several may report the same problem with these.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ from nebula.errors.words import counted, span
 from nebula.model import NodeName, Offset, TopicPartition
 
 MAX_PROBLEMS_PER_KIND = 20
-"""Troubles of one kind that a node names."""
+"""The maximum number of problems of one kind that a node reports."""
 LOOK_S = 10.0
 FILLS = 0.9
 """From here on a disk is said to fill up."""
@@ -43,7 +44,7 @@ UNREAD_S = 300.0
 HANGS_S = MAX_TRANSACTION_TIMEOUT_MS / 1000 + 300
 """A coordinator would have ended the transaction long before."""
 STANDS_S = 0.5
-"""A turn that takes half as long as the others wait for a leader."""
+"""The event-loop stall that counts as a problem: half of the election timeout."""
 
 
 class HeldPartition(NamedTuple):
@@ -59,7 +60,7 @@ def _trouble(kind: ProblemKind, about: str, text: str, todo: str, bad: bool = Fa
 
 
 def filling(node: NodeName, free: int, size: int, full_in_s: float = FULL_SOON_S) -> Iterator[HealthProblem]:
-    """The trouble with a disk that fills up, if it does."""
+    """Yield a problem if the disk is filling up."""
     used = 1 - free / max(1, size)
     if used >= FILLS or full_in_s < FULL_SOON_S:
         pace = f": at this pace it is full in {span(full_in_s)}" if full_in_s < FULL_SOON_S else ""
@@ -68,7 +69,9 @@ def filling(node: NodeName, free: int, size: int, full_in_s: float = FULL_SOON_S
 
 
 def unread(group: AnyGroup, lags: Sequence[PartitionLag], now_ms: int) -> str | None:
-    """What is to be said of a group that nobody reads for while records wait. Readers that are no members show by their commits."""
+    """Describe a group that has lag but no active consumer; otherwise None. Consumers that are not members are detected
+    by their commits.
+    """
     oldest = max((lag.seconds for lag in lags if lag.records), default=0.0)
     if group.members or oldest < UNREAD_S:
         return None
@@ -137,12 +140,12 @@ class HealthChecks:
         ]
 
     def all(self) -> list[HealthProblem]:
-        """What is wrong now."""
+        """All current health problems."""
         kinds = self._ending, self._clocks, self._restores, self._hanging, self._disk, self._unread, self._standing
         return [trouble for kind in kinds for trouble in islice(kind(), MAX_PROBLEMS_PER_KIND)]
 
     def samples(self) -> Iterator[Sample]:
-        """A series for each trouble, and the numbers that they are judged by."""
+        """Metrics: one series per problem, and the values that the checks use."""
         for labels in dict.fromkeys((trouble["kind"], trouble["about"]) for trouble in self.all()):
             yield "nebula_trouble", labels, 1
         yield "nebula_clock_ahead_seconds", (), round(next(iter(self._clock.ahead_s().values())), 2)

@@ -17,7 +17,7 @@ from prometheus_client.registry import Collector
 from nebula.broker.monitoring.types import Labels, NodeSource
 
 SLICE = 2000
-"""Samples that are taken in one turn of the reactor: some milliseconds."""
+"""Samples collected per reactor turn, which takes a few milliseconds."""
 
 
 class MetricInfo(NamedTuple):

@@ -1,7 +1,7 @@
-"""Observer: what this node shows of itself, gathered when somebody asks. It fits `nebula.broker.http`'s `NodeSource` by shape.
+"""Collects this node's status and metrics on demand. Implements the `NodeSource` protocol of `nebula.broker.http`.
 
-Each wing offers its own samples; they are joined here. What the metrics mean and how they are labelled is in `monitoring/metrics.py`.
-Label values of clients' choosing (topics, groups) are bounded by what the cluster's state may hold, and by MAX_ROWS.
+Each package provides its own samples, and they are merged here. `monitoring/metrics.py` defines the metrics and their
+labels. Client-chosen label values (topics, groups) are bounded by the limits of the cluster state and by MAX_ROWS.
 """
 
 from __future__ import annotations
@@ -86,7 +86,7 @@ class Observer(ReplicaListener):
         return self._health().alive()
 
     def ready(self) -> Deferred[list[str]]:
-        """What is missing until the node is ready; empty when it is."""
+        """Fire with the reasons why the node is not ready; empty if it is."""
         return self._health().ready()
 
     @property
@@ -115,7 +115,7 @@ class FirstPublish:
         self._replica, self._events = replica, events
         self._term, self._began = replica.term, monotonic()
         self._end = max(replica.log.epoch_end(self._term - 1)[1], replica.log_start)
-        """Where the term begins. A record may have come in the turn of the election."""
+        """The first offset of the term. A record may have been appended in the same reactor turn as the election."""
 
     def __call__(self) -> None:
         replica = self._replica
@@ -135,9 +135,9 @@ MAX_TEXT = 200
 
 
 class EventLog:
-    """What happened on this node, for /events and `nebula raft -w`.
+    """The recent events of this node, for /events and `nebula raft -w`.
 
-    Rule: `tell` never waits and never fails. The newest EVENTS are kept. A listener that fails hears nothing more.
+    `tell` never blocks and never fails. The newest EVENTS are kept. A listener that raises is removed.
     """
 
     log = Logger()

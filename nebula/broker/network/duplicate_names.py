@@ -35,9 +35,10 @@ class GreetedConnection(Protocol):
 
 
 def find_twin(hello: Hello, connections: Iterable[GreetedConnection], silence: float) -> Hello | None:
-    """What another run of this node has said, if that one is alive. If it has fallen silent, its connections are closed.
+    """Return the hello of another live process with the same node name. If that process has gone silent, close its
+    connections.
 
-    :param silence: how many seconds ago the node of this name was last heard.
+    :param silence: seconds since the last message from a node of this name.
     """
     for each in connections:
         other = each.remote
@@ -49,7 +50,7 @@ def find_twin(hello: Hello, connections: Iterable[GreetedConnection], silence: f
 
 
 class DuplicateNames:
-    """What a process does when others refuse it because of its twin."""
+    """Handles being refused by peers because another process has the same node name."""
 
     def __init__(self, node: NodeName, data_dir: str, clock: Clock, refuse: Callable[[StartRefused], None]) -> None:
         self._node = node

@@ -1,7 +1,8 @@
-"""Peers that belong to another cluster: each is told of once, and a node that finds nobody else at its --peers does not start.
+"""Peers that belong to another cluster. Each is logged once, and a node that finds only such peers at its --peers does
+not start.
 
-Somebody has mixed up directories or addresses, and the node that was just started is the one somebody looks at. One that has
-run for a while goes on, whatever turns up at the addresses of its peers.
+The cause is a mix-up of directories or addresses, and the operator is most likely watching the node that was just
+started. A node that has been running for a while continues, whatever appears at its peers' addresses.
 """
 
 from __future__ import annotations
@@ -18,11 +19,11 @@ from nebula.model import NodeName, StartRefused
 START_S = 10.0
 """Seconds for which a node counts as just started; peers that run answer within milliseconds."""
 MAX_REPORTED_PEERS = 1000
-"""Strangers that are remembered as told of: anybody may connect, under any name."""
+"""The number of foreign peers remembered as already logged. Anyone can connect under any name."""
 
 
 class ForeignPeers:
-    """What one node does about them."""
+    """Tracks and reports the foreign peers that one node encounters."""
 
     log = Logger()
 
@@ -36,7 +37,7 @@ class ForeignPeers:
         self._refuse = refuse
         self._told: set[tuple[NodeName, str]] = set()
         self._found: set[NodeName] = set()
-        """Names among the contacts at whose addresses a stranger answers."""
+        """The contacts whose addresses turned out to belong to a foreign peer."""
 
     def met(self, hello: Hello, mine: str, dialled: NodeName | None) -> None:
         """A node of another cluster: it came here, or it answers where `dialled` should be."""

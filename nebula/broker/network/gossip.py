@@ -47,14 +47,14 @@ def gossip_cluster(
     rng: random.Random,
     clock: DatedClock,
 ) -> GossipCluster:
-    """What a node that starts says of itself. `cluster`: its id, if the node belongs to one; `seeds`: the members that it asks first."""
+    """Create a starting node's gossip state. `cluster` is its cluster ID, if it has one; `seeds` are the members to contact first."""
     host, port = listeners.gossip
     member = Member(me.node, me.incarnation, host, port, __version__, {"raft": listeners.raft_address[1]})
     return GossipCluster(member, cluster, list(seeds), rng, clock.seconds(), clock.wall_ms(), SETTINGS)
 
 
 def gossip_seal(node: NodeName, trust: NodeTrust | None, rng: random.Random) -> Seal | None:
-    """What closes this node's datagrams; None in an open cluster."""
+    """Create the `Seal` that protects this node's datagrams; None in an open cluster."""
     return Seal(trust.gossip_keys(), node, int(time.time() * 1000), rng) if trust is not None else None
 
 
@@ -158,7 +158,7 @@ class GossipProtocol(DatagramProtocol):
                 self.log.failure("gossip: telling that {name} is {what} failed", name=name, what=what)
 
     def samples(self) -> Iterator[Sample]:
-        """What metrics say of the members."""
+        """Metrics: the number of gossip members in each state."""
         states = Counter(member.status for member in self.cluster.members().values())
         for status in Status:
             yield "nebula_gossip_members", (str(status),), states[status]

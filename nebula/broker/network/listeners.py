@@ -1,11 +1,13 @@
-"""What a node listens on: Twisted's endpoint strings for clients and Raft, a UDP address for gossip; and where that is.
+"""A node's listeners and their addresses: Twisted endpoint strings for clients and Raft, and a UDP address for gossip.
 
 Rules:
 
-1. An endpoint that names no interface gets the node's `--host`, never "everywhere": that is said with interface=0.0.0.0.
-2. `tcp`, `tcp6`, `ssl` and `tls` listen with our own transport, whatever wraps them; other kinds bring theirs. The protocol is the same.
-3. Clients are told the addresses of the listener that they came through, counted by its place in the list: listener k of
-   this node goes with listener k of the others. So nodes of one cluster list theirs in the same order.
+1. An endpoint without an interface binds to the node's `--host`. Binding to all interfaces requires interface=0.0.0.0.
+2. `tcp`, `tcp6`, `ssl` and `tls` endpoints use Nebula's own transport, whatever wraps them; other kinds bring theirs.
+   The protocol is the same.
+3. A client receives the addresses of the listener that it connected through. Listeners are matched by position:
+   listener k of this node corresponds to listener k of the others. So all nodes of a cluster must list theirs in the
+   same order.
 """
 
 from __future__ import annotations
@@ -39,7 +41,7 @@ from nebula.model import StartRefused
 from nebula.ports import Ports
 
 BACKLOG = 512
-"""Connections the kernel holds before we accept them: a whole fleet of clients that reconnects at once."""
+"""The listen backlog, large enough for a whole fleet of clients that reconnects at once."""
 MAX_LISTENERS = 16
 """Of one node for clients: every one is an address that each node registers and remembers."""
 RAFT_KINDS = ("tcp", "tcp6", "systemd")
@@ -76,7 +78,7 @@ class Listener:
         self.port: Any = None
         """Twisted's IListeningPort, once it listens."""
         self.tls: ClientTrust | OwnCertificates | None = None
-        """What gives it certificates; None: it speaks no TLS."""
+        """The source of this listener's certificates; None without TLS."""
         self.takes_plain: Callable[[Any], bool] | None = None
         """Which connections may do without TLS nevertheless."""
         kind = self.kind = text.partition(":")[0]
@@ -158,7 +160,7 @@ def _why(kind: str, error: Exception) -> str:
 
 
 def _reason(error: Any) -> str:
-    """What the system said, and the way out."""
+    """Describe a failure to listen, with a remedy."""
     said = error.socketError if isinstance(error, CannotListenError) else error
     number = getattr(said, "errno", None)
     if isinstance(said, socket.gaierror) or number == errno.EADDRNOTAVAIL:
@@ -275,7 +277,7 @@ class Listeners:
 
     @property
     def client_addresses(self) -> tuple[tuple[str, int], ...] | None:
-        """What clients of other nodes are told about this one, listener by listener; None until all listen."""
+        """The addresses that other nodes advertise for this one, per listener; None until all listeners are bound."""
         if any(each.port is None for each in self.clients):
             return None
         told = [self.told(number, each.address) for number, each in enumerate(self.clients)]
@@ -290,11 +292,11 @@ class Listeners:
 
     @property
     def advertised_as(self) -> list[str]:
-        """What clients are told, listener by listener, written in the same way."""
+        """The advertised address of each listener, as a URL."""
         return [each.url(address) for each, address in zip(self.clients, self.client_addresses or (), strict=False)]
 
     def told(self, number: int, local: tuple[str, int] | None) -> tuple[str, int] | None:
-        """What a client that came through listener `number`, to our address `local`, is told about this node."""
+        """The address to advertise to a client that connected to the address `local` through listener `number`."""
         return self.advertised[number] if number < len(self.advertised) else local
 
     def _warn(self) -> None:
@@ -379,7 +381,7 @@ class TlsEndpoint(NamedTuple):
 
 
 def parse_tls_endpoint(text: str) -> TlsEndpoint | None:
-    """What the text says; None if it is of another kind. :raises ValueError: an argument is missing, or is none."""
+    """Parse a TLS endpoint string; None for other kinds. :raises ValueError: an argument is missing or unknown."""
     kind, *parts = PART.findall(f"{text}:")
     if kind not in ARGUMENTS:
         return None

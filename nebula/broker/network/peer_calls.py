@@ -14,8 +14,9 @@ from twisted.internet.defer import Deferred, maybeDeferred
 from nebula.model import DecodeError, NebulaError
 
 ParameterForm = Any
-"""What parameters look like: a type; a range of numbers; [form] for a list of any length; (form, form) for a list of so many; None for
-nothing."""
+"""The schema of a call's parameters: a type, a range of numbers, [form] for a list of any length, (form, form) for a
+list of fixed length, or None for no parameters.
+"""
 
 
 class UnknownCall(NebulaError):

@@ -1,4 +1,4 @@
-"""What stands in the frames between nodes: Raft's messages, and JSON with what it must say, and of which type."""
+"""The contents of frames between nodes: Raft messages, and JSON messages with their required fields and types."""
 
 from __future__ import annotations
 
@@ -18,10 +18,10 @@ HELLO: dict[str, type | tuple[type, ...]] = {
     "cluster": (str, type(None)),
     "voters": (list, tuple),
 }
-"""What every hello says, and of which type."""
+"""The required fields of a hello, and their types."""
 CALL: dict[str, type | tuple[type, ...]] = {"id": int, "method": str, "params": object}
 INVITATION: dict[str, type | tuple[type, ...]] = {"id": str, "secret": str, "node": str}
-"""What a new node shows in place of a hello: its token."""
+"""The fields of the join token, which a new node sends instead of a hello."""
 ANSWER: dict[str, type | tuple[type, ...]] = {"id": int}
 LENGTH = struct.Struct(">I")
 """Before each frame, and before each Raft message in one."""
@@ -47,7 +47,7 @@ class MessageEncoder:
         return chunks, size
 
     def forget(self) -> None:
-        """What has left need not be in memory."""
+        """Drop the reference to data that has been sent, to free its memory."""
         self._latest = NOTHING
 
 

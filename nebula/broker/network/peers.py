@@ -1,12 +1,13 @@
-"""RaftServer and the links between nodes: who may speak, two lanes, one burst per turn, and small calls.
+"""RaftServer and the links between nodes: admission of peers, one write per reactor turn, and small remote calls.
 
-Every pair of nodes has two TCP connections in each direction: *control* (votes, heartbeats, acknowledgements, calls) and
-*bulk* (appends, installs), so that bulk data never delays an election. Messages travel from the dialler to the listener;
-answers to hellos and calls go back on the connection they came by.
+Every pair of nodes has two TCP connections in each direction: *control* (votes, heartbeats, acknowledgements, calls)
+and *bulk* (appends, installs), so that bulk data never delays an election. Messages travel from the connecting node to
+the listening one; responses to hellos and calls return on the same connection.
 
 A frame is a length, a type byte and a body: ``H`` hello (JSON), ``R`` Raft messages (each with its own length),
-``Q``/``A`` a call and its answer (JSON), ``B`` nothing but a sign of life. A connection's first frame is its hello; a foreign
-cluster is closed on. A node that joins with a token has no certificate yet: it says ``J``, is answered, and the connection ends.
+``Q``/``A`` a call and its response (JSON), ``B`` an empty keepalive. The first frame of a connection is a hello; a peer
+from another cluster is disconnected. A node that joins with a token has no certificate yet: it sends ``J``, gets a
+response, and the connection closes.
 """
 
 from __future__ import annotations
@@ -73,7 +74,7 @@ class RaftServer(Factory):
 
 
 def raft_factory(peers: Peers, step: StepReplica) -> Any:
-    """What listens for the other nodes: with TLS if the cluster is secured. `step` takes Raft's messages."""
+    """Create the factory for incoming peer connections, with TLS if the cluster is secured. `step` receives Raft messages."""
     server, trust = RaftServer(peers, step), peers.trust
     if trust is None:
         return server
@@ -128,7 +129,7 @@ class Peers:
         """Where nodes that are connected are said to be as well: tried when they cannot be reached any more."""
         self._links: dict[NodeName, tuple[PeerLink, PeerLink]] = {}
         self.sending: list[PeerLink] = []
-        """Links that have messages to send at the end of the turn."""
+        """Links with messages to send at the end of this reactor turn."""
         self._encoder = MessageEncoder()
         self.fast_path: FastPath | None = None
         self.apart: frozenset[NodeName] = frozenset()
@@ -180,7 +181,7 @@ class Peers:
         return True
 
     def twin_of(self, hello: Hello) -> Hello | None:
-        """What another process of this name has said, if this node listens to that one, or is it."""
+        """The hello of a different process with the same node name, if that process is this node or is connected to it."""
         name, mine = hello["node"], self.hello()
         if name == mine["node"]:
             return mine if hello.get("run") != mine.get("run") else None
@@ -318,7 +319,7 @@ class Peers:
                 protocol.warnings.warn(self.log, "call", text, failure, peer=protocol._peer(), method=call["method"])
             answer({"error": str(failure.value)})
 
-        # What fails at once is answered as well: an exception here would cost the link, and the heartbeats on it.
+        # Immediate failures also become responses: an exception here would close the link and stop its heartbeats.
         outcome: Deferred[Any] = maybeDeferred(self.on_call, call["method"], call["params"])
         outcome.addCallbacks(lambda result: answer({"result": result}), failed)
 
@@ -372,7 +373,9 @@ UNACKNOWLEDGED_MS = 10_000
 MAX_HELLO = 256 << 10
 """Bytes of a frame before the hello, and of the hello: the names of a thousand nodes."""
 AT_ONCE = 16 << 20
-"""Bytes that a node's frame may get before it came: one turn's appends of many partitions, which are not to be copied."""
+"""Bytes that may be allocated for a peer's frame before it arrives: enough for one burst of appends to many partitions,
+without copying.
+"""
 HELLO_S = 10.0
 """Seconds that whoever connects has for the handshake of TLS and the hello."""
 
@@ -427,7 +430,7 @@ class PeerProtocol(FramedProtocol):
             self.send_json(b"H", self.peers.hello())
 
     def _silent(self) -> None:
-        """It said no hello in time."""
+        """Abort a connection that sent no hello in time."""
         self.transport.abortConnection()
 
     def send_json(self, kind: bytes, body: Any) -> None:
@@ -435,7 +438,7 @@ class PeerProtocol(FramedProtocol):
         self.send([LENGTH.pack(len(data)) + data])
 
     def frame_received(self, frame: memoryview) -> None:
-        """Whoever speaks another language is told of in one line, and its connection ends."""
+        """Handle a frame. An undecodable one is logged and closes the connection."""
         try:
             if frame[0] == RAFT and self._sender is not None and self._step is not None:
                 self._raft(frame, self._sender, self._step)
@@ -542,7 +545,7 @@ class PeerProtocol(FramedProtocol):
             self.transport.abortConnection()
 
     def _raft(self, frame: memoryview, sender: Voter, step: StepReplica) -> None:
-        """Raft's messages of one turn of the other node."""
+        """Process a frame of Raft messages, which the peer batched during one reactor turn."""
         self.peers.heard[sender.node] = self.peers.seconds()
         at, size = 1, len(frame)
         while at < size:
@@ -579,8 +582,9 @@ class PeerProtocol(FramedProtocol):
 MAX_CALLS = 1000
 """Calls in flight to one peer; more means it does not answer, and waiting longer helps nobody."""
 CALL_BYTES = 16 << 20
-"""Bytes of all calls in flight to one peer: publishes may be passed on this way, and heartbeats stand in the same queue. A single larger
-call may go."""
+"""The maximum bytes of in-flight calls to one peer. Forwarded writes travel as calls, and heartbeats share the queue. A
+single larger call is allowed.
+"""
 CALL_S = 10.0
 """Seconds a call waits: several elections. A peer that hangs keeps its connections open, and would be waited for for ever."""
 MISTAKEN_S = 1.0
@@ -598,7 +602,7 @@ class PeerGone(NebulaError):
 
 
 class PeerLink(ClientFactory):
-    """One lane to one other node. It dials, dials again, queues one turn's messages, and waits for the answers to calls."""
+    """One outgoing connection to a peer. Reconnects, batches messages per reactor turn, and matches responses to calls."""
 
     noisy = False
     log = Logger()
@@ -709,7 +713,7 @@ class PeerLink(ClientFactory):
                 call.errback(PeerGone(f"{self.name} closed the connection before it answered"))
 
     def queue(self, chunks: list[Buffer], size: int) -> None:
-        """Add one Raft message of `size` bytes, its length included, to this turn's frame."""
+        """Add a Raft message of `size` bytes, including its length prefix, to the next frame."""
         if self.protocol_now is None or self.protocol_now.pending_bytes + self.size > BULK_LIMIT:
             return  # Raft repeats what is lost; a queue for a peer that does not take it would only grow
         if not self.outbox:
@@ -753,7 +757,7 @@ class PeerLink(ClientFactory):
             call.errback(PeerGone(f"{self.name} did not answer within {CALL_S:.0f} s"))
 
     def _over(self, serial: int) -> Deferred[Any] | None:
-        """Take a call out of those in flight. Returned is the Deferred that waits for its answer, if there still is one."""
+        """Remove an in-flight call, and return the Deferred that waits for its response, if any."""
         call, size = self._calls.pop(serial, (None, 0))
         self._asked -= size
         return call

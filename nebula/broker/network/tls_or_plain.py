@@ -71,7 +71,7 @@ class TLSOrPlain(Factory):
         self._tls.doStart()
 
     def doStop(self) -> None:
-        """It does not any more."""
+        """Called when the port stops listening."""
         self._tls.doStop()
 
     def buildProtocol(self, addr: Any) -> Any:

@@ -1,15 +1,14 @@
-"""Frames over TCP without a copy: bytes are received into the frame's own buffer and sent from where they lie.
+"""Zero-copy frames over TCP: bytes are received into the frame's own buffer and sent from their original buffers.
 
-`FramedProtocol` is what the broker's protocols are made of. Over `listen_tcp` and `connect_tcp` it reads by `recv_into`
-and writes by `sendmsg`; over any other transport (TLS, StringTransport) it does the same through `dataReceived` and
-`transport.write`, with a copy.
+`FramedProtocol` is the base of the broker's protocols. Over `listen_tcp` and `connect_tcp` it uses `recv_into` and
+`sendmsg`. Over any other transport (TLS, StringTransport) it uses `dataReceived` and `transport.write`, which copy.
 
 Rules:
 
-1. What is given to `send` leaves in that order and must not be changed until it has left.
-2. A send after the end of the connection does nothing: whoever answers late need not know.
-3. No queue is unbounded. Above `high_water` the protocol is told (`send_blocked`) and should read no more requests;
-   above `max_pending` the connection is aborted, for its peer takes nothing.
+1. Buffers passed to `send` are sent in order and must not be modified until they are sent.
+2. Sending on a closed connection does nothing, so late responders need not check.
+3. Every queue is bounded. Above `high_water`, `send_blocked` is called and the protocol should stop reading requests.
+   Above `max_pending`, the connection is aborted, because the peer is not reading.
 """
 
 from __future__ import annotations
@@ -321,7 +320,7 @@ class GatherTransport(tcp.Connection):
 
     @property
     def _chunks(self) -> deque[Buffer]:
-        """What the socket has not taken. Made late, for Twisted calls several constructors along several paths."""
+        """The unsent buffers. Created lazily, because Twisted constructs transports along several paths."""
         if self._chunks_made is None:
             self._chunks_made = deque()
         return self._chunks_made
@@ -477,7 +476,7 @@ def tune_socket(sock: socket.socket) -> None:
             if option is not None:
                 sock.setsockopt(socket.IPPROTO_TCP, option, value)
         except OSError:
-            pass  # a kernel without cubic, or a socket already gone: both are found out elsewhere, if they matter
+            pass  # cubic is unavailable, or the socket is closed: both are detected elsewhere if they matter
 
 
 KEEPALIVE = ((TCP_KEEPIDLE, 60), (socket.TCP_KEEPINTVL, 15), (socket.TCP_KEEPCNT, 4))

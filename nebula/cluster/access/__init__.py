@@ -1,11 +1,13 @@
-"""Who may do what in the cluster: a part of its state, the same on every node.
+"""Access control: the part of the cluster's state that holds users, ACLs, quotas and tokens.
 
-Each module has one kind of rows: its commands, their decoders, and the register that keeps the rows. `register.py` joins the registers.
+Each module has one kind of row, with its commands, their decoders, and the register that stores the rows. `register.py`
+combines the registers.
 
-- `users`: what the passwords of users are checked with.
-- `acls`: rules that say who may do what, and the decision by them.
-- `quotas`: how much users, client ids and addresses may do.
-- `tokens`: what programs log in with for a user.
+- `users`: the stored credentials of users.
+- `acls`: ACLs and their evaluation.
+- `quotas`: limits for users, client IDs and addresses.
+- `tokens`: delegation tokens, with which programs authenticate as a user.
 
-To add a kind: write its module, name its commands and decoders in `nebula.cluster.commands`, and its register in `register.py`.
+To add a kind: write its module, list its commands and decoders in `nebula.cluster.commands`, and its register in
+`register.py`.
 """

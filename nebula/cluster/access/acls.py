@@ -1,14 +1,15 @@
-"""ACLs: rules that say who may do what, as Kafka has them.
+"""ACLs, with Kafka's semantics.
 
-The decision, from the first line that fits to the last:
+The first step that applies decides:
 
-1. A super user may do everything.
-2. If any rule that fits denies it, the answer is no.
-3. If any rule that fits allows it, the answer is yes. A rule fits whose name is equal, is `*`, or is a prefix, however short.
-4. Otherwise the answer is no.
+1. A super user is allowed everything.
+2. If any matching rule denies the operation, it is denied.
+3. If any matching rule allows it, it is allowed. A rule matches if its name is equal, is `*`, or is a prefix, however
+   short.
+4. Otherwise it is denied.
 
-Who may read, write, delete or alter a thing may also see it (DESCRIBE), and who may change configs may see them. That holds for rules that
-allow. A rule that denies reading does not deny seeing.
+Allowing READ, WRITE, DELETE or ALTER implies DESCRIBE, and allowing ALTER_CONFIGS implies DESCRIBE_CONFIGS. Deny rules
+imply nothing: denying READ does not deny DESCRIBE.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ MAX_RULES = 50_000
 
 
 class Operation(IntEnum):
-    """What is done, with Kafka's numbers."""
+    """ACL operations, with Kafka's codes."""
 
     ANY = 1
     """Only in filters."""
@@ -55,7 +56,7 @@ class Operation(IntEnum):
 
 
 class Resource(IntEnum):
-    """What it is done to, with Kafka's numbers."""
+    """ACL resource types, with Kafka's codes."""
 
     ANY = 1
     """Only in filters."""
@@ -150,7 +151,7 @@ class Filter(NamedTuple):
 
 
 class AccessDecision(NamedTuple):
-    """The answer to "may they?", and why."""
+    """Whether an operation is allowed, and why."""
 
     allowed: bool
     rule: Rule | None = None
@@ -194,7 +195,7 @@ def told(rule: Rule) -> str:
 
 
 def _deed(operation: Operation, resource: Resource, name: str, allow: bool) -> str:
-    """What a rule allows or forbids. To forbid everything is to allow nothing."""
+    """Describe what a rule allows or denies. Denying ALL is worded as "do nothing"."""
     if operation is Operation.ALL and not allow:
         text = f"do nothing with {thing(resource.name, name)}"
     else:
@@ -203,7 +204,7 @@ def _deed(operation: Operation, resource: Resource, name: str, allow: bool) -> s
 
 
 def answered(who: str, operation: Operation, resource: Resource, name: str, decision: AccessDecision) -> str:
-    """The answer to "may they?" as a sentence without its full stop."""
+    """Describe an access decision as a sentence without the final period."""
     if decision.rule is None and not decision.allowed:  # they may still do a part of it
         return f"{who} may not {_deed(operation, resource, name, True)}"
     return f"{who} may {_deed(operation, resource, name, decision.allowed)}"
@@ -312,7 +313,7 @@ class Acls:
         return chain.from_iterable(chain.from_iterable(rules.values() for rules in found))
 
     def verdict(self, who: Requester, operation: Operation, resource: Resource, name: str) -> AccessDecision:
-        """What the rules say. Whoever is a super user is not asked about here."""
+        """Evaluate the rules. The caller handles super users."""
         mine = (rules.get(each, ()) for rules in self._fitting(resource, name) for each in (who.principal, ANYBODY))
         return _judged(rule for rule in chain.from_iterable(mine) if rule.is_for(who) and rule.is_about(operation))
 

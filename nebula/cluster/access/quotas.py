@@ -25,7 +25,7 @@ KEYS: Mapping[str, str] = {
     MUTATIONS: "partitions created and deleted a second",
     CONNECTIONS: "connections a second, to each node",
 }
-"""What may be limited."""
+"""The quota keys, with their descriptions."""
 MAX_ROWS = 10_000
 """Entities with quotas. Every node has them in memory, and every snapshot of the cluster's state."""
 

@@ -35,7 +35,7 @@ class Access:
 
     def apply(self, command: AccessCommand) -> Result:
         if isinstance(command, MakeToken | EndToken):
-            return self.tokens.apply(command)  # they change nobody's rights, and everybody may make them
+            return self.tokens.apply(command)  # tokens change no permissions, and any user may create them
         if isinstance(command, JoinTokenCommand):
             return self.join_tokens.apply(command)
         self.version += 1

@@ -1,7 +1,7 @@
-"""Delegation tokens (KIP-48, 373): with one a program logs in as a user without knowing the user's password.
+"""Delegation tokens (KIP-48, 373): a program authenticates as a user without knowing the user's password.
 
-Only a token's id and its times are kept. The nodes compute its password from the cluster's secret. The time comes with the commands,
-since all nodes must come to the same result.
+Only a token's id and its times are kept. The nodes compute its password from the cluster's secret. The time comes with
+the commands, since all nodes must come to the same result.
 
 Join tokens, with which a new node gets the cluster's secret, are at the end of this module.
 """
@@ -22,16 +22,16 @@ MAX_TOKENS, MAX_EACH = 10_000, 1000
 class DelegationToken(NamedTuple):
     id: str
     owner: str
-    """User:alice. Whoever logs in with the token is the owner."""
+    """The principal as which the token authenticates, such as User:alice."""
     requester: str
-    """Who asked for it."""
+    """The principal that created the token."""
     renewers: tuple[str, ...]
-    """Who may renew it and end it, beside these two."""
+    """The principals that may renew or expire the token, besides the owner and the requester."""
     made_ms: int
     most_ms: int
-    """It cannot be renewed beyond this time."""
+    """The time beyond which the token cannot be renewed."""
     ends_ms: int
-    """It ends now, unless it is renewed."""
+    """The time at which the token expires unless it is renewed."""
     secret: str
     """The name of the secret that its password is computed from."""
 
@@ -87,7 +87,7 @@ class DelegationTokens:
         return {}
 
     def forget(self, owner: str) -> None:
-        """The user is removed, and with it all that could log in as the user."""
+        """Remove all tokens of a deleted user."""
         self.rows = {token.id: token for token in self.rows.values() if token.owner != owner}
 
     def to_json(self) -> Any:

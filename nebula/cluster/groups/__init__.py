@@ -1,14 +1,14 @@
-"""Consumer groups: who reads what, and how far each group has come.
+"""Consumer groups: partition assignment and committed offsets.
 
-A group's coordinator is the leader of one partition of ``__consumer_offsets``, and keeps the group there.
+A group's coordinator is the leader of one partition of ``__consumer_offsets``, and stores the group there.
 
 - `records`: the records of that topic.
 - `offsets`: committed offsets, their expiry and limits. Groups of all kinds share them.
-- `classic`: the protocol in which members agree on who reads what (JoinGroup, SyncGroup).
-- `assigned`: what groups share whose coordinator decides that. There are three kinds: `consumer`, `share`, and `streams`.
-- `migration`: a running group goes from the classic protocol to that of `consumer`, and back.
-- `rebalances`: why groups rebalanced. `description`: what people are told of a group.
-- `group_error`: how a group refuses a request.
+- `classic`: the protocol in which the members compute the assignment (JoinGroup, SyncGroup).
+- `assigned`: the common base of groups whose coordinator computes it: `consumer`, `share`, and `streams`.
+- `migration`: converts a running group between the classic and `consumer` protocols.
+- `rebalances`: why groups rebalanced. `description`: describes a group for display.
+- `group_error`: the exception for refused requests.
 """
 
 from nebula.cluster.groups.classic.group import Group, GroupSettings, Host, restore

@@ -44,7 +44,7 @@ class TopicIdPartition(NamedTuple):
 
 
 class ClassicPart(NamedTuple):
-    """What a member has said in JoinGroup that speaks the classic protocol, in a group whose other members speak this one."""
+    """The JoinGroup data of a classic-protocol member in a group that uses the consumer protocol."""
 
     session_ms: int
     protocols: tuple[tuple[str, bytes], ...]
@@ -53,7 +53,7 @@ class ClassicPart(NamedTuple):
 
 @dataclass(slots=True, eq=False)
 class ConsumerMember(AssignedMember[TopicIdPartition]):
-    """What the coordinator knows of one member of a group that speaks the consumer protocol."""
+    """The coordinator's state for one member of a consumer-protocol group."""
 
     topics: frozenset[str] = frozenset()
     """The topics that it subscribes to by name."""
@@ -65,7 +65,7 @@ class ConsumerMember(AssignedMember[TopicIdPartition]):
 
     @property
     def wants(self) -> tuple[object, ...]:
-        """What it wants to read, and how."""
+        """The member's subscription and assignment preferences."""
         return self.topics, self.pattern, self.assignor, self.classic
 
     @property
@@ -281,7 +281,7 @@ class ConsumerGroup(AssignedGroup[ConsumerHeartbeat, ConsumerMember, TopicIdPart
             self._share_topics(self.members[member_id])
 
     def _narrow(self, member: ConsumerMember) -> None:
-        """What the member does not subscribe to any more is not its goal either, before the next assignment is computed."""
+        """Remove unsubscribed topics from the member's target assignment, without waiting for the next one to be computed."""
         goal = self.goals.get(member.member_id)
         if goal:
             found = map(self._host.topic, self.subscription(member))
@@ -386,7 +386,7 @@ class ConsumerGroup(AssignedGroup[ConsumerHeartbeat, ConsumerMember, TopicIdPart
             self.restore_member(detail, _said(body) if kind == RecordKind.MEMBER else _reached(body), now)
 
 
-# What a group of the consumer protocol gets from its coordinator.
+# The coordinator's interface to a consumer-protocol group.
 
 
 @dataclass(frozen=True, slots=True)
@@ -475,7 +475,7 @@ class ConsumerRoster(AssignedRoster[ConsumerMember, TopicIdPartition]):
 
 Goal = frozenset[TopicIdPartition]
 Goals = dict[str, Goal]
-"""What each member shall read, by its id."""
+"""The target assignment, by member ID."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,4 +1,4 @@
-"""What people are told of groups of every kind: their members, and why and for how long they rebalanced."""
+"""Describes groups of every kind for display: their members, and the causes and durations of their rebalances."""
 
 from __future__ import annotations
 
@@ -41,10 +41,10 @@ def _member(group: AssignedGroup[Any, AnyMember, Any], member: AnyMember, now: f
 
 
 def describe_group(group: Group, rebalances: Iterable[Rebalance], now: float, wall_s: float) -> dict[str, Any]:
-    """The group as JSON can have it. Times at which something happened are seconds since 1970.
+    """Describe the group as JSON values. Timestamps are seconds since 1970.
 
-    `waits_for` has the ids of the members that a rebalance waits for, and `waits_s` how long it still does at most. It is None if no
-    rebalance is under way.
+    `waits_for` has the IDs of the members that a rebalance is waiting for. `waits_s` is the maximum remaining wait, or
+    None if no rebalance is in progress.
     """
     missing = awaited(group)
     late = {member.member_id for member in missing}

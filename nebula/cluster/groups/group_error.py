@@ -1,7 +1,7 @@
-"""GroupError: how groups of every kind refuse a request.
+"""The exception with which groups of every kind refuse a request.
 
-A group raises it if it refuses at once. If the request has waited, its `GroupReply` gets the error instead of the answer. Answers have no
-error codes: only the calls make those, for their clients.
+A group raises it to refuse immediately. If the request has waited, its `GroupReply` receives the error instead of a
+result. Results carry no error codes; only the API handlers create those.
 """
 
 from __future__ import annotations

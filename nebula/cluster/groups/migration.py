@@ -90,7 +90,7 @@ def join_classic(
 
 
 def _as_heartbeat(group: ConsumerGroup, ask: JoinRequest, member_id: str) -> ConsumerHeartbeat:
-    """What a JoinGroup says. :raises GroupError: the coordinator cannot assign to this member."""
+    """Translate a JoinGroup into a heartbeat. :raises GroupError: the coordinator cannot assign to this member."""
     others = [member.classic for member in group.roster if member.classic and member.member_id != member_id]
     common = {name for name, _metadata in ask.protocols}.intersection(
         *({name for name, _metadata in classic.protocols} for classic in others)

@@ -39,7 +39,7 @@ class WaitingOffsets:
         self._places: dict[int, set[PartitionKey]] = {}
         """Where each producer has rows."""
         self.nbytes = 0
-        """What all take that may still count."""
+        """Memory use of all offsets that may still take effect, in bytes."""
 
     def __bool__(self) -> bool:
         return bool(self._rows)
@@ -107,7 +107,7 @@ class GroupOffsets(dict[PartitionKey, Committed]):
 
     @property
     def nbytes(self) -> int:
-        """What they take, about."""
+        """Approximate memory use in bytes."""
         return sum(map(size_of, self.values())) + self.waiting.nbytes
 
     def move(self, grown: Callable[[int], None]) -> None:
@@ -162,13 +162,13 @@ class GroupOffsets(dict[PartitionKey, Committed]):
 
 
 class OffsetsOwner(ABC):
-    """What groups of every kind are, whatever protocol their members speak: a name, offsets, and memory that both take."""
+    """The base class of groups of every protocol: a name, offsets, and memory accounting."""
 
     commits = True
     """Do its members commit offsets?"""
 
     def __init__(self, name: str, grown: Callable[[int, str], None]) -> None:
-        """`grown` is told by how many bytes its memory has changed, and for a member at which address, if it is for one."""
+        """`grown` is called with each change in memory use and, if it concerns a member, that member's address."""
         self.name = name
         self.nbytes = 0
         """Roughly how many bytes of memory its members and offsets take."""

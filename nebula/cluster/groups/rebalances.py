@@ -23,7 +23,7 @@ TEXT_MAX = 300
 
 
 class Cause(Enum):
-    """What ended a generation, as one word for graphs. `Rebalance.text` says it in a sentence, with names."""
+    """The cause of a rebalance, as one word for graphs. `Rebalance.text` has a full sentence with names."""
 
     JOINED = "joined"
     REJOINED = "rejoined"

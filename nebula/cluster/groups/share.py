@@ -45,13 +45,13 @@ NOTHING: frozenset[TopicIdPartition] = frozenset()
 
 @dataclass(slots=True, eq=False)
 class ShareMember(AssignedMember[TopicIdPartition]):
-    """What the coordinator knows of a member of a share group."""
+    """The coordinator's state for one member of a share group."""
 
     topics: frozenset[str] = frozenset()
 
     @property
     def wants(self) -> tuple[object, ...]:
-        """What it wants to read."""
+        """The member's subscription."""
         return (self.topics,)
 
     @property
@@ -190,7 +190,7 @@ class NewState(NamedTuple):
     place: TopicIdPartition
     start: Offset
     spans: Sequence[StoredSpan] = ()
-    """What has become of the records after `start`, if the group is restored."""
+    """The state of the records after `start`, if the group is restored."""
 
 
 class ShareGroupHost(AssignedGroupHost, Protocol):
@@ -228,7 +228,7 @@ class ShareGroup(AssignedGroup[ShareHeartbeat, ShareMember, TopicIdPartition]):
         self._complete_at = -1
         """The version of the topics for which it has begun with all that members want, or is about to."""
         self._waiting: list[tuple[ShareHeartbeat, GroupReply[MembershipResult[TopicIdPartition]]]] = []
-        """Members that join, and are told where to read when the group has begun there."""
+        """Joining members, which get their assignment once the group has initialized its partitions."""
 
     @property
     def settings(self) -> ShareGroupSettings:

@@ -1,26 +1,27 @@
-"""Transactions: records to several partitions, and offsets of a group, that count together or not at all (KIP-98, KIP-360, KIP-890).
+"""Transactions: records to several partitions, and offsets of a group, committed atomically (KIP-98, KIP-360, KIP-890).
 
-A producer with a *transactional id* has a coordinator: the leader of a partition of ``__transaction_state``, which has a row for each id:
+A producer with a *transactional id* has a coordinator: the leader of a partition of ``__transaction_state``, which has
+a row for each id:
 
     Empty ──partitions are added──> Ongoing ──EndTxn──> PrepareCommit ──every partition has its marker──> CompleteCommit
       ^                               ^  └──EndTxn, too late, or fenced──> PrepareAbort ──────────────> CompleteAbort
       └──a producer begins anew       └───────────────────partitions are added────────────────────────────────┘
 
-Once PrepareCommit is committed to the log, the transaction is committed, whoever dies then: each coordinator after that goes on to send
-markers to the partitions until all have theirs. Readers of committed records wait for the markers.
+Once PrepareCommit is committed to the log, the transaction is committed, whoever dies then: each coordinator after that
+goes on to send markers to the partitions until all have theirs. Readers of committed records wait for the markers.
 
-Clients speak one of two dialects, and each goes on with its own whatever the cluster can do. In the older one a producer keeps its epoch
-over many transactions. In the newer one (KIP-890) each end gives it the next epoch, so that a late batch of one transaction cannot enter
-the next.
+Clients use one of two protocol versions, and each keeps its own whatever the cluster can do. In the older one a
+producer keeps its epoch over many transactions. In the newer one (KIP-890) each end gives it the next epoch, so that a
+late batch of one transaction cannot enter the next.
 
 - `records`: the records of that topic.
 - `transitions`: one row as a value, and what each request makes of it, or why it is refused.
 
 Rules:
 
-1. Pure: a transition gets a row and the time and returns another row, or raises `TransactionRefused`. Who calls it stores the new row, and
-   answers once that is committed. Meanwhile all other requests about the id are told to try again.
-2. Whoever ends a transaction without being asked by its producer first raises the epoch. So a late producer cannot commit what was aborted.
+1. Pure: a transition gets a row and the time and returns another row, or raises `TransactionRefused`. The caller stores
+   the new row, and responds once that is committed. Meanwhile all other requests about the id get a retriable error.
+2. Ending a transaction without its producer's request first bumps the epoch. So a late producer cannot commit what was aborted.
 3. No epoch is above `LAST_EPOCH`: the producer gets another id before.
 """
 

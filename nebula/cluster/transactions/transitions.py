@@ -1,7 +1,8 @@
-"""Transitions: what a request makes of a transactional id's row. The answers to wrong requests are those of Kafka 4.3.
+"""Transitions: how each request changes a transactional ID's row. The errors for invalid requests are those of Kafka
+4.3.
 
-Each function returns the new row. If nothing is to be written, that is the row that it was given. Where a row may get another producer id,
-the caller passes one as `fresh_id` once it is asked for it by `ProducerIdNeeded`.
+Each function returns the new row. If nothing is to be written, that is the row that it was given. Where a row may get
+another producer id, the caller passes one as `fresh_id` once it is asked for it by `ProducerIdNeeded`.
 """
 
 from __future__ import annotations
@@ -64,7 +65,7 @@ class TransactionStatus(IntEnum):
 
 
 class ProducerEpoch(NamedTuple):
-    """Who a producer says that it is."""
+    """The producer ID and epoch that a request claims."""
 
     producer_id: int
     epoch: int
@@ -72,7 +73,7 @@ class ProducerEpoch(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Transaction:
-    """What the coordinator keeps of one transactional id. It is a value: a change makes another one."""
+    """The coordinator's state for one transactional ID. Immutable: a change creates a new value."""
 
     producer_id: int
     epoch: int
@@ -94,7 +95,7 @@ class Transaction:
 
     @property
     def producer(self) -> ProducerEpoch:
-        """Who may write now; while the transaction ends, who may write then."""
+        """The producer that may write now or, while the transaction is ending, afterwards."""
         return ProducerEpoch(self.producer_id, self.epoch) if self.next_id == NO_ID else ProducerEpoch(self.next_id, 0)
 
     @property
@@ -196,10 +197,11 @@ def verify(row: Transaction | None, asker: ProducerEpoch, places: Iterable[Trans
 def end(
     row: Transaction | None, asker: ProducerEpoch, commit: bool, now_ms: int, fresh_id: int = NO_ID, *, next_epoch: bool
 ) -> Transaction:
-    """EndTxn. The row that was given stands for a retry: what was asked for has happened.
+    """Handle EndTxn. For a retry of a request that has already taken effect, return the row unchanged.
 
-    :param next_epoch: the client speaks the newer dialect, and goes on with the epoch that the answer has.
-    :raises TransactionRefused: the producer is fenced or unknown, nothing is open, it was ended otherwise, or is still being ended.
+    :param next_epoch: the client uses the KIP-890 protocol, and continues with the epoch from the response. :raises
+    TransactionRefused: the producer is fenced or unknown, nothing is open, it was ended otherwise, or is still being
+    ended.
     """
     if row is not None and next_epoch and _ended_before(row, asker):
         _check_same_end(row, commit)

@@ -1,7 +1,7 @@
-"""What programs ask by HTTP, with the logins and rights of other clients.
+"""The HTTP APIs for programs, with the same authentication and ACLs as for Kafka clients.
 
-`service`     who asks, and which of the two answers
-`registry`    Confluent's schema registry, and the process that parses for it
-`records`     publishing and reading. `table_process` makes Arrow, Parquet, CSV and NDJSON of what is read
-`posted`      the records in a POST request
+- `service`: authenticates a request and routes it to one of the two APIs.
+- `registry`: Confluent's schema registry API, and the process that parses schemas for it.
+- `records`: publishing and reading. `table_process` converts records to Arrow, Parquet, CSV and NDJSON.
+- `posted`: the records in a POST request.
 """

@@ -1,7 +1,8 @@
-"""HttpRecords: /topics/TOPIC/records. A request becomes calls of Kafka's protocol, which the leaders answer as they would a client.
+"""The endpoint /topics/TOPIC/records. Each HTTP request becomes Kafka requests, which the leaders handle like any
+client's.
 
-So rights, quotas and the rules of topics hold by themselves. Publishes are those of an idempotent producer, and a fail-over stores
-nothing twice. Readers get what transactions have committed. Records are packed and unpacked on another thread.
+So ACLs, quotas and topic configs apply automatically. Writes use an idempotent producer, so a failover creates no
+duplicates. Readers see only committed transactions. Records are encoded and decoded on another thread.
 """
 
 from __future__ import annotations
@@ -54,7 +55,7 @@ from nebula.wire import errors
 
 VERSIONS = {"InitProducerId": 1, "Produce": 9, "ListOffsets": 5, "Fetch": 11}
 CLIENT_ID = "http"
-"""What quotas and the audit log know such requests by."""
+"""The client ID of HTTP requests in quotas and the audit log."""
 PATIENCE_S, CALL_S, AGAIN_S = 20.0, 5.0, 0.05
 """How long a partition may be without a leader that answers, how long one call may take, and the pause between two."""
 WAIT_MS, QUIET_S = 2000, 10.0
@@ -89,7 +90,7 @@ STATUS = {
 
 @dataclass
 class HttpReading:
-    """What somebody reads, and how far the answer is."""
+    """The parameters and progress of one read request."""
 
     topic: Topic
     caller: Caller
@@ -277,7 +278,7 @@ class HttpRecords:
             raise RecordRequestRefused(429, f"The quota is used up for {seconds:.1f} s.", seconds)
         return await (self._publish(call, name, caller) if posts else self._read(call, name, caller, still))
 
-    # ── calls of Kafka's protocol ───────────────────────────────────────────────────────────────────────────────────
+    # ── Kafka requests ──────────────────────────────────────────────────────────────────────────────────────────────
 
     async def _here(self, frame: bytearray, principal: str, host: str) -> bytes:
         request = wire.decode_request(memoryview(frame))
@@ -464,7 +465,7 @@ class HttpRecords:
     async def _table(
         self, reading: HttpReading, form: str, shape: dict[str, Any], still: Callable[[], object]
     ) -> AsyncGenerator[bytes, None]:
-        """The answer as `table_process` makes it, after a first piece with its notices, which comes once the types are known."""
+        """Stream the output of `table_process`. The first chunk holds its notices, and comes once the column types are known."""
         if len(self.tables) >= MAX_TABLE_RESPONSES:
             raise RecordRequestRefused(503, f"{MAX_TABLE_RESPONSES} tables are being made at this node already.")
         process, name = TaskProcess("nebula.broker.http.rest.table_process"), reading.topic.name
@@ -509,7 +510,7 @@ class HttpRecords:
     async def _pieces(
         self, reading: HttpReading, preamble: str, still: Callable[[], object]
     ) -> AsyncGenerator[bytes, None]:
-        """The answer. Nothing more is fetched or unpacked while the client has not taken what there is."""
+        """Stream the response. Nothing more is fetched or decoded until the client has read the previous chunk."""
         self._readers += 1
         try:
             yield f"retry: 1000\n{reading.place()}{preamble}\n".encode() if reading.ends is None else b""
@@ -626,7 +627,7 @@ async def _some_at_once(tasks: Sequence[Callable[[], Any]]) -> list[tuple[bool, 
 
 
 def _bear(row: dict[str, Any] | None, late: bool) -> None:
-    """A call has failed, without an answer or with this row. :raises RecordRequestRefused: it is not to be made again."""
+    """Handle a Kafka request that failed with `row`, or without a response. :raises RecordRequestRefused: it must not be retried."""
     code = row["error_code"] if row is not None else errors.LEADER_NOT_AVAILABLE
     known = BY_KAFKA.get(code)
     if late or code in STATUS or known is None or not known.retriable:

@@ -1,9 +1,10 @@
-"""SchemaRegistry: requests of Confluent's API, on whichever node they arrive. `nebula.schemas.api` says what they mean.
+"""Serves Confluent's schema registry API on any node. `nebula.schemas.api` defines the requests.
 
-1. A question is answered here, once this node's copy is current. Only a schema that is asked for by a known id needs no leader.
-2. A change goes to the leader of `_schemas`. It decides one at a time, and appends only if the log still ends where its copy did when
-   it began to decide. So no id is given twice, whoever leads next and whoever else writes to the topic.
-3. Nothing that a stranger sends is parsed as a schema in the node's process.
+1. Reads are served locally, once this node's copy is current. Only a lookup by a known ID needs no leader.
+2. Changes go to the leader of `_schemas`. It decides one at a time, and appends only if the log still ends where its
+   copy ended when it began to decide. So no ID is assigned twice, despite leader changes and other writers to the
+   topic.
+3. Untrusted input is never parsed as a schema in the node's process.
 """
 
 from __future__ import annotations
@@ -44,7 +45,7 @@ from nebula.schemas.values import framing, may_describe
 CHANGE_S, LOOK_S = 8.0, 0.2
 """Seconds for which a change looks for a leader, and between two looks at whether the one that was asked still leads."""
 MAX_PENDING_REQUESTS = 200
-"""Requests at a time. Clients that are told 503 try again."""
+"""The maximum number of concurrent requests. Further ones get 503, which clients retry."""
 MAX_CACHE_BYTES = 16 << 20
 """Bytes of the worker's answers that are kept: each producer that starts sends its schemas again."""
 SHUNNED_S = 60.0
@@ -175,7 +176,7 @@ class SchemaRegistry:
         self._schemas, self._cluster, self._topics, self._authorizer = schemas, cluster, topics, authorizer
         self._peers, self._clock, self._caller, self._aside = peers, clock, caller, aside
         self.workers = self._parser, self._decoder = TaskProcess(remembers=True), TaskProcess()
-        """Two, so that no search through odd records keeps a producer from starting."""
+        """Separate processes, so that a search through invalid records cannot keep a producer from starting."""
         self._deciding = DeferredLock()
         self._waiting = 0
         self._shunned: dict[str, float] = {}
@@ -281,7 +282,7 @@ class SchemaRegistry:
     async def _change_here(
         self, method: str, path: list[str], query: Any, body: str, principal: str, host: str
     ) -> dict[str, Any]:
-        """Decide and write. `again` in the answer: nothing was written. :raises NebulaError: it may have been written."""
+        """Decide and write a change. `again` in the result means nothing was written. :raises NebulaError: the outcome is unknown."""
         schemas, caller = self._schemas, self._caller(principal, host)
         await self._deciding.acquire()
         try:
@@ -305,7 +306,7 @@ class SchemaRegistry:
                 return {"number": 42209, "text": f"The schema is too large for the topic {SCHEMAS_TOPIC}: {refused}"}
             except NebulaError as error:
                 return {"again": str(error)}
-            try:  # on a full disk a write waits for room, and all changes would wait behind it
+            try:  # on a full disk a write would block, and delay all later changes
                 await within(self._clock, CHANGE_S, written)
             except TimeoutError:
                 raise NotLeading(f"the change may be stored later, {NOT_ON_DISK}") from None
@@ -356,9 +357,11 @@ class SchemaRegistry:
     def decoded(
         self, topic: str, part: str, data: bytes | None, headers: Sequence[HeaderPair]
     ) -> tuple[str, str] | None:
-        """The kind of schema that a key or value names, and what it says as JSON; None if that is not known. Not for the reactor's thread.
+        """Return the schema type of a key or value and its content as JSON; None if unknown. Do not call this on the
+        reactor thread.
 
-        Where rights are checked, the schema's subject must begin with the topic's name: or a record could show any schema's fields.
+        With authorization, the schema's subject must begin with the topic's name; otherwise a record could reveal any
+        schema's fields.
         """
         framed, store = framing(data, headers, part), self._schemas.store
         if framed is None or self._shunned.get(topic, 0) > self._clock.seconds():

@@ -156,7 +156,7 @@ def _allowed_methods(call: HttpCall) -> str:
 
 
 def _aside(jobs: JobRunner, rest: bool, function: Callable[[], Any]) -> Deferred[Any]:
-    """What a function returns on another thread. `rest`: it computes, so the thread rests as long afterwards."""
+    """Run a function on another thread. With `rest`, for CPU-bound work, the thread then pauses for as long as it ran."""
     outcome: Deferred[Any] = Deferred()
 
     def job() -> Job[Any]:

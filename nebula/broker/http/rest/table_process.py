@@ -1,6 +1,8 @@
-"""The process that makes one answer in Arrow, Parquet, CSV or NDJSON. pyarrow is large and slow to import, so no node loads it.
+"""The subprocess that produces one response in Arrow, Parquet, CSV or NDJSON. pyarrow is large and slow to import, so
+nodes do not load it.
 
-It is shown the batches of a range once, to find types that hold them all. If they were few it has kept them, and else it gets them again.
+A first pass over the batches infers types that fit all records. If the batches are few, the process keeps them;
+otherwise they are sent again.
 """
 
 from __future__ import annotations
@@ -97,7 +99,7 @@ class TableResponse:
 
     def _widen(self, raw: Any) -> None:
         if self._shape.widened(raw) is None:
-            self._shape.rows(raw)  # an odd record is named before the answer has begun
+            self._shape.rows(raw)  # report an invalid record before the response begins
 
     def settle(self) -> tuple[str, bool, list[str]]:
         """All was looked at. Returns the first bytes, whether the pieces are needed again, and notices for the user."""

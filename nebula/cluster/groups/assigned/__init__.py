@@ -1,26 +1,28 @@
-"""Groups whose coordinator assigns (KIP-848 and those that follow it): members hear what is theirs in answers to their heartbeats.
+"""Groups with server-side assignment (KIP-848 and its successors): members receive their assignment in heartbeat
+responses.
 
-There are three epochs, and each follows the one before it:
+There are three epochs, and each follows the previous one:
 
-    the group's      rises when a member comes, leaves or changes what it wants, and when its topics change
-    the goal's       the group's epoch for which the latest assignment was computed: what every member shall have
-    the member's     the goal's epoch that it has reached
+- The group epoch increases when a member joins, leaves or changes its subscription, and when the topics change.
+- The goal epoch is the group epoch for which the latest target assignment (the *goal*) was computed.
+- A member's epoch is the goal epoch that it has reached.
 
-A member is led to its goal alone, without a pause for the others. First it gives up what it shall not have any more, and stays at its
-epoch until it says that it has. Then it goes to the goal's epoch, with those places of its goal that nobody else has. The others follow
-as their owners give them up.
+Each member converges on its goal independently, without pausing the others. It first revokes what it must give up, and
+stays at its epoch until it confirms that. It then moves to the goal epoch with those places of its goal that no other
+member owns. The rest follow as their owners revoke them.
 
-A *place* is what is assigned: a partition to read, or a task of Kafka Streams.
+A *place* is the unit of assignment: a partition, or a Kafka Streams task.
 
-- `group`: the state machine, what it needs of its coordinator, the frame of its records, and who may commit offsets.
-- `member`: what is known of members and who has which place, what they ask, and the next step of one towards its goal.
+- `group`: the state machine, its interface to the coordinator, its record framing, and validation of offset commits.
+- `member`: member state, ownership of places, heartbeat requests, and a member's next step towards its goal.
 
 Rules:
 
 1. Pure: time is an argument, and topics, assignments and the log come from outside.
-2. Another member gets a place when its owner has said that it gave it up, or is no member any more.
-3. A member is answered when everything that the group did until then is committed. So what it is told outlives the coordinator.
-4. Every wait has an end: a session, or the time that a member has to give places up.
+2. A place is reassigned only after its owner has confirmed the revocation or is no longer a member.
+3. A member gets its response once all the group's earlier changes are committed, so the response survives a coordinator
+   failure.
+4. Every wait is bounded, by the session timeout or the rebalance timeout.
 """
 
 from nebula.cluster.groups.assigned.group import AssignedGroup

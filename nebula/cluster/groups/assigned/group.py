@@ -41,7 +41,7 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyPlace]):
     """The base of consumer groups, share groups and streams groups."""
 
     protocol_type: ClassVar[str]
-    """As clients are told it."""
+    """The protocol type reported to clients."""
     records: ClassVar[RecordFormats]
     kinds: ClassVar[RecordKinds]
 
@@ -64,7 +64,7 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyPlace]):
         self._assign_at = 0.0
         """When the next assignment may be computed."""
         self._refusal = 0
-        """What members are told instead of an answer, when another node coordinates the group or it is deleted."""
+        """The error code for all requests once another node coordinates the group or it is deleted; otherwise 0."""
         self._journal = Journal(self._row, partial(host.save, self))
 
     # ── what each kind of group says itself ─────────────────────────────────────────────────────────────────────────
@@ -84,7 +84,7 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyPlace]):
 
     @abstractmethod
     def place_of(self, topic: str, number: int) -> AnyPlace | None:
-        """What a member must have to commit offsets of this partition."""
+        """The place that a member must own to commit offsets for this partition."""
 
     @abstractmethod
     def _restore(self, name: RecordName, body: Mapping[str, Any], now: float) -> None:
@@ -108,7 +108,7 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyPlace]):
         """Check what can be checked without members. :raises GroupError: the request is not valid."""
         check_names(ask)
 
-    # ── what people and other calls ask ─────────────────────────────────────────────────────────────────────────────
+    # ── queries for display and for other APIs ──────────────────────────────────────────────────────────────────────
 
     @property
     def live(self) -> bool:
@@ -120,7 +120,7 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyPlace]):
 
     @property
     def generation(self) -> int:
-        """What stands for the generation of a classic group."""
+        """The group epoch, which corresponds to a classic group's generation."""
         return self.epoch
 
     @property
@@ -163,7 +163,9 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyPlace]):
     # ── heartbeats ──────────────────────────────────────────────────────────────────────────────────────────────────
 
     def heartbeat(self, ask: Ask, now: float, reply: GroupReply[MembershipResult[AnyPlace]]) -> None:
-        """Handle a heartbeat. `reply` gets the answer when all that it tells is committed. :raises GroupError: it is refused."""
+        """Handle a heartbeat. `reply` gets the result once the changes that it reports are committed. :raises
+        GroupError: it is refused.
+        """
         if self._refusal:
             raise GroupError(self._refusal)
         self._check(ask)
@@ -182,9 +184,10 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyPlace]):
         self._journal.write(then)
 
     def beat(self, ask: Ask, now: float) -> MembershipResult[AnyPlace]:
-        """Take note of a member that joins or stays, and lead it on. The answer counts `when_saved`.
+        """Process the heartbeat of a joining or existing member, and advance it towards its goal. The result is valid
+        `when_saved`.
 
-        :raises GroupError: it is refused.
+        :raises GroupError: the heartbeat is refused.
         """
         known = self._joining(ask) if ask.epoch == JOINS else self._known(ask)
         self._check_room(ask, known)
@@ -237,7 +240,7 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyPlace]):
             raise GroupError(errors.FENCED_INSTANCE_ID, text)
         if member is None:
             raise GroupError(errors.UNKNOWN_MEMBER_ID, f"Member {ask.member_id} is not a member of group {self.name}.")
-        # An answer may have been lost. Then the member names the epoch before, and has nothing that it may not have.
+        # If a response was lost, the member sends its previous epoch, and owns only places that are assigned to it.
         late = ask.epoch == member.previous_epoch and ask.owned is not None and ask.owned <= member.assigned.keys()
         if not leaves(ask) and ask.epoch != member.epoch and not late:
             text = f"Member {ask.member_id} has epoch {member.epoch}, not {ask.epoch}. It must give up its partitions and join again."
@@ -388,7 +391,7 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyPlace]):
         self._refusal, self.wake_at = code, NEVER
 
     def seal(self) -> bool:
-        """Begin to delete the group, if it has no members. Clients that ask for it meanwhile are told to try again."""
+        """Begin to delete the group if it has no members. Requests for it meanwhile get a retriable error."""
         if self.live or self._refusal:
             return False
         self.abandon(errors.COORDINATOR_NOT_AVAILABLE)
@@ -422,7 +425,7 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyPlace]):
         return key, self.records.encode_value(name.kind, body) if body is not None else None
 
     def _body(self, name: RecordName) -> dict[str, Any] | None:
-        """What the record has to hold now; None if it has to go. Fields that its format does not have are left out when it is written."""
+        """The record's current content; None to delete it. Fields that its format lacks are dropped when it is written."""
         kind, detail = name
         if kind == self.kinds.group:
             return {"epoch": self.epoch, "metadata_hash": self.topics_hash}
@@ -479,9 +482,9 @@ JournalRow = tuple[bytes, bytes | None]
 
 
 class Journal:
-    """A group's changes that the log does not have yet, and the answers that wait until it has them.
+    """A group's unwritten changes, and the responses that wait for them to be committed.
 
-    Remembers which records have to be written, not what is in them: that is made when they are written.
+    Only the names of changed records are tracked; their content is built when they are written.
     """
 
     def __init__(
@@ -491,9 +494,9 @@ class Journal:
         self._save = save
         self._changed: dict[RecordName, None] = {}
         self._flights: dict[int, list[OnSaved]] = {}
-        """Who waits for each batch that was written and is not committed yet, in their order."""
+        """The callbacks waiting for each written but uncommitted batch, in order."""
         self._sent: dict[int, list[RecordName]] = {}
-        """What is in each of these batches."""
+        """The records in each uncommitted batch."""
         self._serial = 0
 
     @property
@@ -536,7 +539,7 @@ class Journal:
         self._changed = dict.fromkeys([*names, *self._changed])
 
 
-# What a group gets from a coordinator that assigns: its limits, the topics, and the calls it can make.
+# The coordinator's interface to a group with server-side assignment: limits, topics and callbacks.
 
 
 @dataclass(frozen=True, slots=True)
@@ -571,11 +574,11 @@ class AssignmentTask(Protocol[AnyPlace]):
         """Members and places together; the work grows with them."""
 
     def run(self) -> dict[str, frozenset[AnyPlace]]:
-        """What each member shall have, by its id."""
+        """Compute the target assignment, by member ID."""
 
 
 class AssignedGroupHost(Protocol):
-    """What a group needs of its coordinator."""
+    """The coordinator services that a group needs."""
 
     def now(self) -> float:
         """The time in seconds, by the clock of all `now` arguments."""
@@ -614,12 +617,12 @@ class RecordKinds(NamedTuple):
     group: int
     """The group's epoch."""
     member: int
-    """What a member says of itself."""
+    """The record type of a member's metadata."""
     goal: int
     """The epoch that all goals were computed for."""
     member_goal: int
     current: int
-    """What a member has now."""
+    """The record type of a member's current assignment."""
 
     @property
     def of_member(self) -> tuple[int, int, int]:
@@ -661,7 +664,7 @@ class RecordFormats:
         return self._records.pack(form, name.kind, {"group": group, "detail": name.detail})
 
     def decode_key(self, data: bytes) -> tuple[str, RecordName] | None:
-        """The group and its record; None if this is the key of something else. :raises DecodeError: it is damaged."""
+        """Decode a key into the group and record name; None for other kinds of key. :raises DecodeError: it is corrupt."""
         kind = self._records.version(data)
         if ("response", kind) not in self._records.forms:
             return None
@@ -672,7 +675,7 @@ class RecordFormats:
         return self._records.pack(("response", kind), 0, body)
 
     def decode_value(self, kind: int, data: bytes) -> dict[str, Any]:
-        """:raises DecodeError: it is damaged, or has another version."""
+        """Decode a record's value. :raises DecodeError: it is corrupt, or has an unknown version."""
         return self._records.unpack({0: ("response", kind)}, data)
 
 

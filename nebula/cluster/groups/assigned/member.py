@@ -29,9 +29,9 @@ class ReconciliationState(IntEnum):
 
     STABLE = 0
     UNREVOKED = 1
-    """It still has to give up places."""
+    """The member still has to revoke places."""
     UNRELEASED = 2
-    """It waits for places that others still have."""
+    """The member is waiting for places that others still own."""
 
 
 @dataclass(slots=True, eq=False)
@@ -48,21 +48,21 @@ class AssignedMember(Generic[AnyPlace]):
     """How long it may take to give places up."""
     epoch: int = JOINS
     previous_epoch: int = JOINS
-    """The one before it: if an answer is lost, the member names this one again."""
+    """The previous epoch, which the member sends again if a response is lost."""
     state: ReconciliationState = ReconciliationState.STABLE
     assigned: dict[AnyPlace, int] = field(default_factory=dict)
-    """What it may have -> the epoch in which it got that."""
+    """The assigned places, each with the epoch in which it was assigned."""
     revoking: dict[AnyPlace, int] = field(default_factory=dict)
-    """What it has to give up, and may still commit offsets of -> the epoch in which it got that."""
+    """The places to revoke, for which the member may still commit offsets, each with the epoch in which it was assigned."""
     heard_at: float = 0.0
     revoke_until: float = NEVER
     """When it is removed if it has not given up its places."""
     told: bool = False
-    """Was it told of its present places?"""
+    """Whether the member has been sent its current assignment."""
 
     @property
     def said(self) -> tuple[object, ...]:
-        """What its record says."""
+        """The values stored in the member's metadata record."""
         return self.instance_id, self.rack, self.client_id, self.client_host, self.rebalance_ms, *self.wants
 
     @property
@@ -87,7 +87,7 @@ class AssignedMember(Generic[AnyPlace]):
         return 0
 
     def reach(self, epoch: int) -> None:
-        """It goes to this epoch."""
+        """Advance the member to `epoch`."""
         if epoch != self.epoch:
             self.previous_epoch, self.epoch = self.epoch, epoch
 
@@ -211,12 +211,12 @@ def reconcile(
     return before != (member.epoch, member.state, member.assigned, member.revoking)
 
 
-# Heartbeats: the one request with which members join, stay and leave; and its answer.
+# Heartbeats: the one request with which members join, stay and leave, and its response.
 
 
 @dataclass(slots=True)
 class MemberHeartbeat(ABC, Generic[AnyMember, AnyPlace]):
-    """What members of every kind say in a heartbeat. What is None has not changed."""
+    """The heartbeat fields common to all kinds of member. None means unchanged."""
 
     member_id: str
     epoch: int
@@ -233,7 +233,7 @@ class MemberHeartbeat(ABC, Generic[AnyMember, AnyPlace]):
     @property
     @abstractmethod
     def full(self) -> bool:
-        """Does it say everything? Then the member may have missed an answer, and is told everything."""
+        """Whether all fields are present. The member may then have missed a response, and gets a full one."""
 
     @property
     @abstractmethod
@@ -259,7 +259,7 @@ class MembershipResult(NamedTuple, Generic[AnyPlace]):
     member_id: str
     epoch: int
     assigned: tuple[AnyPlace, ...] | None = None
-    """What the member shall have; None if that has not changed."""
+    """The member's assignment; None if unchanged."""
 
 
 def check_names(ask: MemberHeartbeat[Any, Any]) -> None:

@@ -223,7 +223,7 @@ class Group(OffsetsOwner):
         return topics_of(metadata) if self.protocol_type == CONSUMER else None
 
     def _check_ask(self, ask: JoinRequest, asker: GroupMember | None = None) -> None:
-        """Check a JoinGroup. :raises GroupError: the group could not agree on a protocol with this member, or has no room for it."""
+        """Validate a JoinGroup. :raises GroupError: the member shares no protocol with the group, or would exceed its limits."""
         if not ask.protocol_type or not ask.protocols:
             raise GroupError(errors.INCONSISTENT_GROUP_PROTOCOL)
         alone = len(self.roster) == (asker is not None)
@@ -481,7 +481,7 @@ class Group(OffsetsOwner):
             member.refuse(code)
 
     def seal(self) -> bool:
-        """Begin to delete the group, if it has no members. Clients that ask for it meanwhile are told to try again."""
+        """Begin to delete the group if it has no members. Requests for it meanwhile get a retriable error."""
         if self.state != EMPTY:
             return False
         self._move(GroupTransition.DELETION_BEGINS)
@@ -537,7 +537,7 @@ class Group(OffsetsOwner):
         self._set_wake(now)
 
 
-# What a group gets from its coordinator: its limits, and the calls it can make.
+# The coordinator's interface to a classic group: limits and callbacks.
 
 
 @dataclass(frozen=True, slots=True)
@@ -567,7 +567,7 @@ class GroupSettings(OffsetLimits):
 
 
 class Host(Protocol):
-    """What a group needs of its coordinator."""
+    """The coordinator services that a group needs."""
 
     rebalances: RebalanceLog
 

@@ -1,4 +1,4 @@
-"""One member of a group, its requests and their answers."""
+"""A member of a classic group, with its requests and responses."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ class JoinRequest(NamedTuple):
     reason: str = ""
     """Why the client joins, in its own words (KIP-800). The text may be of any length, so it is cut wherever it is kept."""
     can_skip: bool = False
-    """The client understands `skip_assignment` (KIP-814). So a static leader that comes back may be told that it leads."""
+    """Whether the client supports `skip_assignment` (KIP-814), so that a returning static leader can be named as the leader."""
     line: MemberConnection | None = None
     """The connection that it came through."""
 
@@ -60,7 +60,7 @@ class JoinRequest(NamedTuple):
 
 
 class JoinResult(NamedTuple):
-    """The answer to JoinGroup. Only the leader gets the `members` (id, instance id, metadata)."""
+    """The response to JoinGroup. Only the leader gets the `members` (id, instance id, metadata)."""
 
     member_id: str
     generation: int
@@ -90,9 +90,9 @@ class GroupMember:
     heard_at: float = 0.0
     """When its last request came, in seconds."""
     on_joined: GroupReply[JoinResult] | None = None
-    """Sends the answer to its JoinGroup; set only while it waits for that."""
+    """Sends the JoinGroup response; set only while the member waits for it."""
     on_synced: GroupReply[SyncResult] | None = None
-    """Sends the answer to its SyncGroup; set only while it waits for that."""
+    """Sends the SyncGroup response; set only while the member waits for it."""
     synced: bool = True
     """Has it asked for its assignment in this generation?"""
     line: MemberConnection | None = None
@@ -113,11 +113,11 @@ class GroupMember:
 
     @property
     def gone(self) -> bool:
-        """Has the connection of its latest request ended? Then no answer reaches it."""
+        """Whether the connection of the member's latest request has closed, so that no response can reach it."""
         return self.line is not None and not self.line.open
 
     def silent(self, now: float) -> bool:
-        """Is its session over? Not while it waits for an answer, unless it has gone meanwhile."""
+        """Whether the session has expired. It does not expire while a connected member waits for a response."""
         return self.expires_at <= now and (self.gone or not self.waiting)
 
     def look_at(self, now: float) -> float:
@@ -125,7 +125,7 @@ class GroupMember:
         return self.expires_at if self.expires_at > now else now + LOOK_S
 
     def answered(self, now: float) -> None:
-        """It is given the answer that it waits for: its session begins anew, if it is still there."""
+        """Restart the session when a waiting member gets its response, if it is still connected."""
         if not self.gone:
             self.heard_at = max(self.heard_at, now)
 

@@ -49,7 +49,7 @@ class StreamsRecordKind(IntEnum):
     MEMBER_GOAL = 21
     CURRENT = 22
     TOPOLOGY = 23
-    """What the application is made of."""
+    """The record type of the application's topology."""
 
 
 STREAMS_KINDS = RecordKinds(
@@ -137,11 +137,11 @@ class StreamsGroup(AssignedGroup[StreamsHeartbeat, StreamsMember, StreamsTask]):
         super().__init__(name, host, StreamsRoster())
         self._settings = settings
         self.topology: StreamsTopology | None = None
-        """What the first member said. It holds until no member is left."""
+        """The topology that the first member sent. It applies until the group is empty."""
         self._brought: StreamsTopology | None = None
         """That of a member that is joining, if it replaces the group's."""
         self.topics = TopicCheck()
-        """What came out when the topology was last compared with the topics."""
+        """The result of the last check of the topology against the topics."""
         self.validated = -1
         """The epoch of the topology whose topics were all there when the group's epoch began; -1 if some were missing."""
         self.standbys = 0
@@ -186,7 +186,7 @@ class StreamsGroup(AssignedGroup[StreamsHeartbeat, StreamsMember, StreamsTask]):
         return StreamsTask(TaskRole.ACTIVE, found, number) if found is not None else None
 
     def statuses(self, member: StreamsMember) -> list[StatusRow]:
-        """What a member is told of the group."""
+        """The group statuses to report to a member."""
         rows = []
         if self.topology is not None and member.topology_epoch < self.topology.epoch:
             text = f"The member's topology epoch {member.topology_epoch} is behind the group's topology epoch {self.topology.epoch}."
@@ -208,9 +208,10 @@ class StreamsGroup(AssignedGroup[StreamsHeartbeat, StreamsMember, StreamsTask]):
         check_streams_heartbeat(ask)
 
     def beat(self, ask: StreamsHeartbeat, now: float) -> MembershipResult[StreamsTask]:
-        """Take note of a member that joins or stays, and lead it on. The answer counts `when_saved`.
+        """Process the heartbeat of a joining or existing member, and advance it towards its goal. The result is valid
+        `when_saved`.
 
-        :raises GroupError: it is refused.
+        :raises GroupError: the heartbeat is refused.
         """
         if not self.live:  # others start at the same time, and each would move tasks
             self._assign_at = max(self._assign_at, now + self.settings.initial_delay_s)
@@ -356,7 +357,7 @@ class StreamsGroup(AssignedGroup[StreamsHeartbeat, StreamsMember, StreamsTask]):
             self.restore_member(detail, _said(body) if kind == StreamsRecordKind.MEMBER else _reached(body), now)
 
 
-# What a streams group gets from its coordinator: limits, and one computation of who shall have which task.
+# The coordinator's interface to a streams group: limits, and the computation of a task assignment.
 
 
 @dataclass(frozen=True, slots=True)
@@ -393,7 +394,7 @@ class TaskAssignment:
         return len(self.members) + sum(self.tasks.values()) * (1 + self.standbys)
 
     def run(self) -> dict[str, frozenset[StreamsTask]]:
-        """What each member shall have, by its id."""
+        """Compute the target assignment, by member ID."""
         return assign_tasks(self.members, self.tasks, self.stateful, self.standbys)
 
 
@@ -565,7 +566,7 @@ class _Assignment:
         return self._process_of[member_id].members[member_id] < quota.each
 
     def _holder_of_copy(self, task: TaskId) -> str | None:
-        """Who had a copy and has least to do now. Its process must not have the task already."""
+        """The least loaded member that had a standby of the task, and whose process does not have the task yet."""
         holders = [holder for holder in self._copies_before.get(task, ()) if task not in self._process_of[holder].tasks]
 
         def busy(member_id: str) -> tuple[float, int]:
@@ -632,9 +633,10 @@ class _Assignment:
 def assign_tasks(
     members: Mapping[str, TaskClient], tasks: Mapping[str, int], stateful: Collection[str], copies: int
 ) -> dict[str, frozenset[StreamsTask]]:
-    """Who shall have which task, by member id.
+    """Assign tasks to members, by member ID.
 
-    :param tasks: how many each subtopology has. :param stateful: the subtopologies whose tasks have state, and so `copies` standbys.
+    :param tasks: the number of tasks of each subtopology.
+    :param stateful: the subtopologies whose tasks have state, and so get `copies` standbys.
     """
     every = [(part, number) for part, count in tasks.items() for number in range(count)]
     with_state = [task for task in every if task[0] in stateful]

@@ -14,14 +14,14 @@ from nebula.wire import errors
 
 
 class TaskRole(IntEnum):
-    """What a member does with a task."""
+    """A member's role for a task."""
 
     ACTIVE = 0
-    """It reads and writes."""
+    """The member processes the task's records."""
     STANDBY = 1
-    """It keeps a copy of the state."""
+    """The member keeps a copy of the task's state."""
     WARMUP = 2
-    """It builds such a copy, to run the task soon."""
+    """The member is building a copy of the state, to run the task soon."""
 
 
 class StreamsTask(NamedTuple):
@@ -53,7 +53,7 @@ class StreamsMember(AssignedMember[StreamsTask]):
 
     @property
     def wants(self) -> tuple[object, ...]:
-        """What it says of itself beside its name."""
+        """The member's metadata, apart from its ID."""
         return self.topology_epoch, self.process_id, self.endpoint, self.tags
 
     @property

@@ -39,7 +39,7 @@ class Subtopology(NamedTuple):
     sources: tuple[str, ...]
     """Topics of others that it reads."""
     changelogs: tuple[InternalTopic, ...]
-    """What restores its state."""
+    """The changelog topics from which the subtopology's state is restored."""
     sinks: tuple[str, ...]
     """The repartition topics that it writes."""
     repartitions: tuple[InternalTopic, ...]
@@ -183,7 +183,7 @@ NAMED = 3
 
 
 class StreamsStatus(IntEnum):
-    """What members are told of their group."""
+    """The status codes that members receive about their group."""
 
     STALE_TOPOLOGY = 0
     MISSING_SOURCE_TOPICS = 1
@@ -201,7 +201,7 @@ class StatusRow(NamedTuple):
 
 
 class TopicCheck(NamedTuple):
-    """What a topology's topics were found to be."""
+    """The result of checking a topology's topics."""
 
     trouble: StatusRow | None = None
     """Why no task can run yet."""
