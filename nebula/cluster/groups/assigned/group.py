@@ -732,6 +732,8 @@ def check_reader(group: AssignedGroup[Any, AnyMember, Any], member_id: str | Non
     if not member_id and epoch < 0:
         return
     member = _member(group, member_id or "")
+    if epoch != member.epoch and member.speaks_classic:
+        raise GroupError(errors.ILLEGAL_GENERATION, f"The member has generation {member.epoch}, not {epoch}.")
     if epoch != member.epoch:
         raise GroupError(errors.STALE_MEMBER_EPOCH, f"The member has epoch {member.epoch}, not {epoch}.")
 
