@@ -19,7 +19,7 @@ def text_of(address: tuple[str, int]) -> str:
 
 
 def bare_host(text: str) -> str:
-    """What stands before a port, without the brackets of an IPv6 address. Empty if it can be no host."""
+    """The host part of an address, without IPv6 brackets; empty if it is not a valid host."""
     host = text[1:-1] if text.startswith("[") and text.endswith("]") else text
     if not host.isprintable() or set(host) & set(" /;,[]") or (":" in host and host == text):
         return ""

@@ -23,7 +23,7 @@ Level = int
 FIRST: Level = 1
 """Topics, groups, reassignments."""
 SECOND: Level = 2
-"""Users, rights, quotas, tokens and secured links. Producers in a packed form. Followers say how far their logs are compacted."""
+"""Users, ACLs, quotas, tokens and secured links. Packed producer state. Followers report how far their logs are compacted."""
 THIRD: Level = 3
 """The controller's log says which level is finalized, and in which racks nodes stand."""
 FOURTH: Level = 4

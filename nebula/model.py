@@ -39,7 +39,7 @@ class Voter(NamedTuple):
 
 
 GroupMembers = tuple[Position, tuple[Voter, ...], tuple[Voter, ...]]
-"""Who belongs to a Raft group from a place in its log on: voters, and learners."""
+"""A Raft group's membership from a log position on: the position, the voters and the learners."""
 
 
 class TopicPartition(NamedTuple):
@@ -87,7 +87,7 @@ class DiskFailed(NebulaError):
 
 
 class DiskFull(NebulaError):
-    """No log of this node is written to until its disk has room again; the client tries again later."""
+    """The disk is full, and no log of this node accepts writes until space is free. Clients retry."""
 
     code = "NEB-1306"
 

@@ -1,6 +1,6 @@
-"""Ports: where a node listens that was started with port P and told nothing else. No other module knows the distances.
+"""The default ports of a node, derived from its one port P. No other module knows the offsets.
 
-So nodes on one machine need one number each.
+So each node on a machine needs only one port number.
 """
 
 from __future__ import annotations

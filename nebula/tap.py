@@ -125,7 +125,7 @@ class Options(usage.Options):  # type: ignore[misc]
         return self.settings.workers > 1 and not self.settings.worker
 
     def _of_worker(self, settings: NodeSettings) -> NodeSettings:
-        """What this process runs with. :raises StartRefused: one of the machine's workers could not start."""
+        """The settings of this worker process. :raises StartRefused: one of the machine's workers could not start."""
         if settings.workers == 1 and not settings.worker:
             return settings
         require_linux("The setting workers")

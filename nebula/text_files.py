@@ -1,7 +1,7 @@
-"""Text of files that people bring: secrets, passwords, settings and records, as their editors and shells save them.
+"""Decodes user-supplied text files (secrets, passwords, settings, records) as editors and shells save them.
 
-A file that marks its encoding by a byte-order mark is decoded, and the mark is no part of the text. Everything else is UTF-8. A legacy
-code page cannot be told from another one, so it is refused and never guessed.
+A byte-order mark selects the encoding and is stripped. Everything else is UTF-8. Legacy code pages cannot be
+distinguished from each other, so they are refused rather than guessed.
 """
 
 from __future__ import annotations

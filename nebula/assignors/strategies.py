@@ -50,7 +50,7 @@ def in_order(members: Mapping[str, TopicSubscription]) -> list[str]:
 
 
 def readers_of(topics: Iterable[str], members: Mapping[str, TopicSubscription]) -> dict[str, tuple[str, ...]]:
-    """Who subscribes to each topic, in order; topics that nobody reads are left out. Topics with the same readers share one tuple."""
+    """The subscribers of each topic, in order, omitting topics without any. Topics with the same subscribers share one tuple."""
     order = {name: number for number, name in enumerate(in_order(members))}
     alike: dict[frozenset[str], list[str]] = {}
     for name in order:
@@ -136,7 +136,7 @@ def sticky_assign(partitions: Mapping[str, int], members: Subscriptions) -> dict
 
 
 class MemberLoads:
-    """What each member has. A *circle* is the members that read a topic; many topics have the same one, so work is done by circles."""
+    """The load of each member. A *circle* is the set of a topic's subscribers; many topics share one, so work is done per circle."""
 
     def __init__(self, names: list[str], readers: Mapping[str, tuple[str, ...]]) -> None:
         self._order = {name: number for number, name in enumerate(names)}

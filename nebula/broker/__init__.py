@@ -1,13 +1,13 @@
-"""The broker: the acting half of a node. Only here are a reactor, sockets, threads and a real disk.
+"""The broker: the half of a node that performs I/O. Only it has a reactor, sockets, threads and a real disk.
 
-The packages beside it (`nebula.raft`, `nebula.storage`, `nebula.cluster` and others) decide: they are given messages and the time, and
-return what is to be done. The broker does it.
+The packages beside it (`nebula.raft`, `nebula.storage`, `nebula.cluster` and others) decide: they are given messages
+and the time, and return what is to be done. The broker does it.
 
-The wings
-=========
+The layers
+==========
 
-`node.py` puts the wings together, starts them and stops them in order. A wing knows only the wings below it, and nobody but `node.py`
-knows the node. Import contracts in `pyproject.toml` check that.
+`node.py` assembles the layers, starts them and stops them in order. A layer imports only the layers below it, and only
+`node.py` knows the node. Import contracts in `pyproject.toml` check that.
 
     node            the composition
     http            the console, the REST API and the schema registry    cluster_secret    joining, and rotating the secret
@@ -19,53 +19,57 @@ knows the node. Import contracts in `pyproject.toml` check that.
     trust           what the nodes of a secured cluster prove to each other
     process         the event loop, threads, counters, the log
 
-Each wing's `__init__.py` says what its modules do, and where to begin.
+Each layer's `__init__.py` says what its modules do, and where to begin.
 
-The way of a publish
-====================
+The path of a produce request
+=============================
 
 The C extension performs these steps for nearly all produce requests (`replicas/fast_path.py`). In Python they are:
 
 1. `kafka/server.py` has the clients' connections.
-2. `kafka/client_sockets.py` takes publishes of one plain batch. All other requests go through the table in
-   `kafka/api_table.py`, and publishes among them to `kafka/apis/produce.py`.
-3. `replicas/replica.py` gives each batch its offsets, and gives it to Raft. The publish waits.
-4. At the end of the reactor's turn `replicas/drain.py` sends, writes and syncs what all replicas want. Its order is a contract: read it
+2. `kafka/client_sockets.py` handles produce requests with one plain batch. All other requests go through the table in
+   `kafka/api_table.py`, and the remaining produce requests to `kafka/apis/produce.py`.
+3. `replicas/replica.py` gives each batch its offsets, and gives it to Raft. The request waits.
+4. At the end of the reactor's turn `replicas/drain.py` sends, writes and syncs what all replicas want. Its order is a
+   contract: read it
    before you change anything there.
-5. When a majority has the batch on disk, `replicas/appends.py` answers.
+5. When a majority has the batch on disk, `replicas/appends.py` acknowledges it.
 
-The way of a command
-====================
+The path of a command
+=====================
 
-Creating a topic, moving a replica and registering a node are commands. They change the cluster's state, which is the same on all nodes.
+Creating a topic, moving a replica and registering a node are commands. They change the cluster's state, which is the
+same on all nodes.
 
-1. `control/creation.py` plans a topic; other calls build their command themselves.
+1. `control/creation.py` plans a topic; other handlers build their command themselves.
 2. `control/controller.py` appends it to the controller's log, on whichever node leads that, and applies it on every node once it is
    committed.
-3. `control/assigned_replicas.py` opens and deletes this node's replicas as the new state says. It does so after the turn's work,
+3. `control/assigned_replicas.py` opens and deletes this node's replicas as the new state says. It does so at the end of
+   the reactor turn,
    never in the middle of the drain.
 
 Where to look
 =============
 
-    a wrong answer to a client                      the call's method,   by the table in `kafka/api_table.py`
+    a wrong response to a client                    the API's handler, by the table in `kafka/api_table.py`
     a wrong error code                              `kafka/refusals.py`
-    a login that fails                              `kafka/auth/authentication.py`
-    a right that is missing, or is not asked for    `kafka/auth/request_checks.py`, and the call's row in `kafka/api_table.py`
+    failed authentication                           `kafka/auth/authentication.py`
+    an ACL that is missing, or is not checked       `kafka/auth/request_checks.py`, and the API's row in `kafka/api_table.py`
     nodes that do not trust each other              `trust/node_trust.py`
-    who leads, as clients hear it                   `control/view.py`
+    the leaders that clients are given              `control/view.py`
     elections after a node's death                  `replicas/presence.py`, then `replicas/dormancy.py`
     a replica that moves, or is to move             `control/replica_mover.py`
     a consumer group's rebalance                    `coordinators/consumer_groups.py`, then `nebula.cluster.groups`
     a transaction that does not end                 `coordinators/transaction_coordinators.py`, then `nebula.cluster.transactions`
     records that are deleted or compacted           `upkeep/retention.py`, `upkeep/compaction.py`
     a full or failing disk                          `disk/space.py`, `disk/commit.py`
-    damaged files                                   `replicas/repair.py`, `upkeep/upkeep.py`
+    corrupt files                                   `replicas/repair.py`, `upkeep/upkeep.py`
     a port, a listener, an advertised address       `network/listeners.py`, `nebula.ports`
-    a metric                                        the wing's own samples; `monitoring/observer.py` joins them
+    a metric                                        the layer's own samples; `monitoring/observer.py` joins them
     a setting of the node                           `settings.py`
 
-To test a part, take `tests.simulator.host.ManualHost`: the production replicas over a simulated disk, with time in the test's hand.
+To test a part, take `tests.simulator.host.ManualHost`: the production replicas over a simulated disk, with a clock that
+the test controls.
 """
 
 from nebula import moved

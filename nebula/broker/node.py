@@ -104,7 +104,7 @@ class NebulaNode(MultiService):
         self.breaker = ""
         """The Unix socket of whoever breaks nodes on purpose, or its place if nobody does; empty unless the cluster is for coding."""
         self.attached: list[Attached] = []
-        """What runs beside the node, and needs its order of start and stop: HTTP, the supervisor's notices."""
+        """Services that start and stop in order with the node: HTTP, and notifications to the supervisor."""
 
     # ── start ───────────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -204,7 +204,7 @@ class NebulaNode(MultiService):
         self.maintenance = Maintenance(self.view, self.replicas, self.peers)
 
     def _serve_clients(self) -> None:
-        """What clients may ask, and publishing in process."""
+        """Set up the Kafka server and in-process publishing."""
         self.broker = broker = ServiceHost(
             self.identity, self.view, self.replicas, self.peers, self.listeners, self.settings,
             clock=self.clock, reactor=self.reactor, rng=self.rng, serve=self.calls.serve, jobs=self._thread, trust=self.trust,
@@ -229,7 +229,7 @@ class NebulaNode(MultiService):
         )  # fmt: skip
 
     def _gossip(self) -> None:
-        """Who else is there, by word of mouth. It begins to listen."""
+        """Set up gossip and start listening."""
         seeds = self.settings.peers.values()
         known = gossip_cluster(self.identity.me, self.identity.cluster, seeds, self.listeners, self.rng, self.clock)
         seal = gossip_seal(self.identity.node, self.trust, self.rng)
@@ -237,7 +237,7 @@ class NebulaNode(MultiService):
         self.gossip.listen(*self.listeners.gossip)
 
     def _secure(self) -> None:
-        """What looks after the secret while the node runs."""
+        """Set up the management of the cluster secret."""
         self.security = NodeSecurity(
             self.settings,
             self.identity,
@@ -252,7 +252,7 @@ class NebulaNode(MultiService):
         )
 
     def _observe(self) -> None:
-        """What the node shows of itself."""
+        """Set up monitoring: events, metrics and health checks."""
         self.replicas.listen(self.observer)
         self.troubles = troubles = HealthChecks(
             self.clock, self.view, self.replicas, self.peers, self.coordinators, self.lag, self.long_turns,
@@ -270,7 +270,7 @@ class NebulaNode(MultiService):
         )  # fmt: skip
 
     def _serve_peers(self) -> None:
-        """What the other nodes of the cluster may ask of this one."""
+        """Register the calls that this node serves to its peers."""
         serve = self.calls.serve
         self.host.serve_peers(serve)
         self.security.serve_peers(serve)
@@ -324,7 +324,7 @@ class NebulaNode(MultiService):
         return self.membership.formation.awaited
 
     async def _order(self, name: str, value: str, caller: Caller) -> None:
-        """What a person may order by a client, and Kafka's protocol has no call for."""
+        """Execute an operator's order for which the Kafka protocol has no API."""
         if name in ORDERS:
             await self.maintenance.order(name, value)
             return self.broker.audit.changed(caller, ORDERS[name], [value], "")
@@ -334,7 +334,7 @@ class NebulaNode(MultiService):
         self.broker.audit.changed(caller, "Finalize level", [value], "")
 
     async def _report(self, path: str, reader: Caller) -> Any:
-        """What clients are told of the cluster, and of this node: whether it is ready, and how well it is secured."""
+        """Build a report for a client on the cluster or this node, such as its readiness or security status."""
         if path == "levels":
             return self.broker.level.report()
         if path == "security":

@@ -23,9 +23,9 @@ from nebula.worker_names import MAX_WORKERS
 
 T = TypeVar("T")
 NAME = re.compile(r"[A-Za-z0-9_-][A-Za-z0-9._-]{0,63}")
-"""What a node's name may be: datagrams, logs and the name of the data directory contain it."""
+"""The valid node names. They appear in datagrams, logs and the name of the data directory."""
 RACK_LETTERS = 100
-"""Each answer about the cluster names the racks of all nodes."""
+"""The maximum length of a rack name. Every metadata response includes the racks of all nodes."""
 NUMBERS: Mapping[str, tuple[type[int] | type[float], float, float]] = {
     "workers": (int, 1, MAX_WORKERS),
     "worker": (int, 0, MAX_WORKERS),

@@ -60,7 +60,7 @@ class GossipSettings:
     calm_interval: float = 0.0
     """Between two probes while all is well, if that is longer."""
     probe_timeout: float = 0.15
-    """After this time without an answer, others are asked to ping; after three times as long the target is suspect."""
+    """After this time without an ack, other members are asked to ping; after three times as long, the target is suspect."""
     indirect: int = 3
     suspicion_min: float = 1.0
     suspicion_max: float = 2.0
@@ -137,7 +137,7 @@ class GossipCluster:
         return outgoing
 
     def events(self) -> list[MemberEvent]:
-        """What changed about other members: (name, "alive" | "suspect" | "dead" | "left" | "updated"). Each is returned once."""
+        """The status changes of other members: (name, "alive" | "suspect" | "dead" | "left" | "updated"). Each is returned once."""
         events = list(self._table.events)
         self._table.events.clear()
         return events
@@ -224,7 +224,7 @@ class GossipCluster:
 
     @property
     def is_calm(self) -> bool:
-        """Are there other members, none of them suspect, with nothing to be told and no answer missing?"""
+        """Whether there are other members, none is suspect, and no update or ack is outstanding."""
         if self._news or self._probes or self.health.score:
             return False
         return {entry.status for entry in self._table.live()} == {Status.ALIVE}
@@ -561,14 +561,14 @@ class Cookies:
         self._most = most
         self._theirs: OrderedDict[HostPort, int] = OrderedDict()
         self.ours = lru_cache(most)(self._ours)
-        """What an address has to echo. Never 0, which stands for none."""
+        """The cookie that an address must echo. Never 0, which means none."""
 
     def _ours(self, address: HostPort) -> int:
         digest = hashlib.blake2b(repr(address).encode(errors="replace"), key=self._secret, digest_size=8).digest()
         return int.from_bytes(digest, "big") | 1
 
     def theirs(self, address: HostPort) -> int:
-        """What `address` wants echoed; 0 if it never said."""
+        """The cookie to echo to `address`; 0 if it has sent none."""
         return self._theirs.get(address, 0)
 
     def remember(self, address: HostPort, cookie: int) -> None:
@@ -578,17 +578,17 @@ class Cookies:
             self._theirs.popitem(last=False)
 
 
-# Pings that wait for an answer, and what a missing answer says about our own health.
+# Pending pings, and what a missed ack implies about this member's own health.
 
 MAX_PROBES = 512
 """Pings that may wait at once: one per seed, per probe, and per member that asked for one. Above it no more are sent."""
 
 
 class Purpose(Enum):
-    """What a ping is for, and so what it means if no answer comes."""
+    """The purpose of a ping, which determines what a missed ack means."""
 
     PROBE = auto()
-    """Without an answer the target becomes a suspect."""
+    """Without an ack, the target becomes suspect."""
     JOIN = auto()
     """Sent to a seed, or to a member that is believed dead. A missing answer means nothing."""
     RELAY = auto()
@@ -597,7 +597,7 @@ class Purpose(Enum):
 
 @dataclass(slots=True, kw_only=True)
 class Probe:
-    """One ping that waits for an answer."""
+    """A ping that is waiting for its ack."""
 
     nonce: int
     purpose: Purpose
@@ -639,13 +639,10 @@ class LocalHealth:
             self.worse()
 
 
-# What is believed of all other members.
-#
-# Rules:
-#
-# 1. A new claim replaces the present one only if its weight is higher (`member.py`). A new address needs a higher number.
-# 2. A member that is not in the table is not added as dead or left. Such entries would go round for ever.
-# 3. There are at most `most` entries. Dead and departed members make room for live ones; if there are none, nobody is added.
+# The membership table. Rules: 1. A new claim replaces the current one only if its weight is higher (`member.py`). A new
+# address needs a higher number. 2. An unknown member is not added as dead or left, because such entries would circulate
+# forever. 3. There are at most `most` entries. Dead and departed members are evicted for live ones; if there are none,
+# no member is added.
 
 MAX_EVENTS = 4096
 """Events kept until the caller asks for them: enough for several changes of every member. The oldest go first."""
@@ -680,7 +677,7 @@ class Suspicion:
 
 @dataclass(slots=True)
 class KnownMember:
-    """What is believed of one member."""
+    """The table's entry for one member."""
 
     member: Member
     status: Status

@@ -1,7 +1,7 @@
-"""What is said of a member, and the order of claims about it.
+"""Members, claims about them, and the precedence of claims.
 
-Rule: of two claims about one name, the one with the higher (number, rank) holds. Every member applies this rule by itself,
-in whatever order the claims arrive, and so all come to believe the same.
+Of two claims about one name, the one with the higher (number, rank) wins. Every member applies this rule independently
+of arrival order, so all converge.
 """
 
 from __future__ import annotations
@@ -23,14 +23,14 @@ MAX_HOST = 128
 """Bytes of an address. Every datagram carries it, so a longer host name needs a shorter alias in DNS."""
 MAX_VERSION = 32
 MAX_META = 200
-"""Bytes of encoded meta. With the bounds above, a ping has room for a claim about its sender and one about its target."""
+"""The maximum size of encoded metadata. With the limits above, a ping can hold a claim about its sender and one about its target."""
 MAX_NUMBER = 1 << 62
 UNSPECIFIED = ("", "0.0.0.0", "::")
 """Hosts that mean "wherever this datagram came from"."""
 
 
 class Status(StrEnum):
-    """What is believed of a member. Of two claims with the same number, the status that stands later here wins."""
+    """A member's status. Of two claims with the same number, the status listed later here wins."""
 
     ALIVE = "alive"
     SUSPECT = "suspect"
@@ -44,7 +44,7 @@ STATUSES = tuple(Status)
 
 @dataclass(frozen=True, slots=True)
 class Member:
-    """What a member says of itself."""
+    """A member's description of itself."""
 
     name: NodeName
     incarnation_id: str
@@ -62,7 +62,7 @@ class Member:
 
 
 class MemberState(NamedTuple):
-    """What is believed of a member."""
+    """The local view of a member."""
 
     member: Member
     status: Status
@@ -72,7 +72,7 @@ class MemberState(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Claim:
-    """What one member says about another, or about itself."""
+    """One member's statement about another member, or about itself."""
 
     member: Member
     status: Status

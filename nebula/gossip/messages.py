@@ -6,8 +6,8 @@ Numbers are big-endian, and `text` is a length byte and UTF-8::
     count:u8 count × (name:text incarnation:text host:text port:u16 version:text meta:text status:u8 number:u64 by:text)
     padding
 
-`echo` is the cookie that the sender last received from this address (0: none), `cookie` the one it wants echoed. `proved`
-says in an answer whether the question's echo was right. The padding behind the claims is ignored.
+`echo` is the cookie that the sender last received from this address (0: none), `cookie` the one it wants echoed.
+`proved` in a response states whether the request's echo was correct. The padding after the claims is ignored.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ LARGEST = 1400
 MAX_CLAIMS = 255
 """The count byte allows this many; the size of a datagram allows some 60."""
 QUESTION_SIZE = 192
-"""Pings are padded to this size. Any answer without claims is shorter, so even a stranger's ping may be answered."""
+"""Pings are padded to this size. A response without claims is shorter, so answering an unverified sender cannot amplify traffic."""
 
 REMEMBERED = 256
 """Claims, and those of so many datagrams: where nothing changes, members say the same again and again."""
@@ -172,5 +172,5 @@ class _Reader:
 
 @lru_cache(REMEMBERED)
 def _claims(data: bytes) -> tuple[Claim, ...]:
-    """What a datagram ends with: its claims, and the padding behind them."""
+    """Parse the end of a datagram: the claims, followed by padding."""
     return _Reader(data, 0).claims()

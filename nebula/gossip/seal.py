@@ -36,7 +36,7 @@ _HEAD = struct.Struct(">QQQ")
 
 @dataclass(slots=True)
 class HeardSender:
-    """What came from one sender."""
+    """The record of datagrams received from one sender."""
 
     began: int
     highest: int

@@ -1,4 +1,4 @@
-"""What a worker's process does first, before it is a node like any other."""
+"""The entry point of a worker process, which runs before it starts as an ordinary node."""
 
 from __future__ import annotations
 

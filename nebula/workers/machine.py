@@ -1,9 +1,10 @@
-"""Machine: the supervisor of a machine's workers. It starts, watches and stops them, and does nothing else.
+"""The supervisor of a machine's workers. It only starts, monitors and stops them.
 
-At a machine's first start the first worker is started alone, for it may found a cluster and make its secret. The others join by it.
+At a machine's first start, the first worker starts alone, because it may found a cluster and create its secret. The
+others join through it.
 
-A worker that ends is started again; if it ends again before it was ready, after a longer pause each time. If one refuses its first start,
-the machine stops: another try would not mend a setting.
+A worker that exits is restarted, with growing backoff if it exits again before it is ready. If a worker refuses its
+first start, the machine stops: retrying would not fix a setting.
 """
 
 from __future__ import annotations
@@ -194,19 +195,19 @@ MAX_LINE_BYTES = 1 << 16
 
 
 class WorkerStage(Enum):
-    """What a worker has reached since its start."""
+    """The startup stage that a worker has reached."""
 
     BEGUN = "begun"
-    """It has its data directory, its secret and its ports."""
+    """The worker has its data directory, secret and ports."""
     READY = "ready"
-    """It is registered in the cluster and serves clients."""
+    """The worker is registered in the cluster and serves clients."""
     CAUGHT_UP = "caught up"
     """Its replicas have all that they missed."""
     ENDED = "ended"
 
 
 class _Output(ProcessProtocol):
-    """What a process writes, line by line, and its end."""
+    """Receives a process's output line by line, and its exit."""
 
     def __init__(
         self, write: Callable[[str], None], heard: Callable[[str], None], ended: Callable[[int], None]
@@ -297,7 +298,7 @@ class WorkerProcess:
                 late.cancel()
 
     def _heard(self, state: str) -> None:
-        """The worker has told a state, as sd_notify(3) has them."""
+        """Handle a state notification from the worker, in the format of sd_notify(3)."""
         self._look_after()
         self._reach(WorkerStage.BEGUN)
         if state == "READY=1":
@@ -306,7 +307,7 @@ class WorkerProcess:
             self._reach(WorkerStage.CAUGHT_UP)
 
     def _look_after(self) -> None:
-        """It lives; it must say so again in time."""
+        """Restart the worker's watchdog timer."""
         if self._watch is not None and self._watch.active():
             self._watch.cancel()
         self._watch = self._reactor.callLater(WATCHDOG_S, self._kill, f"has hung for {WATCHDOG_S} s")

@@ -1,6 +1,8 @@
-"""What a worker tells its supervisor: all that other nodes tell systemd, and when its replicas have what they missed.
+"""A worker's notifications to its supervisor: those that other nodes send to systemd, and one when its replicas have
+caught up.
 
-Only then may the next worker be restarted. The notices go through a pipe, which needs no name that others could use.
+Only then may the next worker be restarted. Notifications go through an anonymous pipe, which other processes cannot
+open by name.
 """
 
 from __future__ import annotations

@@ -1,5 +1,6 @@
-"""NodeSecurity: keeps a node's secret, and all that follows from it: TLS between nodes, sealed gossip, certificates for clients, the login
-of the administrator."""
+"""Manages a node's cluster secret and everything derived from it: TLS between nodes, gossip encryption, certificates
+for clients, and the administrator's credentials.
+"""
 
 from __future__ import annotations
 
@@ -42,13 +43,14 @@ log = Logger()
 
 
 class SecuredStart(NamedTuple):
-    """What a node makes of its cluster's secret before it listens. `NodeSecurity` looks after the secret from then on.
+    """The security state that a node derives from the cluster secret before it listens. `NodeSecurity` manages it
+    afterwards.
 
     Empty for a node of an open cluster.
     """
 
     trust: NodeTrust | None = None
-    """What this node proves to others."""
+    """This node's credentials towards its peers."""
     first_password: str = ""
     """Of the user `admin`, if the cluster has no users yet."""
 
@@ -126,7 +128,7 @@ class NodeSecurity:
         self._audit = audit
         self._authenticator = logins
         self._warnings = LimitedWarnings()
-        """Of strangers, who may try as often as they like."""
+        """Rate-limits warnings about unauthenticated peers, which can retry without limit."""
         self._first = FirstCredentials(logins, lambda: view.leader(CONTROLLER)[0] == identity.node)
         self._rekeying: Rekeying | None = None
         self._rotation: Rotation | None = None
@@ -157,7 +159,7 @@ class NodeSecurity:
             self._previous_certificate.serve_peers(serve)
 
     async def order(self, name: str, value: str, caller: Caller) -> None:
-        """What a person orders with the commands `nebula token` and `nebula secret`. :raises ConfigRefused: it cannot be done."""
+        """Execute an order from `nebula token` or `nebula secret`. :raises ConfigRefused: it cannot be done."""
         if self.trust is None:
             raise ConfigRefused("this cluster is open, and has no secret")
         what, _, rest = name.partition("/")
@@ -191,7 +193,7 @@ class NodeSecurity:
         await replacing.run(new, self._others(), gone)
 
     def invited(self, shown: dict[str, Any]) -> dict[str, Any]:
-        """The answer to a new node with a token: the secret. It is told alike why not, whatever the reason."""
+        """Respond to a joining node's token with the cluster secret. The error is the same for every invalid token."""
         if self.trust is None:
             return {"error": "this node invites nobody"}
         digest = digest_of(shown["secret"])
@@ -232,7 +234,7 @@ class NodeSecurity:
         return 2 * len(self.trust.lost & others) > len(others) and not self._peers.hellos()
 
     def _waits(self) -> dict[str, str]:
-        """Who is not done with a new secret, and why not."""
+        """The nodes that have not finished switching to a new secret, with the reasons."""
         login = {self._identity.node: "the password of admin"} if self._first.pending else {}
         return login | (self._rotation.waits() if self._rotation is not None else {})
 
@@ -426,9 +428,10 @@ def security_report(
     guarded: bool,
     reached_at: str,
 ) -> dict[str, Any]:
-    """``{"stage", "secret", "accepts", "number", "certificate", "authority", "without", "guarded", "open_clients", "from", "reached_at"}``.
+    """``{"stage", "secret", "accepts", "number", "certificate", "authority", "without", "guarded", "open_clients",
+    "from", "reached_at"}``.
 
-    :param others: how far the other registered nodes are, as far as they have proved it. :param guarded: do clients have to log in?
+    :param others: the verified stages of the other registered nodes. :param guarded: whether clients must authenticate.
     :param reached_at: an address that other machines may reach; empty if there is none.
     """
     bare = [each for each in clients if each.certificate is None or each.principal == ANONYMOUS]
@@ -499,7 +502,7 @@ class Rekeying:
         self._seen = self._state()
 
     def _state(self) -> tuple[int, int, int]:
-        """What differs after any change of the file."""
+        """A fingerprint that changes whenever the file changes."""
         try:
             found = os.stat(self._path)
         except OSError:

@@ -1,18 +1,21 @@
-"""Rotation: the nodes of a cluster replace their secret by themselves, once a person has given one of them a new one.
+"""Secret rotation: once an operator has given one node a new secret, all nodes switch to it automatically.
 
-Each node takes three steps: it accepts the new secret beside the old one, uses it, and forgets the old one. It takes a step when all other
-nodes have taken the one before. So two nodes never lose each other, whoever is slow, ends in the middle or starts again.
+Each node takes three steps: it accepts the new secret beside the old one, uses it, and forgets the old one. It takes a
+step once all other nodes have taken the previous one. So two nodes can always communicate, even if one is slow, crashes
+or restarts.
 
-No node leads. Each tells the others how far it is, and gives the new secret to those that have not got it. A node that is away holds up the
-rest, and both secrets count meanwhile. An expelled node is told nothing, and nobody waits for it.
+There is no leader. Each node reports its step to the others, and sends the new secret to those that lack it. A node
+that is down blocks the rotation, and both secrets stay valid meanwhile. An expelled node receives nothing and is not
+waited for.
 
 Rules:
 
-1. If there are several new secrets, because two people gave one at the same time, the newest by `Secret.rank` counts on all nodes. No
-   node goes back to an older one.
-2. Each new secret has its own list of expelled nodes, which never changes. For another list the nodes make another secret.
-3. A node that goes on after a restart finds in `ROTATION` what it was doing. Without that file it leaves its secrets alone: people may be
-   replacing them by hand.
+1. If two operators start rotations concurrently, the newest secret by `Secret.rank` wins on all nodes. No node returns
+   to an older one.
+2. Each new secret has its own list of expelled nodes, which never changes. For a different list, the nodes create
+   another secret.
+3. After a restart, a node resumes from the file `ROTATION`. Without that file it leaves its secrets alone, since an
+   operator may be replacing them by hand.
 """
 
 from __future__ import annotations
@@ -42,12 +45,12 @@ class RotationStep(IntEnum):
     """How far a node is with a new secret."""
 
     NONE = 0
-    """It does not know it."""
+    """The node does not have the new secret."""
     ACCEPTS = 1
     USES = 2
-    """It accepts the old one still."""
+    """The node uses the new secret, and still accepts the old one."""
     DONE = 3
-    """It knows no other."""
+    """The node has only the new secret."""
 
 
 def step_of(secrets: Sequence[Secret], new: Secret) -> RotationStep:
@@ -106,7 +109,7 @@ class Rotation:
             return  # it is old news
         newest = max(filter(None, (new, self.new)), key=lambda each: each.rank)
         if gone != (self.expelled if newest == self.new else theirs):
-            newest = successor([newest.number])  # somebody who is expelled may have been told of that one (rule 2)
+            newest = successor([newest.number])  # an expelled node may have received that one (rule 2)
         if (newest, gone) == (self.new, self.expelled):
             return
         if newest not in mine:
@@ -169,7 +172,7 @@ class Rotation:
         told.addCallbacks(answered, failed).addBoth(over)
 
     def _heard(self, name: NodeName, secret: str, expelled: list[Any], step: int) -> int:
-        """Another node tells of the new secret, and how far it is. The answer is how far this one is."""
+        """Handle another node's report of the new secret and its step. Return this node's step."""
         new = Secret(secret.encode())
         self.begin(new, map(str, expelled))
         self._note(name, new, step)
@@ -177,7 +180,7 @@ class Rotation:
         return step_of(self._secrets(), new)
 
     def _note(self, name: NodeName, new: Secret, step: int) -> None:
-        """Nodes only go forward, so an answer that comes late takes nothing back."""
+        """Record a node's step. Steps only increase, so a late response cannot undo one."""
         if new == self.new:
             self._steps[name] = max(
                 self._steps.get(name, RotationStep.NONE), RotationStep(min(max(step, 0), RotationStep.DONE))
@@ -217,7 +220,7 @@ class Rotation:
             return f"{self._me} cannot write {self._path}: {error.strerror or error}"
         return ""
 
-    # What is kept for a restart.
+    # State that survives a restart.
 
     def _keep(self) -> None:
         assert self.new is not None
@@ -281,14 +284,15 @@ class RotationOrder:
     def _expelled(self) -> None:
         """This node is to leave. One in foreign hands does not listen, and is locked out all the same."""
         if self._leaves:
-            return  # it was told twice
+            return  # a duplicate notification
         self._leaves = True
         text = "{me} was expelled from its cluster, and stops. To come back it needs an empty --data-dir and a token"
         self.log.critical(text, me=self._me)
         self._clock.callLater(0, self._stop)
 
     async def run(self, new: Secret, others: Collection[NodeName], expelled: Sequence[NodeName]) -> None:
-        """Begin to replace all secrets by `new`. The nodes go on with it, those that are away when they are back.
+        """Begin to replace all secrets by `new`. The nodes continue by themselves, and those that are down follow when
+        they return.
 
         :raises ConfigRefused: it can never be done; nothing was changed."""
         expelled = sorted(self._rotation.expelled.union(expelled))  # an earlier order may not be done yet

@@ -78,14 +78,14 @@ class Authority:
 def _builder(
     subject: x509.Name, issuer: x509.Name, key: ec.EllipticCurvePublicKey, serial: int, begin: datetime, end: datetime
 ) -> x509.CertificateBuilder:
-    """What all certificates have. Python 3.13 refuses those without key identifiers."""
+    """A builder with the fields common to all certificates. Python 3.13 rejects certificates without key identifiers."""
     builder = x509.CertificateBuilder(subject_name=subject, issuer_name=issuer, public_key=key, serial_number=serial)
     builder = builder.not_valid_before(begin).not_valid_after(end)
     return builder.add_extension(x509.SubjectKeyIdentifier.from_public_key(key), critical=False)
 
 
 def _usage(signs: bool) -> x509.KeyUsage:
-    """What the key may do: sign certificates, or handshakes."""
+    """The key usage extension: signing certificates, or signing handshakes."""
     return x509.KeyUsage(
         digital_signature=not signs, key_cert_sign=signs, crl_sign=signs, content_commitment=False,
         key_encipherment=False, data_encipherment=False, key_agreement=False, encipher_only=False, decipher_only=False,

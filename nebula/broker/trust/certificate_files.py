@@ -31,7 +31,7 @@ class UnusableFile(ValueError):
 
 
 class Contents(NamedTuple):
-    """What a file holds."""
+    """The parsed contents of a certificate or key file."""
 
     certificates: list[Any]
     """As `cryptography` has them, in the file's order."""

@@ -32,7 +32,7 @@ ALWAYS = ("localhost", "127.0.0.1", "::1")
 
 
 def client_authorities(secrets: Sequence[Secret]) -> bytes:
-    """What clients are to trust, as PEM: one certificate for each secret."""
+    """The CA certificates that clients should trust, as PEM: one per secret."""
     return b"".join(Authority(secret, "clients").certificate.public_bytes(Encoding.PEM) for secret in secrets)
 
 
@@ -145,13 +145,13 @@ class ClientTrust:
             trustRoot=self._clients_signed_by,
             extraCertChain=[X509.from_cryptography(each) for each in self._chain],
         )
-        options.requireCertificate = False  # who shows none logs in
+        options.requireCertificate = False  # a client without one authenticates by SASL
         options.getContext().set_alpn_select_callback(spoken)
         return now + RENEWED_AFTER, options
 
 
 def spoken(_connection: Connection, offered: Sequence[bytes]) -> Any:
-    """What is spoken over TLS, if the client asks (RFC 7301): browsers do. Twisted's own answer ends the connection if nothing fits."""
+    """Select the protocol by ALPN (RFC 7301), which browsers use. Twisted's own callback closes the connection if none matches."""
     return HTTP if HTTP in offered else NO_OVERLAPPING_PROTOCOLS
 
 

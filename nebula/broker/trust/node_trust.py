@@ -27,7 +27,7 @@ from nebula.broker.trust.stage import SecurityStage
 from nebula.model import NodeName
 
 RENEWED_AFTER = LIFETIME * 2 / 3
-"""A certificate is replaced long before it ends, with the next connection."""
+"""A certificate is renewed long before it expires, on the next connection."""
 Now = Callable[[], datetime]
 
 
@@ -42,7 +42,7 @@ def is_due(renew_at: datetime, now: datetime) -> bool:
 
 @implementer(IOpenSSLServerConnectionCreator)
 class NodeTrust:
-    """What one node shows to the others, and whom it believes."""
+    """A node's certificate and trust roots for TLS with its peers."""
 
     def __init__(
         self,
@@ -66,7 +66,7 @@ class NodeTrust:
         self._renew()
 
     def gossip_keys(self) -> list[bytes]:
-        """What gossip is sealed with: the key to use first."""
+        """The keys that protect gossip, the current one first."""
         return [secret.derive("gossip") for secret in self.secrets]
 
     def _renew(self) -> None:
@@ -104,7 +104,7 @@ class NodeTrust:
         return names.get_values_for_type(x509.DNSName) == [host_name(node)]
 
     def towards(self, node: NodeName) -> Any:
-        """How to dial a node: the handshake fails if another one answers there."""
+        """The TLS options for connecting to `node`. The handshake fails if a different node responds."""
         self._look()
         if node not in self._dialling:
             self._dialling[node] = optionsForClientTLS(

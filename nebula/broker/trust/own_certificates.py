@@ -28,7 +28,7 @@ from nebula.text_files import first_line, is_public
 ENDINGS = (".pem", ".crt", ".cer", ".der", ".key", ".p7b", ".p12", ".pfx")
 """Of the files in a directory that are read."""
 SOON = timedelta(days=14)
-"""So long before a certificate ends it is told of."""
+"""How long before a certificate expires warnings begin."""
 
 
 class CertificateFiles(NamedTuple):
@@ -38,7 +38,7 @@ class CertificateFiles(NamedTuple):
     directory: str = ""
     """Beside `paths`: all files below it with one of ENDINGS."""
     password_file: str = ""
-    """It has the pass phrase of encrypted keys."""
+    """The file with the passphrase of encrypted keys."""
     method: str = ""
     """Twisted's `sslmethod`: the name of a method of OpenSSL."""
     dh_parameters: str = ""
@@ -122,7 +122,7 @@ class OwnCertificates:
         self._shown = shown
         self.certificates = [each.certificate for each in used.values()]
         self.ends = {each.certificate: each.not_after for each in used.values()}
-        """Until when clients take each certificate: one that leads to it may end earlier."""
+        """The effective expiry of each certificate, which may be that of an earlier-expiring one in its chain."""
         self.end = min(self.ends.values())
         for text in (*problems, *filter(None, (_untimely(each, now) for each in self.certificates))):
             self.log.warn("certificates of {files}: {text}", files=self.place, text=text)
@@ -171,7 +171,7 @@ class OwnCertificates:
         return options
 
     def _context_for(self, name: bytes | None) -> SSL.Context | None:
-        """What is shown to clients that ask for this name; None: what was chosen by the address."""
+        """The TLS context for a requested server name (SNI); None keeps the one chosen by address."""
         fitting = self._fitting((name or b"").decode("ascii", "replace"))
         return fitting.getContext() if fitting is not None else None
 
@@ -195,7 +195,7 @@ def names_of(certificate: x509.Certificate) -> list[str]:
 
 
 def name_of(certificate: x509.Certificate) -> str:
-    """What a certificate is for, in few words."""
+    """A short description of a certificate: its first names, or its subject."""
     return ", ".join(names_of(certificate)[:3]) or certificate.subject.rfc4514_string()
 
 
@@ -240,7 +240,7 @@ def _has_signed(above: x509.Certificate, below: x509.Certificate) -> bool:
 
 
 def _untimely(certificate: x509.Certificate, now: datetime) -> str:
-    """What is wrong with its time; empty if nothing is."""
+    """A warning if the certificate is not valid yet, has expired or expires soon; otherwise empty."""
     names = name_of(certificate)
     if now < certificate.not_valid_before_utc:
         return f"that for {names} is not valid before {certificate.not_valid_before_utc}: clients refuse it until then"

@@ -12,13 +12,13 @@ from enum import IntEnum
 
 
 class SecurityStage(IntEnum):
-    """What a node says to others, and what it takes from them."""
+    """Which kinds of peer traffic, plaintext or secured, a node sends and accepts."""
 
     OPEN = 0
-    """It has no secret."""
+    """The node has no secret."""
     READY = 1
-    """It takes both. It links by TLS with those that can, and its gossip is not sealed."""
+    """The node accepts both kinds. It uses TLS with peers that support it, and does not seal its gossip."""
     SPEAKS = 2
-    """It takes both, and seals its gossip."""
+    """The node accepts both kinds, and seals its gossip."""
     CLOSED = 3
-    """It takes nothing from those without the secret."""
+    """The node accepts nothing from peers without the secret."""

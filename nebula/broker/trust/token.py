@@ -50,7 +50,7 @@ class JoinToken(NamedTuple):
 
     @property
     def digest(self) -> str:
-        """What the nodes know it by."""
+        """The digest by which nodes recognize the token."""
         return digest_of(self.secret)
 
     @property
@@ -60,7 +60,7 @@ class JoinToken(NamedTuple):
 
 
 def digest_of(secret: str) -> str:
-    """The digest of a token's secret, or of what a stranger shows as one: JSON may contain text that UTF-8 cannot."""
+    """The digest of a token's secret. The input is untrusted: JSON may contain text that UTF-8 cannot encode."""
     return sha256(secret.encode("utf-8", "surrogatepass")).hexdigest()
 
 

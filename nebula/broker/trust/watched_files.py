@@ -35,7 +35,7 @@ class WatchedFiles:
         self._looked = seconds()
         self._stamps = self._stamps_now()
         self._error = ""
-        """Why the present files are not used, until that is told. They may be in the middle of being replaced."""
+        """The reason why the current files are not used, until it is logged. They may be in the middle of being replaced."""
         read()
 
     def tick(self) -> None:

@@ -1,7 +1,8 @@
-"""Logs lose what is old: rounds of retention and compaction, checks for rot, producers that are forgotten.
+"""Background log maintenance: retention, compaction, scrubbing for bit rot, and expiry of producer state.
 
-All of it runs beside the traffic, in short steps, on threads of its own.
+All of it runs alongside the traffic, in short steps, on its own threads.
 
-- `upkeep`: all of it, joined. Begin there. It also finds rot before a reader does, and drops the states of old producers.
-- `retention`, `compaction`: the rounds, and which log is next. `cleaner` carries out what they decide.
+- `upkeep`: assembles the package; start here. It also finds bit rot before a reader does, and drops the state of old
+  producers.
+- `retention`, `compaction`: the periodic rounds that choose the next log. `cleaner` carries out their decisions.
 """

@@ -22,7 +22,7 @@ HEADERS = 500
 """Headers read in one step: about a millisecond."""
 
 Guard = Callable[..., object]
-"""`Drain.guard`: makes a call into a replica, and stops the replica if that finds damage."""
+"""`Drain.guard`: calls into a replica, and stops the replica if the call finds corruption."""
 R = TypeVar("R")
 
 
@@ -101,7 +101,7 @@ class Cleaner(ReplicaListener):
 
 
 def _failed(replica: Replica, error: BaseException) -> None:
-    """Raise a job's error inside `guard`, which knows what it ends: damage ends the replica, a failing disk ends the node."""
+    """Re-raise a job's error inside `guard`, which stops the replica on corruption and the node on a disk failure."""
     if isinstance(error, DamagedLog | InvalidBatch):
         replica.log.report_corruption(str(error))
     # Files are missing if the log was reset, and space may return.

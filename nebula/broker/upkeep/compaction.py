@@ -40,7 +40,7 @@ def compactable(replica: Replica) -> list[Segment]:
 
 
 def ended_transactions(replica: Replica, settled: Offset) -> EndedTransactions | None:
-    """What a pass has to know of the transactions in the log; None if there are none.
+    """The transaction data that a compaction pass needs; None if there are none.
 
     :param settled: every replica has compacted its log up to here.
     """
@@ -53,7 +53,7 @@ def ended_transactions(replica: Replica, settled: Offset) -> EndedTransactions |
 
 
 def judge(replica: Replica, now_ms: int, policy: CompactionConfig) -> CompactionGain:
-    """What a compaction pass over this log would gain now."""
+    """Estimate the benefit of compacting this log now."""
     log = replica.log
     pieces = pieces_of(replica, compactable(replica))
     return compaction_gain(pieces, log.compacted, now_ms, policy, log.ages.first_ms)
@@ -110,7 +110,7 @@ class CompactionPass:
         self._run(_call(sync), lambda _none: self._retire(old[1:]))
 
     def _retire(self, old: Sequence[Segment]) -> None:
-        """Remove segments that were replaced, a few in each turn: where little was left of them, one has replaced thousands."""
+        """Remove replaced segments, a few per reactor turn: one compacted segment may have replaced thousands."""
         self._replica.log.compaction.retire([segment.base for segment in old[:SLICE_SEGMENTS]])
         if rest := old[SLICE_SEGMENTS:]:
             return self._run(_call(lambda: None), lambda _none: self._retire(rest))
@@ -179,7 +179,7 @@ class CompactionRounds:
     async def _choose(self) -> None:
         doubt_ms = self._clock.doubt_ms()
         now_ms, due = self._clock.wall_ms() - doubt_ms, list[tuple[bool, float, TopicPartition]]()
-        if now_ms < 0:  # no other node has told its time yet
+        if now_ms < 0:  # no other node has reported its time yet
             return
         topics = self._state().topics.topics
         compacted = [name for name, topic in topics.items() if "compact" in topic.configs.get("cleanup.policy", "")]
@@ -201,7 +201,7 @@ class CompactionRounds:
             )
 
     def _gain(self, place: TopicPartition, now_ms: int) -> tuple[Replica, CompactionGain, CompactionConfig] | None:
-        """What a pass over a partition would gain; None if none is due here."""
+        """The replica, estimated benefit and policy for compacting a partition; None if no pass is due on this node."""
         replica, topic = self._replicas.by_name.get(place), self._state().topics.topics.get(place.topic)
         if replica is None or topic is None or self._cleaner.is_busy(replica):
             return None

@@ -21,14 +21,14 @@ from nebula.model import TopicPartition
 from nebula.storage.segment import Segment
 
 SLICE = 50
-"""Partitions looked at in one turn of the reactor: a millisecond or two."""
+"""Partitions checked per reactor turn, which takes a millisecond or two."""
 
 Question = list[tuple[int, list[str]]]
 """(for how long after its last commit a group is live, in ms; names of topics)"""
 
 
 class GroupNeeds(Protocol):
-    """What consumer groups have read of the topics that were asked about."""
+    """The offsets that consumer groups have read in the requested topics."""
 
     def needs(self, idle_ms: int, place: TopicPartition) -> NeededOffsets: ...
 

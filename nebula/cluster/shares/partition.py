@@ -18,7 +18,7 @@ from nebula.wire import errors
 
 
 class RecordState(IntEnum):
-    """What has become of a record. The numbers stand in the log."""
+    """A record's delivery state. The values are stored in the log."""
 
     AVAILABLE = 0
     ACQUIRED = 1
@@ -36,7 +36,7 @@ class RecordState(IntEnum):
 
 
 class Answer(IntEnum):
-    """What a member says of a record."""
+    """A member's acknowledgement type for a record."""
 
     GAP = 0
     """There is no record at this offset."""
@@ -46,11 +46,11 @@ class Answer(IntEnum):
     REJECT = 3
     """Nobody can do anything with it."""
     RENEW = 4
-    """It needs more time."""
+    """The member needs more time."""
 
 
 class ShareOutcome(StrEnum):
-    """What happens to records of a share group, as metrics count it."""
+    """The outcomes of a share group's records, as counted in metrics."""
 
     ACQUIRED = "acquired"
     """Given to a member."""
@@ -82,12 +82,12 @@ class RecordSpan(NamedTuple):
     deliveries: int = 0
     """How often they were given out. Settled with 0: they do not count against the limit of records that are out."""
     member: str = ""
-    """Who has them, while they are out."""
+    """The member that holds the records while they are acquired."""
     until: float = 0.0
     """When they are taken from that member. Of those that were given back with a delay: when they may be given out again."""
 
     def part(self, first: Offset, end: Offset) -> RecordSpan:
-        """What lies between two offsets."""
+        """The part of the span between two offsets."""
         return self._replace(first=max(first, self.first), end=min(end, self.end))
 
     @property
@@ -142,8 +142,7 @@ def joined(spans: Iterable[RecordSpan]) -> Iterator[RecordSpan]:
 
 NEVER = float("inf")
 AVAILABLE, ACQUIRED, ACKNOWLEDGED, ARCHIVING, ARCHIVED = RecordState
-"""Names for what goes through all spans with each answer of a member: thousands of them, and looking up an attribute takes longer than the
-rest."""
+"""Module-level aliases for the loops over thousands of spans per acknowledgement, where attribute lookups would dominate."""
 GIVEN_UP = (ARCHIVING, ARCHIVED)
 MAX_DELAY_MS = 24 * 3_600_000
 """The longest delay with which a record may be given back."""
@@ -159,7 +158,7 @@ class ShareRefused(NebulaError):
 
 
 class MemberAcknowledgements(NamedTuple):
-    """What a member says of the records from `first` to `last`, which is one of them."""
+    """A member's acknowledgements of the records from `first` to `last`, inclusive."""
 
     first: Offset
     last: Offset
@@ -170,14 +169,14 @@ class MemberAcknowledgements(NamedTuple):
 
 
 class Portion(NamedTuple):
-    """What may go to a member in one answer: the available records from `first` to before `end`."""
+    """The records that one response may deliver to a member: the available ones from `first` to before `end`."""
 
     first: Offset
     end: Offset = ENDLESS
     suspect: bool = False
     """They have failed often, so few others go with them."""
     last_try: bool = False
-    """It is one record, which is given up if it fails again. No other may go with it."""
+    """Whether this is a single record that is abandoned if it fails again. It must be delivered alone."""
     halvings: int = 0
     """Of suspects that are not on their last try: how often the size of their batch is halved."""
     last_try_at: Offset = ENDLESS
@@ -257,7 +256,7 @@ class SharePartition:
         return all(span.state is not RecordState.ACQUIRED for span in self._spans)
 
     def stored(self, now: float = 0.0, wall_ms: int = 0) -> list[StoredSpan]:
-        """What has to outlive this leader. Records that are out stand as they were before: to the next leader they were never given."""
+        """The state that must survive a leader change. Acquired records are stored as if they had not been delivered."""
         rows = []
         for first, end, state, deliveries, _member, until in self._spans:
             if state is ACQUIRED:
@@ -413,7 +412,7 @@ class SharePartition:
         return bool(found)
 
     def trim(self, log_start: Offset) -> bool:
-        """What lies before this offset is deleted. Returns whether that is news."""
+        """Drop the records before `log_start`, which were deleted. Return whether anything changed."""
         if log_start <= self.start:
             return False
         self._extend(log_start)
@@ -478,7 +477,7 @@ class SharePartition:
             self._pass_delayed()
 
     def _pass_delayed(self) -> None:
-        """What is settled behind delayed records stops counting as `held`. Otherwise one delay would stop the whole partition."""
+        """Stop counting settled records that follow delayed ones as `held`. Otherwise one delay would block the whole partition."""
         front = list(takewhile(lambda span: span.delayed or span.state.settled, self._spans))
         if any(span.deliveries and not span.until for span in front):
             passed = (span if span.until else RecordSpan(span.first, span.end, ACKNOWLEDGED) for span in front)
@@ -497,7 +496,7 @@ def _released(span: RecordSpan, settings: ShareSettings, due: float = 0.0) -> Re
 
 
 def _answered(kind: int, now: float, due: float, settings: ShareSettings, span: RecordSpan) -> RecordSpan:
-    """What an answer makes of records that are out."""
+    """Apply an acknowledgement to a span of acquired records."""
     if kind == Answer.ACCEPT:
         return RecordSpan(span.first, span.end, ACKNOWLEDGED, span.deliveries)
     if kind == Answer.RELEASE:
