@@ -267,13 +267,14 @@ class Replicas(ReplicaListener):
         replica = self.groups.pop(group, None)
         self._unopened.pop(group, None)
         self.without_room.discard(group)
+        has_requests = replica is not None and replica.leads and replica.commit < replica.end
         if replica is not None:
             self.active.pop(group, None)
             self._unname(replica)
             replica.stopped = True
             self._drain.detach(replica)
         self._removal.add(group, replica)
-        if replica is not None and (at_once or not replica.dormant or (replica.leads and replica.commit < replica.end)):
+        if replica is not None and (at_once or not replica.dormant or has_requests):
             self._removal.close(group)
 
     def held(self) -> list[GroupID]:

@@ -10,7 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.broker.replicas import replicas
 from nebula.broker.replicas.replica import ReplicaListener
 from nebula.broker.replicas.replica_files import AT_ONCE, LET_GO_S
-from nebula.model import TopicPartition
+from nebula.model import NotLeading, TopicPartition
 from nebula.records.batch import read_header
 from nebula.records.record import build_batch
 from tests.simulator.disk import SimulatedDisk
@@ -76,6 +76,17 @@ class FileRemovalTests(SynchronousTestCase):
         self.assertEqual(len(closed), 2 * AT_ONCE + 1)
         self.node.replicas.close()
         self.assertCountEqual(closed, held)
+
+    def test_a_dormant_leader_fails_its_requests_at_once(self) -> None:
+        """If this failed, a producer would wait for its error until the files of thousands of other partitions are deleted."""
+        self.patch(replicas, "CLOSED_AT_ONCE", 0)
+        replica = self.node.replicas.groups[MANY]
+        batch = build_batch([(None, b"v", (), 0)])
+        appended = replica.append(batch, read_header(batch))
+        for each in self.node.replicas.groups.values():
+            each.rest()
+        self.node.replicas.delete(*self.groups)
+        self.failureResultOf(appended, NotLeading)
 
     def test_their_memory_comes_back(self) -> None:
         """If this failed, a node whose topics come and go would grow until all its objects are looked through, which takes a second."""
