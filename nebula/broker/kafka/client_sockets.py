@@ -72,7 +72,7 @@ class ClientSockets:
         self._ready: dict[AnsweredConnection, None] = {}
         """Clients whose responses may be sent, as far as no earlier one is missing."""
         if fast_path is not None and shortcut is not None:
-            fast_path.is_auth_required = shortcut.is_auth_required
+            fast_path.current_rules = shortcut.current_rules
             fast_path.partitions.find_topic = shortcut.find_topic
 
     def ready(self, connection: AnsweredConnection) -> None:
@@ -320,9 +320,10 @@ class ProduceShortcut:
         caller = connection.writable.caller
         return self._quotas.allowance(caller) if caller is not None and self._cluster.state.access.quotas.rows else None
 
-    def is_auth_required(self) -> bool:
-        """Return whether ACLs are checked. That may begin while the node runs."""
-        return self._authorizer.enabled
+    def current_rules(self) -> object:
+        """Return how far the cluster's state is applied, and whether ACLs are checked. That may begin while the node runs."""
+        controller = self._cluster.controller
+        return controller and controller.applied, self._authorizer.enabled
 
     def short_way(self, connection: AnsweredConnection, single: SingleBatch) -> bool:
         """Append the batch where it lies, and owe `connection` the answer; or do nothing at all and return False."""

@@ -248,8 +248,12 @@ class AttachedReplicas:
 
     def _file_closing(self, replica: Replica, file: RealFile) -> None:
         file.detach = None
-        if file is replica.log.chain.active.file and self._replicas.groups.get(replica.group, replica) is replica:
+        if self._replicas.groups.get(replica.group, replica) is not replica:
+            return
+        if file is replica.log.chain.active.file:
             self.detach(replica)
+        else:  # a readable leader may have rolled since its segment was reported
+            self.commit_changed(replica)
 
     def _attach(self, replica: Replica) -> None:
         """Attach a replica, if nothing unusual is going on there."""

@@ -19,7 +19,6 @@ from nebula.broker.disk.commit import GroupCommit
 from nebula.broker.process.counters import Histogram, Sample
 from nebula.broker.replicas.attached_replicas import AttachedReplicas
 from nebula.broker.replicas.drain import Drain
-from nebula.broker.replicas.environment import CONTROLLER
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas
 from nebula.model import InvariantBroken, NodeName, Voter
@@ -96,7 +95,8 @@ class FastPath:
         self.persisted = self.partitions.persisted
         self.report_progress = self.partitions.track_unreported
         """These four are the drain's hooks, without a call in between."""
-        self.is_auth_required: Callable[[], bool] = bool
+        self.current_rules: Callable[[], object] = lambda: None
+        """Set by the Kafka server, which knows the cluster's state."""
         self.rules: object = None
         """How far the cluster's state was applied, and whether ACLs were checked, when the clients' grants were last withdrawn."""
         self.clients: dict[int, AttachableConnection] = {}
@@ -227,8 +227,7 @@ class FastPath:
         self._guarded(self._prepare)
 
     def _prepare(self) -> None:
-        controller = self._replicas.groups.get(CONTROLLER)
-        rules = controller and controller.applied, self.is_auth_required()
+        rules = self.current_rules()
         if rules != self.rules:  # ACLs, quotas, topics and configs may have changed
             self.rules = rules
             self.take_clients_back()

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import fcntl
+import os
 import random
 import time
 from typing import Any
 
 from nebula import wire
+from nebula.broker.control import controller
 from nebula.broker.kafka.server import ClientProtocol
 from nebula.cluster.access.quotas import FETCHED, AlterQuotas
 from nebula.model import Position, TopicPartition
@@ -236,6 +239,26 @@ class FastFetchTests(SocketCase):
             [(ends(rows[self.here]), fast) for rows, fast in found], [([1], False), ([2], True), ([2], True)]
         )
 
+    def test_a_roll_after_the_wait_has_begun(self) -> None:
+        """If this failed, a consumer would get the records of whichever file has the descriptor of a closed segment (invariant 6)."""
+        consumer = self.attached({WIDE[0]: 0})
+        replica, other = (self.leader.replicas.by_name[TopicPartition(*place)] for place in WIDE[:2])
+        self.append(WIDE[0], 10)
+        self.append(WIDE[1], 10, producer_id=5, producer_epoch=0, base_sequence=0)  # other bytes of the same size
+        expected = consumer.fetch({WIDE[0]: 0})[0][WIDE[0]]["records"]
+        segment: Any = replica.log.chain.active.file
+        descriptor = segment.descriptor
+        replica.log.segment_bytes = 1000
+        records = batch(bytes(1000))
+        replica.append_then(records, read_header(records), lambda _offset, _error: None)
+        self.turn()  # a wait before the batch is written
+        self.patch(self.leader, "request", lambda _files, _nbytes, _done: None)  # its sync takes long
+        self.leader.run()
+        self.assertEqual(segment.descriptor, -1)
+        other_segment: Any = other.log.chain.active.file
+        self.addCleanup(os.close, fcntl.fcntl(other_segment.descriptor, fcntl.F_DUPFD, descriptor))
+        self.assertEqual(consumer.fetch({WIDE[0]: 0})[0][WIDE[0]]["records"], expected)
+
     def test_a_corrupt_batch(self) -> None:
         """If this failed, a corrupt batch would go to consumers, and nobody would repair its replica."""
         consumer = self.attached({self.here: 0})
@@ -287,3 +310,16 @@ class FastFetchTests(SocketCase):
         consumer = self.attached({self.here: 0})
         self.leader.submit(AlterQuotas((("client-id", "c"),), ((FETCHED, 1e9),)))
         self.assertEqual({consumer.fetch({self.here: 0})[1] for _ in range(4)}, {False})
+
+    def test_a_change_among_many_commands(self) -> None:
+        """If this failed, a change of quotas or ACLs would be acknowledged, and not enforced until all later commands are applied."""
+        consumer = self.attached({self.here: 0})
+        self.patch(controller, "APPLY_BYTES", 1)
+        self.patch(self.leader.cluster.controller, "_later", lambda _go_on: None)
+        first, second = (
+            self.leader.cluster.submit(AlterQuotas((("client-id", name),), ((FETCHED, 1e9),))) for name in ("c", "d")
+        )
+        self.leader.run()
+        self.successResultOf(first)
+        self.assertNoResult(second)
+        self.assertFalse(consumer.fetch({self.here: 0})[1])
