@@ -75,8 +75,14 @@ ROWS = (WELL, PanelRow("Publish and read", (
     ), "Until a majority of the replicas has the records on disk."),
     Panel("Bytes published", "Bps", ((_rate("nebula_produce_bytes_total", "topic", TOPIC), "{{topic}}"),), "As stored, compressed."),
     Panel("Bytes read", "Bps", ((_rate("nebula_fetch_bytes_total", "topic", TOPIC), "{{topic}}"),), "As sent, compressed."),
-    Panel("Publishes that the kernel answers", "short", ((_rate("nebula_lane_publishes_total", "instance"), "{{instance}}"),),
-          "The others cost more processor time."),
+    Panel("Requests on the fast path", "reqps", (
+        (_rate("nebula_lane_publishes_total", "instance"), "produce, {{instance}}"),
+        (_rate("nebula_fast_path_fetches_total", "instance"), "fetch, {{instance}}"),
+    ), "Under steady traffic the C extension handles nearly all produce and fetch requests."),
+    Panel("Replicas on the fast path", "short", (
+        ("nebula_fast_path_replicas", "attached, {{instance}}"),
+        (_rate("nebula_fast_path_attachments_total", "instance"), "attachments per second, {{instance}}"),
+    ), "Many attachments mean that replicas keep returning to Python."),
     Panel("Publishes that wait for room", "short", ((f"nebula_publishes_waiting{{{NODE}}}", "{{instance}}"),),
           "Producers are slowed down, because their partitions take no more at the moment."),
 )), PanelRow("Consumer groups", (

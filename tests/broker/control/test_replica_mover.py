@@ -24,7 +24,7 @@ class GivingBackTests(SynchronousTestCase):
         members = SimpleNamespace(
             voters=(ME, BACK), learners=(), has_caught_up=lambda _voter: True, transfer=self.given.append
         )
-        replica: Any = SimpleNamespace(group=GROUP, members=members, commit=end, serving=True)
+        replica: Any = SimpleNamespace(group=GROUP, members=members, commit=end, serving=True, elected=True)
         replicas: Any = SimpleNamespace(me=ME, groups={GROUP: replica}, crowded=False)
         self.mover = ReplicaMover(replicas, lambda _voter: True, lambda *_: None, lambda _voter: self.steady)
 
@@ -58,7 +58,7 @@ class WorkTests(SynchronousTestCase):
             voters=(ME,), learners=(), has_caught_up=lambda _voter: True, transfer=lambda _voter: None
         )
         groups = {
-            group: SimpleNamespace(group=group, members=members, serving=True, commit=Position(1, 5))
+            group: SimpleNamespace(group=group, members=members, serving=True, elected=True, commit=Position(1, 5))
             for group in range(1, 100)
         }
         replicas: Any = SimpleNamespace(me=ME, led=groups.values, groups=groups, crowded=False)
@@ -84,7 +84,9 @@ class ArrivalTests(SynchronousTestCase):
             return members.since
 
         members = SimpleNamespace(voters=(ME, BACK), learners=(), since=START, change=change)
-        replica: Any = SimpleNamespace(group=GROUP, members=members, commit=Position(1, 5), leads=False, serving=True)
+        replica: Any = SimpleNamespace(
+            group=GROUP, members=members, commit=Position(1, 5), leads=False, serving=True, elected=True
+        )
         replicas: Any = SimpleNamespace(me=ME, led=lambda: [replica], groups={GROUP: replica}, crowded=False)
         mover = ReplicaMover(replicas, lambda _voter: True, lambda group, _goal: told.append(group))
         for place, expected in ((5, [{ME, BACK}]), (5, [{ME, BACK}]), (6, [{ME, BACK}, GROUP])):

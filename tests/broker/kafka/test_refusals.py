@@ -27,6 +27,7 @@ NEVER_ANSWERED = {
     "ChangeRefused", "UnknownCall",
     # The console's: answered over HTTP.
     "BadRequest", "LeaderMoving", "CredentialsRequired", "NotHere", "RecordRequestRefused", "ForeignRequest", "IncompleteDownload",
+    "TopicRecreated",
     # Reading the files of a stopped node.
     "NotALog",
     # A node that joins with a token, before it starts.

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 import re
 from pathlib import Path
 
@@ -9,6 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.network import private_names, tls, transport
 from nebula.broker.process import epoll
+from nebula.broker.process.turns import TurnEndHooks
 from nebula.model import StartRefused
 
 
@@ -18,7 +20,7 @@ class PrivateNameTests(SynchronousTestCase):
         lists = private_names.FOR_SOCKETS, private_names.FOR_THE_REACTOR, private_names.FOR_TLS_ON_THE_FAST_PATH
         listed = {name for each in lists for names in each.values() for name in names}
         for module in (transport, tls, epoll):
-            text = Path(module.__file__).read_text()
+            text = Path(module.__file__).read_text() + inspect.getsource(TurnEndHooks)
             own = re.findall(r"(?:def |self\.|^    )(_[a-zA-Z]\w*)(?:\(self|(?::[^=\n]+)? = |: )", text, re.M)
             self.assertEqual(set(re.findall(r"self\.(_[a-zA-Z]\w*)", text)) - set(own) - listed, set())
         self.assertEqual([private_names.describe_missing(each) for each in lists], [""] * 3)
