@@ -67,6 +67,8 @@ class RealFile:
         """Give up the descriptor, until the next use."""
         if self.detach is not None:
             self.detach()
+        if not self.clean:  # detaching has brought news of the fast path's writes
+            self.sync()
         fd, self._fd = self._fd, PARKED
         self._files.close(fd)
 

@@ -430,6 +430,7 @@ class AttachedReplicas:
         end = Position(raft.term, progress.end_offset)
         records = end.offset - raft.tail.base.offset
         is_durable = progress.persisted == end.offset and not replica.caching
+        attached.file.clean = False
         last = LastBatch(progress.last_position, progress.last_crc)
         chain.grew(end, progress.nbytes, progress.newest_ms, last, progress.marks, is_durable)
         if progress.journaled_size:

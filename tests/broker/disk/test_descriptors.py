@@ -81,6 +81,14 @@ class DescriptorTests(SynchronousTestCase):
         self.assertEqual(len(self.synced), MANY - LEAST)
         self.assertEqual([file.clean for file in self.parked(files)], [True] * (MANY - LEAST))
 
+    def test_writes_of_the_fast_path(self) -> None:
+        """If this failed, a file would lose its descriptor unsynced, because its writes were reported only when it was detached."""
+        file = self.open(0)
+        file.detach = lambda: setattr(file, "clean", False)
+        for number in range(1, MANY):
+            self.open(number)
+        self.assertEqual((self.parked([file]), len(self.synced)), ([file], 1))
+
     def test_a_failed_sync_is_told(self) -> None:
         """Broken: the disk fails while a descriptor is taken away, and the node goes on as if nothing had happened."""
 
