@@ -31,8 +31,7 @@ The C extension performs these steps for nearly all produce requests (`replicas/
    `kafka/api_table.py`, and the remaining produce requests to `kafka/apis/produce.py`.
 3. `replicas/replica.py` gives each batch its offsets, and gives it to Raft. The request waits.
 4. At the end of the reactor's turn `replicas/drain.py` sends, writes and syncs what all replicas want. Its order is a
-   contract: read it
-   before you change anything there.
+   contract: read it before you change anything there.
 5. When a majority has the batch on disk, `replicas/appends.py` acknowledges it.
 
 The path of a command
@@ -45,8 +44,7 @@ same on all nodes.
 2. `control/controller.py` appends it to the controller's log, on whichever node leads that, and applies it on every node once it is
    committed.
 3. `control/assigned_replicas.py` opens and deletes this node's replicas as the new state says. It does so at the end of
-   the reactor turn,
-   never in the middle of the drain.
+   the reactor turn, never in the middle of the drain.
 
 Where to look
 =============

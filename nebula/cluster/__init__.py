@@ -20,11 +20,9 @@ Rules:
 1. `apply` is deterministic. Random ids and placements are drawn *before* a command is proposed, and travel in it. `apply` itself draws
    numbers that must be unique (of nodes, groups, producers) from counters in the state.
 2. `apply` never raises for a command that decodes. A refusal ("the topic exists") is a result, and the same on every
-   node. A check before
-   proposing only gives a clearer error: another command may come first.
+   node. A check before proposing only gives a clearer error: another command may come first.
 3. No id is given twice, not even after its owner was deleted. A group id names files on disk, clients remember node
-   ids, and producer ids
-   identify duplicates.
+   ids, and producer ids identify duplicates.
 4. Results are dicts of JSON values, because a node that forwarded a command gets its result over the network.
 
 Caveat: deleting a topic forgets its configs at once. Its files go when each replica applies the deletion.

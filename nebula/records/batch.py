@@ -33,12 +33,15 @@ LENGTH_FROM = 12
 """The header's `length` counts the bytes from here on."""
 MAX_LENGTH = 1 << 30
 MAX_RECORDS = 1 << 17
-"""Most records of a producer's batch. Compacted topics look at each record, and a kilobyte of zstd can hold millions. The smallest
-record has 9 bytes, so without compression a batch of a mebibyte, the usual limit, never has so many. Java's producer splits a batch
-that is too large, and librdkafka puts 10,000 records into one."""
+"""The maximum number of records in a producer's batch. Compacted topics inspect each record, and a kilobyte of zstd can hold
+millions. The smallest record has 9 bytes, so without compression a batch of a mebibyte, the usual limit, never has so many.
+Java's producer splits a batch that is too large, and librdkafka puts 10,000 records into one.
+"""
 PER_BYTE = 4
-"""Most records for each byte of a producer's batch: looking at a record takes 2 us, and must be paid for with bytes. Offsets rise from
-record to record, so real ones do not shrink without end: 131,000 equal records took 0.27 bytes each, and mostly it is one or more."""
+"""The maximum number of records per byte of a producer's batch: inspecting a record takes 2 us, and must be paid for with
+bytes. Offsets rise from record to record, so real ones do not shrink without end: 131,000 equal records took 0.27 bytes each,
+and mostly it is one or more.
+"""
 
 CODEC_MASK, LOG_APPEND_TIME, TRANSACTIONAL, CONTROL, HORIZON = 0x07, 0x08, 0x10, 0x20, 0x40
 """HORIZON: the base timestamp says when the batch's tombstones may be deleted (see `compaction.py`)."""
@@ -71,7 +74,7 @@ class Header(NamedTuple):
 
     @property
     def end_offset(self) -> Offset:
-        """The first offset behind the batch."""
+        """The first offset after the batch."""
         return self.base_offset + self.last_offset_delta + 1
 
     @property
@@ -131,7 +134,7 @@ def stamp(buf: bytearray | memoryview, offset: Offset, term: Term) -> None:
 
 
 def crc_ok(buf: Buffer, at: int = 0) -> bool:
-    """Is the batch at `at` whole and its checksum right?"""
+    """Whether the batch at `at` is complete and its checksum is correct."""
     _, length, _, magic, crc = _PREFIX.unpack_from(buf, at)
     end = at + LENGTH_FROM + length
     return bool(magic == 2 and length >= 49 and end <= len(buf) and crc32c(memoryview(buf)[at + CRC_FROM : end]) == crc)

@@ -59,7 +59,7 @@ class RecordSummary(NamedTuple):
     at: int
     """Where it begins in the uncompressed records, with its length field."""
     body: int
-    """Where the part behind its time begins."""
+    """The index of the fields after its timestamp."""
     end: int
 
 
@@ -69,7 +69,7 @@ def short(key: bytes) -> bytes:
 
 
 def is_filler(header: Header) -> bool:
-    """Is this a batch that only covers offsets?"""
+    """Whether the batch is a filler, which only covers offsets."""
     return header.count == 0 and header.producer_id < 0 and not header.is_control
 
 

@@ -21,8 +21,9 @@ XERIAL = b"\x82SNAPPY\x00"
 XERIAL_HEADER = XERIAL + struct.pack(">ii", 1, 1)
 BLOCK = 32 << 10
 PIECE = 1 << 20
-"""Bytes that are decompressed first, and compressed at once; a multiple of `BLOCK`. The libraries allocate what they are asked for, even if
-only a few bytes come."""
+"""The chunk size for compression, and the first read size for decompression; a multiple of `BLOCK`. The libraries
+allocate the requested size even if only a few bytes result.
+"""
 _SIZE = struct.Struct(">i")
 
 
@@ -94,7 +95,7 @@ def decompress(codec: int, data: bytes, limit: int) -> bytes:
 
 
 def _read(read: Callable[[int], bytes], limit: int) -> bytes:
-    """All that `read` gives, but never more than `limit` bytes and one."""
+    """Read everything from `read`, but at most `limit` + 1 bytes."""
     pieces, left, wanted = list[bytes](), limit + 1, PIECE
     while left > 0:
         piece = read(min(wanted, left))

@@ -32,10 +32,10 @@ def voters_batch(voters: tuple[Voter, ...], learners: tuple[Voter, ...], timesta
 
 
 def without_voters(data: Buffer) -> list[Buffer]:
-    """Whole batches as clients get them: an empty batch stands for each membership change.
+    """Prepare batches for clients by replacing each membership change with an empty batch.
 
-    Kafka has control batches only in topics with transactions, and librdkafka (2.16) has a fault with them. When a program closes its
-    consumer, that commits the place behind a control batch, though the program never got the records before it.
+    Kafka has control batches only in topics with transactions, and librdkafka (2.16) has a bug with them: closing a
+    consumer commits the offset after a control batch, even if the program never received the records before it.
     """
     view, found, kept = memoryview(data), list[Buffer](), 0
     for at, header in walk(view):
@@ -46,7 +46,7 @@ def without_voters(data: Buffer) -> list[Buffer]:
 
 
 def is_voters(buf: Buffer, header: Header) -> bool:
-    """Is this control batch a membership change?"""
+    """Whether this control batch is a membership change."""
     return header.is_control and header.count == 1 and read_records(buf)[0].key == VOTERS_KEY
 
 
@@ -70,9 +70,9 @@ class TransactionEnd(NamedTuple):
     """The content of a transaction marker."""
 
     committed: bool
-    """False: the transaction's records do not count."""
+    """False if the transaction was aborted."""
     coordinator_epoch: int
-    """In which term the coordinator was elected that has decided so."""
+    """The term of the coordinator that made the decision."""
 
 
 def ends_transaction(header: Header) -> bool:
@@ -80,7 +80,7 @@ def ends_transaction(header: Header) -> bool:
 
 
 def end_batch(producer_id: int, producer_epoch: int, end: TransactionEnd, timestamp_ms: int) -> bytearray:
-    """The end of a producer's transaction, ready to be stamped."""
+    """Build a transaction marker, ready to be stamped."""
     key, value = _KEY.pack(0, COMMIT if end.committed else ABORT), _VALUE.pack(0, end.coordinator_epoch)
     return build_batch(
         [(key, value, (), timestamp_ms)], producer_id=producer_id, producer_epoch=producer_epoch,

@@ -15,29 +15,29 @@ from nebula.native import follow
 
 DATA, MARKER, VOTERS, TRANSACTION_END = 0, 1, 2, 3
 MARKED_EVERY = 16 << 10
-"""Bytes between two batches of an entry of which it is noted where they begin."""
+"""The distance in bytes between the indexed batches of an entry."""
 
 
 class Followed(NamedTuple):
     """The result of scanning an entry's batches (`nebula.native`)."""
 
     newest_ms: int
-    """Their largest timestamp; -1 if they have none."""
+    """The batches' largest timestamp; -1 if they have none."""
     last: int
-    """Where the last one begins in the entry's bytes."""
+    """The index of the last batch in the entry's bytes."""
     batches: int
     """How many there are."""
     numbered: int
-    """How many are of idempotent producers."""
+    """The number of batches from idempotent producers."""
     marks: Sequence[tuple[int, Offset, int]]
-    """Some of them, `MARKED_EVERY` bytes apart: where they begin, their offset, and the largest timestamp before them."""
+    """A sparse index, `MARKED_EVERY` bytes apart: each batch's byte index, its offset, and the largest timestamp before it."""
 
 
 class Entry(NamedTuple):
-    """One batch. Or several with records of one term that came together, and are written, sent and committed together."""
+    """One batch, or several data batches of one term that arrived together and are written, sent and committed together."""
 
     end: Position
-    """The position right behind it."""
+    """The position right after the entry."""
     data: Buffer
     """Its stored bytes, stamped."""
     kind: int
@@ -67,7 +67,7 @@ def follow_entry(data: Buffer, place: Position) -> tuple[Entry | None, int]:
 
 
 def checksummed(body: bytes) -> bytes:
-    """`body` behind its CRC-32C: the form of a start record, and of the small files beside a log."""
+    """Prefix `body` with its CRC-32C: the format of a start record, and of the small files beside a log."""
     return crc32c(body).to_bytes(4, "big") + body
 
 
@@ -96,7 +96,7 @@ class StartRecord:
     producers: bytes
     snapshot: bytes
     visible: Offset = -1
-    """First offset that a consumer may read. It can lie behind `position`, because only whole segments are deleted."""
+    """First offset that a consumer may read. It can be after `position`, because only whole segments are deleted."""
 
     @property
     def log_start(self) -> Offset:

@@ -8,9 +8,9 @@ from typing import NamedTuple
 from nebula.records.record import HeaderPair
 
 CLIENT_PREFIX = "dead."
-"""Of the headers that the Python client's `dead_letters` adds."""
+"""The prefix of the headers that the Python client's `dead_letters` adds."""
 BROKER_PREFIX = "__dlq.errors."
-"""Of the headers that the broker adds for a share group (KIP-1191)."""
+"""The prefix of the headers that the broker adds for a share group (KIP-1191)."""
 MAX_CLOCK_SKEW_MS = 5_000
 """A record that is this much newer than a letter is not its original: the topic was deleted and created again."""
 

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from nebula.platforms import FREE_THREADED
 
 SEED = 0x9747B28C
-"""Java's (org.apache.kafka.common.utils.Utils.murmur2)."""
+"""The seed of Java's org.apache.kafka.common.utils.Utils.murmur2."""
 MULTIPLIER = 0x5BD1E995
 MASK = 0xFFFFFFFF
 

@@ -36,7 +36,7 @@ def write_varint(out: bytearray, number: int) -> None:
 
 
 def read_varint(buf: Buffer, at: int) -> tuple[int, int]:
-    """The value, and the index behind it. :raises InvalidBatch: it is cut short or wider than 64 bits."""
+    """Return the value and the index after it. :raises InvalidBatch: it is truncated or wider than 64 bits."""
     result = shift = 0
     while True:
         if at >= len(buf) or shift > 63:
@@ -193,7 +193,7 @@ def _parse(data: bytes, count: int, base_offset: int, base_timestamp: int) -> li
 
 
 def _field(data: bytes, at: int) -> tuple[bytes | None, int]:
-    """A key or value, and the index behind it. If the field is cut short, that index lies behind the data."""
+    """Return a key or value and the index after it. If the field is truncated, that index is past the end of the data."""
     size = data[at]
     if size < 0x80:
         size, at = size >> 1 ^ -(size & 1), at + 1
@@ -202,7 +202,7 @@ def _field(data: bytes, at: int) -> tuple[bytes | None, int]:
     return (None, at) if size < 0 else (data[at : at + size], at + size)
 
 
-# A glance at a batch's records: each one's timestamp and whether it has a key. The rest of a record is skipped.
+# A quick scan of a batch's records for their timestamps and whether they have keys. The rest of each record is skipped.
 
 
 def keys_and_times(batch: Buffer, header: Header) -> Iterator[tuple[int, bool]]:
@@ -228,10 +228,10 @@ def _each(data: bytes, count: int, base: int) -> Iterator[tuple[int, bool]]:
         if size < 0:
             raise InvalidBatch("a record of less than no bytes")
         end = at + size
-        time = data[at + 1]  # behind a byte of attributes that nobody uses
+        time = data[at + 1]  # after an unused attributes byte
         time, at = (time >> 1 ^ -(time & 1), at + 2) if time < 0x80 else varint(data, at + 1)
         while data[at] >= 0x80:  # skip the delta of its offset, but for the last byte
             at += 1
-        yield base + time, not data[at + 1] & 1  # a zigzag number is odd if it is below 0
+        yield base + time, not data[at + 1] & 1  # the low bit of a zigzag number is its sign
     if end != len(data):
         raise InvalidBatch(f"{end} bytes of {count} records where {len(data)} are")

@@ -81,7 +81,7 @@ class Codec(NamedTuple):
     encode: Encode
     flexible: bool
     plain: bool
-    """Does the message have no record bytes? Then all its pieces are small."""
+    """Whether the message has no record bytes, so that all its chunks are small."""
 
 
 @cache

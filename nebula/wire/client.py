@@ -18,11 +18,11 @@ MAX_FRAME = 128 << 20
 MAX_WAITING = 1000
 """The maximum number of in-flight requests per connection. Callers have far lower limits of their own."""
 _BEFORE_KIP_511 = 0
-"""The version of ApiVersions that every broker answers."""
+"""The version of ApiVersions that every broker supports."""
 
 
 class NotServed(NebulaError):
-    """The broker and this client have no version of a call in common."""
+    """The broker and this client have no version of an API in common."""
 
     code = "NEB-3101"
 
@@ -58,7 +58,7 @@ class ClientConnection:
         return self._send(API_VERSIONS, version, self._software if version >= 3 else {}, None)
 
     def version(self, api_key: int, highest: int) -> int:
-        """The version to use for a call, at most `highest`. :raises NotServed: the two sides have none in common."""
+        """The version to use for an API, at most `highest`. :raises NotServed: the two sides have none in common."""
         low, high = self.served.get(api_key, (1, 0))
         ours_low, ours_high = SERVED.get(api_key, (1, 0))
         chosen = min(high, ours_high, highest)
@@ -104,7 +104,7 @@ class ClientConnection:
         return sent.token, sent.version, decode_response(sent.api_key, sent.version, frame)[1]
 
     def _agree(self, sent: SentRequest, frame: memoryview) -> list[Buffer] | None:
-        """Brokers that do not know our version of ApiVersions say so in version 0 (KIP-511)."""
+        """Handle the ApiVersions response. A broker that does not support the requested version responds in version 0 (KIP-511)."""
         refused = len(frame) >= 6 and int.from_bytes(frame[4:6], "big") == errors.UNSUPPORTED_VERSION
         if refused and sent.version > _BEFORE_KIP_511:
             return self.hello(_BEFORE_KIP_511)

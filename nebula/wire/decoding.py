@@ -210,7 +210,7 @@ def _too_many(name: str, count: int, there: int) -> None:
 
 
 def read_uvarint(view: Buffer, at: int) -> tuple[int, int]:
-    """The value, and the index behind it. :raises DecodeError: it is wider than 32 bits. :raises IndexError: it is cut short."""
+    """Return the value and the index after it. :raises DecodeError: it is wider than 32 bits. :raises IndexError: it is truncated."""
     result = shift = 0
     while shift < 35:
         byte = view[at]

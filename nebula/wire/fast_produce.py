@@ -26,7 +26,7 @@ LOWEST, FLEXIBLE, BY_ID, HIGHEST = 7, 9, 13, 13
 topic's id instead of its name."""
 ID_SIZE = 16
 FIXED_FROM = 8
-"""The index behind API key, version and correlation id."""
+"""The index after the API key, version and correlation ID."""
 END_TAGS = b"\0\0\0"
 """The end of a flexible request: no tagged fields of the partition, the topic and the request."""
 
@@ -147,7 +147,7 @@ class SingleBatchReader:
 
 
 def _string(frame: memoryview, at: int) -> tuple[str | None, int]:
-    """A string as versions before 9 have it, and the index behind it."""
+    """Read a string in the format before version 9, and return it with the index after it."""
     size = _SHORT.unpack_from(frame, at)[0]
     at += 2
     if size < 0:

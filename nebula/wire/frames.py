@@ -1,9 +1,9 @@
-"""Length-prefixed frames, sans I/O: the reader provides the buffer that the next bytes are received into.
+"""Length-prefixed frames, without I/O: the reader provides the buffer for the next bytes.
 
-A large frame is received straight into a buffer of its own. This begins small and grows with what has come, because a length alone proves
-nothing: four bytes must not cost a megabyte. Whoever has sent large frames gets as much for the next one at once, so that its record bytes
-are not copied again. Small frames are copied out of a shared block. Every frame that is handed out owns its memory: it is writable, and no
-later read touches it.
+A large frame is received directly into its own buffer. The buffer starts small and grows with the data, because the
+length prefix is untrusted: four bytes must not cost a megabyte. A sender of large frames gets as much for the next one
+immediately, so its record bytes are not copied again. Small frames are copied out of a shared block. Every returned
+frame owns its memory: it is writable, and no later read touches it.
 """
 
 from __future__ import annotations
@@ -19,23 +19,23 @@ LARGE = 16 << 10
 """A frame of more bytes than this gets a buffer of its own."""
 
 FIRST = 64 << 10
-"""Bytes that the buffer of a connection's first large frame has before any of them came."""
+"""The initial buffer size for a connection's first large frame."""
 MAX_INITIAL_BUFFER_BYTES = 4 << 20
-"""Bytes that a buffer has at most before any of them came. Nearly all frames are smaller: clients send up to a mebibyte."""
+"""The maximum initial buffer size. Nearly all frames are smaller: clients send up to 1 MiB."""
 GROWTH = 16
-"""A full buffer is replaced by one of so many times its size. What came is copied then: a fifteenth of the frame at most."""
+"""The growth factor of a full buffer. Growing copies at most a fifteenth of the frame."""
 
 
 HTTP = {b"GET ", b"HEAD", b"POST", b"PUT ", b"DELE", b"OPTI", b"PATC", b"CONN", b"PRI "}
-"""The first bytes of requests that belong to another port."""
+"""The first four bytes of HTTP requests, which belong on another port."""
 
 
 class SpeaksHTTP(DecodeError):
-    """A browser, or another program for HTTP, is at the wrong port."""
+    """An HTTP client has connected to the wrong port."""
 
 
 def no_frame(size: int, most: int) -> DecodeError:
-    """The error for four bytes that are no length of a frame. It says what they are, where that is clear."""
+    """The error for an invalid length prefix. It names the sender's protocol if that is recognizable."""
     began = LENGTH.pack(size)
     if began in HTTP:
         return SpeaksHTTP("it speaks HTTP, and this port does not")
@@ -55,11 +55,11 @@ class FrameReader:
         :param admit: asked before a large frame gets its buffer. If it says False, call `begin` before the next read.
         """
         self.max = max_frame
-        """Bytes of the longest frame that is taken; to be raised for a sender that has said who it is."""
+        """The maximum frame size, to be raised once the sender has authenticated."""
         self.most = MAX_INITIAL_BUFFER_BYTES
-        """More for a sender that is trusted."""
+        """The maximum initial buffer size, which may be raised for a trusted sender."""
         self._first = FIRST
-        """As large as the largest frame that came whole."""
+        """The initial buffer size: that of the largest complete frame so far."""
         self._admit = admit
         self._put_off = 0
         """Size of the frame that was not admitted yet; `_rest` has its beginning."""
@@ -69,21 +69,21 @@ class FrameReader:
         """The beginning of a frame that is not whole yet."""
         self._own: memoryview | None = None
         self._size = self._got = 0
-        """Of the frame that `_own` is for: how many bytes it has, and how many came."""
+        """The size of the frame in `_own`, and the bytes received of it."""
 
     @property
     def begun(self) -> bool:
-        """Has a frame arrived only in part?"""
+        """Whether a frame is partially received."""
         return bool(self._rest or self._put_off) or self._own is not None
 
     def hand_over(self) -> bytes:
-        """Somebody else reads on. Returns the frame that has begun, with its length, and forgets it."""
+        """Hand over to another reader: return the partial frame with its length prefix, and forget it."""
         size, begun = (self._put_off, self._rest) if self._own is None else (self._size, self._own[: self._got])
         self._own, self._put_off, self._rest = None, 0, b""
         return (LENGTH.pack(size) if size else b"") + begun
 
     def take_up(self, begun: bytes) -> None:
-        """Read on behind somebody else, who has got this part of a frame whose length is allowed."""
+        """Take over from another reader, which has received `begun` of a frame with a valid length."""
         size = LENGTH.unpack_from(begun)[0] if len(begun) >= 4 else 0
         if size <= LARGE:
             self._rest = begun
@@ -104,7 +104,7 @@ class FrameReader:
             self._put_off, self._rest = 0, b""
 
     def _allocate(self, size: int, begun: Buffer) -> None:
-        """A buffer for a large frame of `size` bytes, of which `begun` has come."""
+        """Allocate the buffer for a large frame of `size` bytes, and copy the received part `begun` into it."""
         self._own = memoryview(bytearray(min(size, max(self._first, len(begun) + 1))))
         self._size, self._got = size, len(begun)
         self._own[: self._got] = begun

@@ -1,4 +1,4 @@
-"""SCRAM's keys (RFC 5802): what a password becomes before anybody keeps or sends it.
+"""SCRAM's keys (RFC 5802): the values derived from a password for sending and storage.
 
 A client sends the broker at most the *salted* password. The broker keeps two keys made from that, and neither the password nor the salted
 password can be computed from them.
@@ -12,14 +12,14 @@ import unicodedata
 from typing import NamedTuple
 
 USUAL_SALT = 12
-"""Bytes. `scramp` refuses shorter salts; other tools make them, and Kafka takes them."""
+"""A salt size in bytes. `scramp` refuses shorter salts, but other tools create them and Kafka accepts them."""
 NUMBERS = {1: "SCRAM-SHA-256", 2: "SCRAM-SHA-512"}
 """The mechanisms, by their numbers in Kafka's protocol."""
 HASHES = {"SCRAM-SHA-256": "sha256", "SCRAM-SHA-512": "sha512"}
 ITERATIONS = 4096
-"""Of new passwords, unless somebody says more: Kafka's default too."""
+"""The default iteration count for new passwords, as in Kafka."""
 MAX_ITERATIONS = 16_384
-"""Kafka's bound. Each client computes them at each login."""
+"""Kafka's maximum. Each client computes the iterations on each authentication."""
 
 
 def prepared(text: str) -> str:
@@ -32,7 +32,7 @@ def prepared(text: str) -> str:
 
 
 def is_refused(text: str) -> bool:
-    """Does SASLprep refuse it? It does so with letters that Unicode got after 2002, and with some text from right to left."""
+    """Whether SASLprep rejects the text, as it does characters added to Unicode after 2002 and some right-to-left text."""
     return _saslprep(text) is None
 
 
@@ -47,7 +47,7 @@ def _saslprep(text: str) -> str | None:
 
 
 def is_ambiguous(text: str) -> bool:
-    """Do some clients send or salt something else than this text?"""
+    """Whether some clients would normalize this text to something else before sending or salting it."""
     return prepared(text) != text or unicodedata.normalize("NFKC", text) != text
 
 

@@ -1,4 +1,4 @@
-"""Calls about who may do what, and how much: ACLs and quotas. An open cluster has no ACLs, like a Kafka without an authorizer."""
+"""The ACL and quota APIs. An open cluster has no ACLs, like Kafka without an authorizer."""
 
 from __future__ import annotations
 
@@ -37,19 +37,19 @@ DENY, ALLOW = 2, 3
 PERMISSIONS = {1: None, DENY: False, ALLOW: True}
 """Maps a filter's permission type to `Rule.allow`."""
 USERS_SINCE = 3
-"""First version whose clients know resources of the kind USER."""
+"""The first version that supports the resource type USER."""
 MAX_ACLS_PER_REQUEST = 1000
-"""Rules, or filters, of one request: they are one command."""
+"""The maximum number of ACLs or filters per request, which becomes one controller command."""
 MAX_NAME_LENGTH = 500
-"""Letters of a principal or a name."""
+"""The maximum length of a principal or a resource name."""
 Word = TypeVar("Word", bound=IntEnum)
 EXACT, DEFAULT, ANY = 0, 1, 2
-"""How a component of a filter fits: this name, the default, either."""
+"""The match types of a quota filter's component: the exact name, the default, or either."""
 
 
 @dataclass(eq=False, repr=False)
 class AclApi:
-    """The rules that say who may do what."""
+    """Handles the ACL APIs."""
 
     cluster: ClusterView
     authorizer: Authorizer
@@ -60,7 +60,7 @@ class AclApi:
     def describe_acls(
         self, body: bodies.DescribeAclsRequest, version: int, caller: Caller
     ) -> bodies.DescribeAclsAnswer:
-        """DescribeAcls: the rules that a filter fits, by what they are about."""
+        """Handle DescribeAcls: return the ACLs that match a filter, grouped by resource."""
         try:
             if not self.authorizer.enabled:
                 raise CallRefused(*NO_AUTHORIZER)
@@ -79,7 +79,7 @@ class AclApi:
         return {"error_code": 0, "error_message": None, "resources": resources}
 
     async def create_acls(self, body: bodies.CreateAclsRequest, version: int, caller: Caller) -> Any:
-        """Rules that cannot be are refused by themselves, the others are added together."""
+        """Handle CreateAcls. Invalid ACLs fail individually, and the others are added together."""
         if not self.authorizer.enabled:
             return self.CREATED.refuse_all(body, *NO_AUTHORIZER)
         rules: list[Rule] = []
@@ -100,7 +100,7 @@ class AclApi:
         return answer
 
     async def delete_acls(self, body: bodies.DeleteAclsRequest, version: int, caller: Caller) -> Any:
-        """DeleteAcls: each filter is answered with the rules that it removed."""
+        """Handle DeleteAcls: return the removed ACLs for each filter."""
         try:
             if not self.authorizer.enabled:
                 raise CallRefused(*NO_AUTHORIZER)
@@ -137,14 +137,14 @@ def _matching(rule: Rule) -> bodies.DeleteAclsAnswerMatchingAcls:
 
 
 def _word(kind: type[Word], number: int, *not_these: Word) -> Word:
-    """:raises CallRefused: there is no such number, or it has no place here."""
+    """Convert a wire code to an enum member. :raises CallRefused: the code is unknown or not allowed here."""
     if number not in kind._value2member_map_ or kind(number) in not_these:
         raise CallRefused(errors.INVALID_REQUEST, f"{number} is no {kind.__name__.lower()} that is possible here.")
     return kind(number)
 
 
 def _filter(row: Any) -> Filter:
-    """:raises CallRefused: it has a number that this version does not know; it might fit more than is meant."""
+    """Parse an ACL filter. :raises CallRefused: it has an unknown code, and so might match more than intended."""
     if row["permission_type"] not in PERMISSIONS:
         raise CallRefused(errors.INVALID_REQUEST, f"{row['permission_type']} is no permission.")
     host = row["host_filter"]
@@ -156,9 +156,10 @@ def _filter(row: Any) -> Filter:
 
 
 def _rule(row: Any) -> Rule:
-    """The principal may be of any kind, as Kafka has it: tools keep rules such as those for Group:ops. Clients here are all users.
+    """Parse an ACL. As in Kafka, any principal type is accepted, because tools store ACLs such as Group:ops. Clients
+    are always users.
 
-    :raises CallRefused: the rule would never fit anything, or nobody could tell what.
+    :raises CallRefused: the ACL could never match, or is ambiguous.
     """
     resource = _word(Resource, row["resource_type"], Resource.ANY)
     name = row["resource_name"]
@@ -181,7 +182,7 @@ def _rule(row: Any) -> Rule:
 
 
 def _host(text: str) -> str:
-    """An address in its usual form. :raises CallRefused: it is a name, say, which no client's address would ever equal."""
+    """Normalize an IP address. :raises CallRefused: the text could never equal a client's address, for example a host name."""
     if text == ANYWHERE:
         return text
     try:
@@ -192,7 +193,7 @@ def _host(text: str) -> str:
 
 @dataclass(eq=False, repr=False)
 class QuotaApi:
-    """How much users, client ids and addresses may do."""
+    """Handles the quota APIs for users, client IDs and addresses."""
 
     cluster: ClusterView
     quotas: ClientQuotas
@@ -253,7 +254,7 @@ class QuotaApi:
 
 
 def _no_address(command: AlterQuotas) -> str:
-    """Why a new quota for an address would never count: no client comes from there; empty if one may."""
+    """Why a new address quota could never apply to a client; empty if it can."""
     for kind, name in command.entity:
         if kind == IP and name is not None and any(value is not None for _key, value in command.values):
             try:

@@ -1,5 +1,5 @@
-"""Heartbeats and descriptions of groups whose coordinator assigns: consumer groups (KIP-848), share groups (KIP-932), and those of Kafka
-Streams (KIP-1071).
+"""The heartbeat and describe APIs of groups with server-side assignment: consumer groups (KIP-848), share groups
+(KIP-932) and streams groups (KIP-1071).
 """
 
 from __future__ import annotations
@@ -63,7 +63,7 @@ GroupOfKind = TypeVar("GroupOfKind", bound=AssignedGroup[Any, Any, Any])
 
 @dataclass(eq=False, repr=False)
 class AssignedGroupApi:
-    """A heartbeat is answered when what it tells the member is committed."""
+    """Handles those APIs. A heartbeat's response is sent once the changes that it reports are committed."""
 
     cluster: ClusterView
     authorizer: Authorizer
@@ -76,12 +76,12 @@ class AssignedGroupApi:
     async def consumer_group_heartbeat(
         self, body: bodies.ConsumerGroupHeartbeatRequest, version: int, caller: Caller
     ) -> bodies.ConsumerGroupHeartbeatAnswer:
-        """ConsumerGroupHeartbeat; answered when what it tells the member is committed."""
+        """Handle ConsumerGroupHeartbeat. The response waits until the changes that it reports are committed."""
         try:
             ask = self._consumer_asks(body, version, caller)
             if not body["group_id"]:
                 raise GroupError(errors.INVALID_REQUEST, "GroupId can't be empty.")
-            check_heartbeat(ask, SERVER_ASSIGNORS)  # before it is said that there is no such group
+            check_heartbeat(ask, SERVER_ASSIGNORS)  # takes precedence over GROUP_ID_NOT_FOUND
             if ask.pattern:
                 compile_pattern(ask.pattern)
             shard = self.groups.shard(body["group_id"])
@@ -98,7 +98,7 @@ class AssignedGroupApi:
     def _consumer_asks(
         self, body: bodies.ConsumerGroupHeartbeatRequest, version: int, caller: Caller
     ) -> ConsumerHeartbeat:
-        """The request as groups know it. :raises GroupError: it cannot be served."""
+        """Convert the request to the group's heartbeat type. :raises GroupError: it cannot be served."""
         if not self.cluster.finalized(CONSUMER_PROTOCOL):
             raise GroupError(errors.UNSUPPORTED_VERSION, NOT_YET.format("consumer"))
         names, owned = body["subscribed_topic_names"], body["topic_partitions"]
@@ -121,7 +121,7 @@ class AssignedGroupApi:
     def consumer_group_describe(
         self, body: bodies.ConsumerGroupDescribeRequest, version: int, caller: Caller
     ) -> bodies.ConsumerGroupDescribeAnswer:
-        """A group of another protocol is not found, and Java's Admin then asks DescribeGroups."""
+        """Handle ConsumerGroupDescribe. A group of another protocol is not found, and Java's Admin then tries DescribeGroups."""
 
         def details(group: ConsumerGroup) -> dict[str, Any]:
             return {
@@ -145,19 +145,20 @@ class AssignedGroupApi:
     async def share_group_heartbeat(
         self, body: bodies.ShareGroupHeartbeatRequest, version: int, caller: Caller
     ) -> bodies.ShareGroupHeartbeatAnswer:
-        """ShareGroupHeartbeat; answered when what it tells the member is committed. The first member makes the topic for the groups'
-        states."""
+        """Handle ShareGroupHeartbeat. The response waits until its changes are committed. The first member creates the
+        share state topic.
+        """
         name = body["group_id"]
         try:
             ask = self._share_asks(body, caller)
             if not name:
                 raise GroupError(errors.INVALID_REQUEST, "GroupId can't be empty.")
-            check_share_heartbeat(ask)  # before it is said that there is no such group
+            check_share_heartbeat(ask)  # takes precedence over GROUP_ID_NOT_FOUND
             self.groups.shard(name)
             if ask.epoch == JOINS and self.cluster.topic(TOPIC) is None:
                 await self.topics.ensure(TOPIC)
             if body.get("from_start") and ask.epoch == JOINS:
-                # Another node may just have taken a config that says where to begin.
+                # A config with the start offset may just have been set through another node.
                 await self.cluster.wait_for_controller()
             ask.from_start = bool(body.get("from_start")) and not self.shares.has_start(name)
             shard = self.groups.shard(name)
@@ -168,7 +169,7 @@ class AssignedGroupApi:
         return answer
 
     def _share_asks(self, body: bodies.ShareGroupHeartbeatRequest, caller: Caller) -> ShareHeartbeat:
-        """The request as groups know it. :raises GroupError: it cannot be served."""
+        """Convert the request to the group's heartbeat type. :raises GroupError: it cannot be served."""
         if not self.cluster.finalized(SHARE_GROUPS):
             text = "Some node of this cluster does not know share groups yet. Finish the upgrade first."
             raise GroupError(errors.UNSUPPORTED_VERSION, text)
@@ -199,7 +200,7 @@ class AssignedGroupApi:
     async def streams_group_heartbeat(
         self, body: bodies.StreamsGroupHeartbeatRequest, version: int, caller: Caller
     ) -> bodies.StreamsGroupHeartbeatAnswer:
-        """StreamsGroupHeartbeat; answered when what it tells the member is committed."""
+        """Handle StreamsGroupHeartbeat. The response waits until the changes that it reports are committed."""
         name = body["group_id"]
         try:
             ask = self._streams_asks(body, caller)
@@ -211,12 +212,12 @@ class AssignedGroupApi:
         return self._streams_answer(answer, group, body["endpoint_information_epoch"], caller)
 
     def _streams_asks(self, body: bodies.StreamsGroupHeartbeatRequest, caller: Caller) -> StreamsHeartbeat:
-        """The request as groups know it. :raises GroupError: it cannot be served."""
+        """Convert the request to the group's heartbeat type. :raises GroupError: it cannot be served."""
         if not self.cluster.finalized(CONSUMER_PROTOCOL):
             raise GroupError(errors.UNSUPPORTED_VERSION, NOT_YET.format("streams"))
         topology = self._topology(body, caller)
         for field, said in (("task_offsets", "TaskOffsets"), ("task_end_offsets", "TaskEndOffsets")):
-            if body.get(field) is not None:  # no release of Kafka takes them yet
+            if body.get(field) is not None:  # no release of Kafka accepts them yet
                 raise GroupError(errors.INVALID_REQUEST, f"{said} are not supported yet.")
         if body["warmup_tasks"]:
             raise GroupError(errors.INVALID_REQUEST, "WarmupTasks are not supported yet.")
@@ -230,7 +231,7 @@ class AssignedGroupApi:
         )  # fmt: skip
         if not body["group_id"]:
             raise GroupError(errors.INVALID_REQUEST, "GroupId can't be empty.")
-        check_streams_heartbeat(ask)  # before it is said that there is no such group
+        check_streams_heartbeat(ask)  # takes precedence over GROUP_ID_NOT_FOUND
         return ask
 
     def _topology(self, body: bodies.StreamsGroupHeartbeatRequest, caller: Caller) -> StreamsTopology | None:
@@ -290,7 +291,7 @@ class AssignedGroupApi:
     def streams_group_describe(
         self, body: bodies.StreamsGroupDescribeRequest, version: int, caller: Caller
     ) -> bodies.StreamsGroupDescribeAnswer:
-        """A group of another kind is not found."""
+        """Handle StreamsGroupDescribe. A group of another kind is not found."""
 
         def details(group: StreamsGroup) -> dict[str, Any]:
             self._check_topology(group, caller)
@@ -302,7 +303,7 @@ class AssignedGroupApi:
         return self._describe(body, caller, StreamsGroup, "streams", details)
 
     def _check_topology(self, group: StreamsGroup, caller: Caller) -> None:
-        """:raises GroupError: nothing is known of its topics yet, or the caller may not see all of them."""
+        """:raises GroupError: the group has no topology yet, or the caller may not describe all its topics."""
         if group.topology is None:
             raise GroupError(errors.GROUP_ID_NOT_FOUND, f"Group {group.name} is not a streams group.")
         if not all(
@@ -341,7 +342,7 @@ class AssignedGroupApi:
         return {"groups": [described(name) for name in body["group_ids"]]}
 
     def _assignment(self, places: Iterable[TopicIdPartition]) -> Any:
-        """An assignment as descriptions have it, without topics that are gone."""
+        """Format an assignment for a describe response, omitting deleted topics."""
         found = [(key, self.cluster.topic(None, key), numbers) for key, numbers in by_topic(places).items()]
         rows = [
             {"topic_id": key, "topic_name": topic.name, "partitions": numbers}
@@ -352,19 +353,19 @@ class AssignedGroupApi:
 
 
 def _consumer_group(shard: GroupShard, name: str, ask: ConsumerHeartbeat) -> ConsumerGroup:
-    """The member's group; a new one only for who joins. :raises GroupError: there is none, or it speaks another protocol."""
+    """Return the member's group, creating it only on a join. :raises GroupError: it does not exist, or uses another protocol."""
     if ask.epoch != JOINS and not isinstance(shard.groups.get(name), ConsumerGroup):
         raise GroupError(errors.GROUP_ID_NOT_FOUND, f"Consumer group {name} not found.")
     return shard.consumer_group(name)
 
 
 def known_group(shard: GroupShard, name: str) -> ShareGroup:
-    """A share group that is there. :raises GroupError: there is none of this name."""
+    """Return an existing share group. :raises GroupError: there is none of this name."""
     return group_of_kind(shard, name, ShareGroup, "share")
 
 
 def _owned(body: bodies.StreamsGroupHeartbeatRequest) -> frozenset[StreamsTask] | None:
-    """The tasks that the member has. :raises GroupError: it says that of some roles only."""
+    """The tasks that the member owns. :raises GroupError: the request lists them for only some roles."""
     told: dict[TaskRole, Sequence[Any] | None] = {
         TaskRole.ACTIVE: body["active_tasks"], TaskRole.STANDBY: body["standby_tasks"], TaskRole.WARMUP: body["warmup_tasks"],
     }  # fmt: skip
@@ -381,7 +382,7 @@ def _owned(body: bodies.StreamsGroupHeartbeatRequest) -> frozenset[StreamsTask] 
 
 
 def _streams_group(shard: GroupShard, name: str, ask: StreamsHeartbeat) -> StreamsGroup:
-    """The member's group; a new one only for who joins. :raises GroupError: there is none, or it is of another kind."""
+    """Return the member's group, creating it only on a join. :raises GroupError: it does not exist, or is of another kind."""
     if ask.epoch != JOINS and name not in shard.groups:
         raise GroupError(errors.GROUP_ID_NOT_FOUND, f"Streams group {name} not found.")
     if ask.epoch != JOINS and not isinstance(shard.groups[name], StreamsGroup):
@@ -390,12 +391,12 @@ def _streams_group(shard: GroupShard, name: str, ask: StreamsHeartbeat) -> Strea
 
 
 def task_rows(tasks: Iterable[StreamsTask], role: TaskRole) -> list[Any]:
-    """The tasks with this role, as messages have them."""
+    """The tasks with this role, in wire format."""
     return [{"subtopology_id": part, "partitions": numbers} for part, numbers in by_subtopology(tasks, role).items()]
 
 
 def _endpoints(group: StreamsGroup) -> list[bodies.StreamsGroupHeartbeatAnswerPartitionsByUserEndpoint]:
-    """Where the state of each partition can be asked for."""
+    """The user endpoints at which each partition's state can be queried."""
     return [
         {
             "user_endpoint": {"host": member.endpoint.host, "port": member.endpoint.port},
@@ -414,7 +415,7 @@ def _endpoints(group: StreamsGroup) -> list[bodies.StreamsGroupHeartbeatAnswerPa
 
 
 def _described_topology(group: StreamsGroup) -> bodies.StreamsGroupDescribeAnswerTopology | None:
-    """Internal topics have their numbers of partitions once these were decided."""
+    """Describe the topology. Internal topics include their partition counts once these are decided."""
     if group.topology is None:
         return None
     decided = group.topics.partitions if group.topics.trouble is None else {}
@@ -448,7 +449,7 @@ def _tasks(tasks: Iterable[StreamsTask]) -> Any:
 
 
 def group_of_kind(shard: GroupShard, name: str, kind: type[GroupOfKind], called: str) -> GroupOfKind:
-    """A group of this kind that is there. :raises GroupError: there is none of this name."""
+    """Return an existing group of this kind. :raises GroupError: there is none of this name."""
     group = shard.groups.get(name)
     if not isinstance(group, kind):
         text = f"Group {name} not found." if group is None else f"Group {name} is not a {called} group."
@@ -473,11 +474,11 @@ def heartbeat_answer(
 
 
 NAMED = 3
-"""Reasons that a text has at most."""
+"""The maximum number of reasons in one message."""
 MAX_CACHED_REFUSALS = 1_000
 """Topics whose refusal is remembered."""
 VERSION = 7
-"""Of CreateTopics: a client of this version hears that its quota is used up."""
+"""The CreateTopics version to emulate, which gets an error when its quota is exceeded."""
 
 
 class InternalTopics:
@@ -496,14 +497,15 @@ class InternalTopics:
         self._reactor = reactor
         self._coming: set[str] = set()
         self._refused: dict[str, tuple[float, str]] = {}
-        """Topic -> until when it is not tried again, and why it could not be created."""
+        """By topic: the time of the next attempt, and why the last one failed."""
 
     def create(
         self, topics: Sequence[InternalTopic], partitions: Mapping[str, int], caller: Caller, patience_s: float
     ) -> str:
-        """Begin to create what is missing. Returns what hinders that, as an addition to a sentence; empty if nothing does.
+        """Start creating the missing topics. Return any obstacle as a suffix for a message, or an empty string.
 
-        :param partitions: how many each of them must have. :param patience_s: a refused topic is tried again after this time.
+        :param partitions: the required partition count of each topic.
+        :param patience_s: the delay before a refused topic is retried.
         """
         now = self._reactor.seconds()
         if not self._authorizer.may(caller, Operation.CREATE, Resource.CLUSTER, CLUSTER_NAME):

@@ -1,6 +1,7 @@
-"""Calls about the cluster itself: its versions, features and nodes, its Raft groups, and who coordinates what.
+"""The cluster APIs: versions, features, nodes, Raft quorums and coordinator lookup.
 
-Of the features (KIP-584) only Nebula's own, `nebula.level`, has several levels. Kafka's stand where Kafka 4.3 has them.
+Of the features (KIP-584), only Nebula's own, `nebula.level`, has several levels. Kafka's are fixed at their levels in
+Kafka 4.3.
 """
 
 from __future__ import annotations
@@ -41,7 +42,7 @@ BROKERS, CONTROLLERS = 1, 2
 LEVEL = "nebula.level"
 """Which releases of Nebula work together in this cluster (`nebula.levels`)."""
 KAFKA_FEATURES = {
-    "metadata.version": (30, FIRST),  # clients and tools read a broker's age from it
+    "metadata.version": (30, FIRST),  # clients and tools infer the broker's version from it
     "transaction.version": (2, THIRD),  # Java's producer gets a new epoch with each transaction (KIP-890)
     "group.version": (1, CONSUMER_PROTOCOL),  # KIP-848
     "share.version": (1, SHARE_GROUPS),  # KIP-932
@@ -52,21 +53,21 @@ KAFKA_FEATURES = {
     ),  # these two mean nothing here, and `kafka-_features upgrade --release-version` names them
     "eligible.leader.replicas.version": (1, FIRST),
 }
-"""Name -> its one level, and the level of Nebula at which all nodes know it."""
+"""By feature name: its only level, and the cluster level at which all nodes support it."""
 SUPPORTED = {LEVEL: (FIRST, NEWEST)} | {name: (level, level) for name, (level, _since) in KAFKA_FEATURES.items()}
 """Name -> lowest and highest level."""
 CONTROLLER_NAME = "__cluster_metadata"
-"""Kafka's name of what group 0 is here."""
+"""Kafka's name for Raft group 0."""
 GROUPS, TRANSACTIONS, SHARE_GROUPS = 0, 1, 2
 """Kinds of keys."""
 NAMES = {GROUPS: "consumer groups", TRANSACTIONS: "transactions", SHARE_GROUPS: "states of share groups"}
 COORDINATOR_S = 1.0
-"""How long the call waits for the coordinators' topic and its leaders, the first time."""
+"""How long the first FindCoordinator waits for the coordinators' topic and its leaders."""
 
 
 @dataclass(eq=False, repr=False)
 class ClusterApi:
-    """Answers the calls about versions, features and nodes."""
+    """Handles the APIs for versions, features and nodes."""
 
     cluster: ClusterView
     partitions: PartitionServers
@@ -95,7 +96,7 @@ class ClusterApi:
     def describe_cluster(
         self, body: bodies.DescribeClusterRequest, version: int, caller: Caller
     ) -> bodies.DescribeClusterAnswer:
-        """Nodes that cannot be reached from here are "fenced": listed only from version 2 on, when asked for."""
+        """Handle DescribeCluster. Unreachable nodes count as fenced, and are listed only on request, from version 2."""
         kind = body.get("endpoint_type", 1)
         if kind != BROKERS:
             code = errors.MISMATCHED_ENDPOINT_TYPE if kind == CONTROLLERS else errors.UNSUPPORTED_ENDPOINT_TYPE
@@ -130,7 +131,7 @@ class ClusterApi:
     async def unregister_broker(
         self, body: bodies.UnregisterBrokerRequest, version: int, caller: Caller
     ) -> ErrorFields:
-        """UnregisterBroker: the end of a node that will not come back. One that is up is refused, and so is one that still has replicas."""
+        """Handle UnregisterBroker: permanently remove a node. A node that is up or still has replicas is refused."""
         wanted = body["broker_id"]
         name = next((name for name, info in self.cluster.state.nodes.items() if info.node_id == wanted), None)
         try:
@@ -148,7 +149,7 @@ class ClusterApi:
         return {LEVEL: self.cluster.state.level, **known}
 
     def _features(self, version: int) -> bodies.ApiVersionsAnswer:
-        """The tagged fields of ApiVersions; none before the cluster has a state to be of."""
+        """The tagged feature fields of ApiVersions; none until the cluster is formed."""
         controller = self.cluster.controller
         if version < 3 or controller is None:
             return {}
@@ -166,7 +167,7 @@ class ClusterApi:
     async def update_features(
         self, body: bodies.UpdateFeaturesRequest, version: int, caller: Caller
     ) -> bodies.UpdateFeaturesAnswer:
-        """Only Nebula's own feature has several levels. All updates are carried out, or none."""
+        """Handle UpdateFeatures atomically. Only Nebula's own feature has several levels."""
         wanted = {update["feature"]: update["max_version_level"] for update in body["feature_updates"]}
         refusal = next(filter(None, (self._refusal(name, level) for name, level in wanted.items())), None)
         if refusal is None and LEVEL in wanted and not body.get("validate_only"):
@@ -194,7 +195,7 @@ class ClusterApi:
 
 @dataclass(eq=False, repr=False)
 class QuorumApi:
-    """A Raft group as its leader sees it. Kafka tells that of its metadata; here any partition may be asked for."""
+    """Describes a Raft group as its leader sees it. Kafka supports this only for its metadata log; here it works for any partition."""
 
     cluster: ClusterView
     replicas: Replicas
@@ -205,7 +206,7 @@ class QuorumApi:
     )  # fmt: skip
 
     async def describe_quorum(self, body: bodies.DescribeQuorumRequest, version: int, caller: Caller) -> Any:
-        """DescribeQuorum; whoever leads is asked."""
+        """Handle DescribeQuorum by querying each group's leader."""
         members: set[int] = set()
 
         async def describe(name: str, part: bodies.DescribeQuorumRequestPartitions) -> dict[str, Any]:
@@ -219,7 +220,7 @@ class QuorumApi:
         return {"error_code": 0, "error_message": None, "nodes": self._nodes(members), **answer}
 
     async def _ask_leader(self, group: GroupID | None) -> dict[str, Any]:
-        """:raises CallRefused: there is no such group, or its leader does not answer."""
+        """Get a group's description from its leader. :raises CallRefused: there is no such group, or its leader does not respond."""
         if group is None:
             raise CallRefused(errors.UNKNOWN_TOPIC_OR_PARTITION)
         local, leader = self.replicas.groups.get(group), self.cluster.leader(group)[0]
@@ -237,7 +238,7 @@ class QuorumApi:
         return topic.partitions[index].group if topic is not None and 0 <= index < len(topic.partitions) else None
 
     def described(self, group: GroupID) -> dict[str, Any]:
-        """The group as this broker, its leader, sees it, as JSON values; an error if it is not."""
+        """Describe a group that this node leads, as JSON values; an error row if it is not the leader."""
         replica = self.replicas.groups.get(group)
         if replica is None or not replica.leads:
             return {"error_code": errors.NOT_LEADER_OR_FOLLOWER}
@@ -263,7 +264,7 @@ class QuorumApi:
         }
 
     def _nodes(self, members: set[int]) -> list[bodies.DescribeQuorumAnswerNodes]:
-        """Where the members' Raft listens."""
+        """The Raft listener of each member."""
         infos = sorted(self.cluster.state.nodes.values(), key=lambda info: info.node_id)
         return [
             {"node_id": info.node_id, "listeners": [{"name": "CONTROLLER", "host": host, "port": port}]}
@@ -275,7 +276,7 @@ class QuorumApi:
 
 @dataclass(eq=False, repr=False)
 class CoordinatorApi:
-    """Which node answers for a group or a transactional id."""
+    """Finds the coordinator of a group or a transactional ID."""
 
     cluster: ClusterView
     partitions: PartitionServers
@@ -284,7 +285,7 @@ class CoordinatorApi:
     transactions: TransactionCoordinators
 
     async def find_coordinator(self, body: bodies.FindCoordinatorRequest, version: int, caller: Caller) -> Any:
-        """The topic of the coordinators is made by the first that asks."""
+        """Handle FindCoordinator. The first request creates the coordinators' topic."""
         keys, kind = body["coordinator_keys"] if version >= 4 else [body["key"]], body.get("key_type", GROUPS)
         topic = self._coordinators(kind)
         if topic is not None and any(self._leader(topic, key) != self.cluster.me.node for key in keys):
@@ -297,8 +298,9 @@ class CoordinatorApi:
         return {"coordinators": rows} if version >= 4 else rows[0]
 
     def _coordinators(self, kind: int) -> CoordinatedTopic[Any] | None:
-        if kind == TRANSACTIONS:  # nodes of earlier releases cannot keep what partitions know of them
-            known = self.cluster.finalized(THIRD) or not self.cluster.caught_up  # one that has just started cannot say
+        if kind == TRANSACTIONS:  # earlier releases cannot store a partition's transaction state
+            # A newly started node does not know yet.
+            known = self.cluster.finalized(THIRD) or not self.cluster.caught_up
             return self.transactions if known else None
         return self.groups if kind == GROUPS else None
 
@@ -320,7 +322,7 @@ class CoordinatorApi:
 
 
 def _none_of(key: str, kind: int, version: int) -> bodies.FindCoordinatorAnswerCoordinators:
-    """Keys of this kind have no coordinators here."""
+    """The error row for a key type that has no coordinators here."""
     if kind not in NAMES:
         return _not_found(key, errors.INVALID_REQUEST, f"there is no kind {kind} of key")
     text = f"{NAMES[kind]} are not served by this cluster"

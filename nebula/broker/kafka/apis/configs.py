@@ -43,11 +43,11 @@ if TYPE_CHECKING:
     ConfigResource = bodies.AlterConfigsRequestResources | bodies.IncrementalAlterConfigsRequestResources
 
 TOPIC, BROKERS, BROKER_LOGGER, CLIENT_METRICS, GROUP = 2, 4, 8, 16, 32
-"""Kafka's numbers of resource types."""
+"""Kafka's codes for config resource types."""
 ReportBuilder = Callable[[str, Caller], Awaitable[Any]]
 """Returns the console API's response for a path."""
 CarryOutOrder = Callable[[str, str, Caller], Awaitable[None]]
-"""Carries out what a person orders this node to do: its name and a value."""
+"""Executes an operator's order on this node, given its name and value."""
 PORTRAIT = Definition(
     name="nebula.portrait",
     type="string",
@@ -61,9 +61,9 @@ NOT_BUILT = {
     BROKER_LOGGER: "Nebula has no loggers to set: a node's log has the level that it was started with.",
     CLIENT_METRICS: "Nebula takes no metrics from clients (KIP-714).",
 }
-"""Kafka's other resource types."""
+"""Kafka's other resource types, with the reason why each is unsupported."""
 PREFIX = "nebula.api/"
-"""Then comes a path below /api, with its parameters."""
+"""The config name prefix of reports. A path below /api follows, with its parameters."""
 MAX_STRING_BYTES = 32_767
 """The maximum string size in the Kafka protocol. A longer report is split into several configs of the same name."""
 
@@ -74,7 +74,7 @@ class KafkaName(NamedTuple):
     kafka: str
     type: str
     per: float = 0
-    """How many of Kafka's units one of ours is; 0 for what is no number of seconds."""
+    """The factor from seconds to Kafka's unit; 0 if the setting is not a duration."""
 
 
 MS, MINUTES = 1000, 1 / 60
@@ -99,7 +99,7 @@ NAMES = {
     "max_connections_per_ip": KafkaName("max.connections.per.ip", "int"),
     "retention_check": KafkaName("log.retention.check.interval.ms", "long", MS),
 }
-"""The others are listed as ``nebula.`` and their own name."""
+"""Kafka's names for settings. The others are listed as ``nebula.`` plus their own name."""
 SECRET = ("password", "secret", "token")
 """A setting with one of these in its name is shown without its value."""
 PLACES = ("host", "port", "listen_clients")
@@ -111,11 +111,11 @@ class Static(NamedTuple):
     definition: Definition
     value: str
     given: bool
-    """By a flag, a variable or the file, at whatever value."""
+    """Whether it was set by a flag, a variable or the file, even to its default."""
 
 
 ORDER = "nebula.do/"
-"""Then comes the name of an order."""
+"""The config name prefix of orders. The order's name follows."""
 _FOLLOWS = (
     "broker.id",
     "node.id",
@@ -135,7 +135,7 @@ REASONS = (
     (("remote.", "log.local."), "there is no tiered storage"),
     (("metric.",), "metrics are read over HTTP"),
 )
-"""How names of Kafka's configs begin, and why they cannot be set; the first that fits counts."""
+"""Prefixes of Kafka's config names, with the reason why they cannot be set. The first match applies."""
 CREDENTIALS = "credentials"
 """The report that exports stored credentials for a backup, and the order that restores one. They cannot be used to
 authenticate, but they allow offline password guessing, so only callers who may set all passwords can read them.
@@ -147,7 +147,7 @@ RESOURCES = (TOPIC, BROKERS, BROKER_LOGGER, CLIENT_METRICS, GROUP)
 
 @dataclass(eq=False, repr=False)
 class ConfigApi:
-    """Answers the calls about configs, and carries reports and orders."""
+    """Handles the config APIs, including reports and orders."""
 
     cluster: ClusterView
     authorizer: Authorizer
@@ -168,7 +168,7 @@ class ConfigApi:
     ALTERED = Rows("resources", "responses", "resource_type", "resource_name")
 
     async def describe_configs(self, body: bodies.DescribeConfigsRequest, version: int, caller: Caller) -> Any:
-        """A resource that is named twice is answered twice, as in Kafka."""
+        """Handle DescribeConfigs. A resource that is named twice appears twice in the response, as in Kafka."""
 
         async def describe(wanted: bodies.DescribeConfigsRequestResources) -> bodies.DescribeConfigsAnswerResults:
             kind, keys = wanted["resource_type"], dict.fromkeys(wanted["configuration_keys"] or ())
@@ -225,14 +225,15 @@ class ConfigApi:
         return rows
 
     def _portrait(self, name: str) -> list[bodies.DescribeConfigsAnswerConfigs]:
-        """:raises GroupError: another node coordinates the group."""
+        """The coordinator's description of a group, as a config row. :raises GroupError: another node coordinates the group."""
         told = self.groups.portrait(name)
         link = _link(PORTRAIT.name, json.dumps(told), SOURCE_DEFAULT)
         return [_row(PORTRAIT, [link], read_only=True)] if told else []
 
     def _broker_configs(self, name: str) -> Iterable[bodies.DescribeConfigsAnswerConfigs]:
-        """A broker's: what can be set for the cluster or the broker, then what it was started with. No name: only what was
-        set for the whole cluster."""
+        """A broker's dynamic configs (cluster-wide or its own), then its static ones. With an empty name, only the
+        cluster-wide ones.
+        """
         state = self.cluster.state
         cluster = state.cluster_configs
         if not name:
@@ -248,7 +249,7 @@ class ConfigApi:
         return sorted(rows, key=lambda row: row["name"])
 
     async def _reports(self, keys: Iterable[str], caller: Caller) -> list[bodies.DescribeConfigsAnswerConfigs]:
-        """The reports among these configs. A path that there is not, or that was not asked properly, has the reason in its place."""
+        """Build the reports among the requested configs. An unknown or malformed path yields its error message instead."""
         rows: list[bodies.DescribeConfigsAnswerConfigs] = []
         for key in keys:
             try:
@@ -267,7 +268,7 @@ class ConfigApi:
         return rows
 
     def static_configs(self) -> Iterator[Static]:
-        """Every setting, and what follows from them."""
+        """Yield every setting, and the Kafka configs derived from them."""
         settings = self.settings
         for setting in SETTABLE:
             value = getattr(settings, setting.name)
@@ -316,7 +317,7 @@ class ConfigApi:
         return await self._alter(body, _incremental, caller)
 
     async def alter_configs(self, body: bodies.AlterConfigsRequest, version: int, caller: Caller) -> Any:
-        """The old call: what is not named goes back to its default."""
+        """Handle the legacy AlterConfigs: configs that are not named are reset to their defaults."""
         return await self._alter(body, _whole, caller)
 
     async def _alter(self, body: Any, plan: Callable[[Any, str, str], EditConfigs], caller: Caller) -> Any:
@@ -332,7 +333,7 @@ class ConfigApi:
                 edit = self._checked(resource, plan)
                 if not body["validate_only"]:
                     judged(await self.cluster.submit(edit))
-            except BadConfig as bad:  # what is wrong with a broker's is the request, as Kafka sees it
+            except BadConfig as bad:  # Kafka reports an invalid broker config as an invalid request
                 raise ConfigRefused(str(bad)) if resource["resource_type"] == BROKERS else bad from None
 
         return await self.ALTERED.each(body, alter)
@@ -353,7 +354,7 @@ class ConfigApi:
         return edit
 
     async def _carry_out(self, resource: ConfigResource, caller: Caller) -> None:
-        """An order is no config, but something that this node is to do. :raises ConfigRefused: whatever hinders that."""
+        """Execute an order that was sent as a config change. :raises ConfigRefused: it cannot be executed."""
         order, *more = resource["configs"]
         if more or resource["resource_name"] != str(self.cluster.my_id):
             raise ConfigRefused("An order stands alone, and names the node that is asked.")
@@ -416,7 +417,7 @@ class ConfigApi:
     def list_config_resources(
         self, body: bodies.ListConfigResourcesRequest, version: int, caller: Caller
     ) -> bodies.ListConfigResourcesAnswer:
-        """ListConfigResources (KIP-1142): what has configs. Version 0 asks for subscriptions to client metrics: there are none."""
+        """Handle ListConfigResources (KIP-1142). Version 0 lists client metrics subscriptions, of which there are none."""
         kinds = body.get("resource_types") or (RESOURCES if version else (CLIENT_METRICS,))
         if any(kind not in RESOURCES for kind in kinds):
             return {"error_code": errors.UNSUPPORTED_VERSION, "config_resources": []}
@@ -505,7 +506,7 @@ def _check_names(configs: Sequence[bodies.AlterConfigsRequestConfigs]) -> None:
 
 
 def _check_settable(configs: Sequence[bodies.AlterConfigsRequestConfigs], one_broker: bool) -> None:
-    """Check that the named configs can be set there. A config may always be deleted, as in Kafka.
+    """Check that the named configs can be set for the cluster or for one broker. A config may always be deleted, as in Kafka.
 
     :raises ConfigRefused: one of them cannot be set.
     """
@@ -537,7 +538,7 @@ def _whole(configs: list[bodies.AlterConfigsRequestConfigs], kind: str, name: st
 
 
 def why_not(name: str) -> str | None:
-    """Why a config cannot be changed while a broker runs; None for one that can be, and for names that nobody knows."""
+    """Why a config cannot be changed at run time; None if it can, or if the name is unknown."""
     if name in CLUSTER:
         return None
     for setting, known in NAMES.items():

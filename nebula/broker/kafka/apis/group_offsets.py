@@ -1,7 +1,7 @@
-"""Groups' offsets: OffsetCommit, OffsetFetch, OffsetDelete, TxnOffsetCommit.
+"""The offset APIs of groups: OffsetCommit, OffsetFetch, OffsetDelete and TxnOffsetCommit.
 
-From version 10 on the first two name topics by id. That is translated before and after, so that groups know names only. An id that no
-topic has is answered with UNKNOWN_TOPIC_ID for its partitions; the rest of the request is served.
+From version 10, the first two identify topics by ID. IDs are translated on the way in and out, so groups see only
+names. The partitions of an unknown ID get UNKNOWN_TOPIC_ID, and the rest of the request is served.
 """
 
 from __future__ import annotations
@@ -42,18 +42,18 @@ if TYPE_CHECKING:
     Answered = TypeVar("Answered", bodies.OffsetCommitAnswerTopics, bodies.OffsetFetchAnswerGroupsTopics)
 
 BY_ID = 10
-"""First version of OffsetCommit and OffsetFetch with ids."""
+"""The first version of OffsetCommit and OffsetFetch with topic IDs."""
 ADDS_SINCE = 5
 """First version whose clients leave it to the coordinator to add the offsets to the transaction (KIP-890)."""
 BEFORE_IDS = 8
-"""The version of OffsetCommit whose answer has the same codes."""
+"""The OffsetCommit version whose error codes apply."""
 OFFSET_UNITS = 5
 """The cost of validating and encoding one offset, in `Pace` units."""
 
 
 @dataclass(slots=True)
 class CheckedOffsets:
-    """The offsets of a commit, before its group is asked."""
+    """The offsets of a commit, validated as far as possible without the group."""
 
     topics: list[bodies.OffsetCommitAnswerTopics]
     """The response rows, with per-partition errors."""
@@ -61,12 +61,12 @@ class CheckedOffsets:
     rows: dict[tuple[str, int], KeyedRow] = field(default_factory=dict)
     """The key and the value that each offset has in the log."""
     any_known: bool = False
-    """One of the partitions exists."""
+    """Whether at least one of the partitions exists."""
 
 
 @dataclass(eq=False, repr=False)
 class OffsetApi:
-    """Answers the calls that commit, read and delete the offsets of groups."""
+    """Handles the APIs that commit, fetch and delete group offsets."""
 
     cluster: ClusterView
     partitions: PartitionServers
@@ -79,7 +79,7 @@ class OffsetApi:
     async def offset_commit(
         self, body: bodies.OffsetCommitRequest, version: int, caller: Caller
     ) -> bodies.OffsetCommitAnswer:
-        """OffsetCommit; answered when the offsets are committed by a majority."""
+        """Handle OffsetCommit. The response waits until a majority has the offsets."""
         if version < BY_ID:
             return {"topics": await self._commit(body, version, await self._checked(body, caller))}
         known, strange = self._named(body["topics"])
@@ -88,7 +88,7 @@ class OffsetApi:
         return {"topics": self._identified(rows) + [parts()(topic, errors.UNKNOWN_TOPIC_ID, None) for topic in strange]}
 
     async def _checked(self, body: bodies.OffsetCommitRequest, caller: Caller) -> CheckedOffsets:
-        """All that can be done without the group, in slices. Topics are given by name."""
+        """Validate and encode the offsets in slices, without consulting the group. Topics are given by name."""
         found, pace, now_ms = CheckedOffsets(refused_rows(body, 0)), Pace(self.turns), self.wall_ms()
         for wanted, answered in zip(body["topics"], found.topics, strict=True):
             topic = self.cluster.topic(wanted["name"])
@@ -103,7 +103,7 @@ class OffsetApi:
                     found.offsets[place] = Committed(part["committed_offset"], epoch, metadata, now_ms, topic_id)
                     found.rows[place] = offset_row(body["group_id"], place, found.offsets[place])
                 if pace.spend(OFFSET_UNITS):
-                    with requests_paused(caller.connection):  # or a later commit would be the earlier one in the log
+                    with requests_paused(caller.connection):  # otherwise a later commit could overtake this one
                         await pace.rest()
         return found
 
@@ -143,7 +143,7 @@ class OffsetApi:
         return topics
 
     def _refused(self, body: bodies.OffsetCommitRequest, code: int) -> list[bodies.OffsetCommitAnswerTopics]:
-        """Rows with `code`. A partition that does not exist says that instead, as in Kafka."""
+        """Build rows with the error `code`. A nonexistent partition gets its own error instead, as in Kafka."""
         rows = refused_rows(body, code)
         for topic in rows:
             for row in topic["partitions"]:
@@ -170,8 +170,9 @@ class OffsetApi:
             try:
                 shard = await self._confirmed(name, group.get("member_id"), group.get("member_epoch", -1))
             except GroupError as refused:
-                # From version 2 on Kafka says it of the group alone. aiokafka (version 3) looks only at partitions, and would read anew.
-                # Of the two codes for a coordinator that is elsewhere, it tries again after one.
+                # From version 2, Kafka sets the error only on the group. aiokafka (version 3) checks only the
+                # partitions, and would reset its position. It also retries only one of the two codes for a moved
+                # coordinator.
                 code, told = refused.kafka_code, asked if asked is not None and version < 8 else ()
                 why = errors.NOT_COORDINATOR if code == errors.COORDINATOR_NOT_AVAILABLE else code
                 topics = [_fetched(topic["name"], topic["partition_indexes"], {}, why) for topic in told]
@@ -193,7 +194,9 @@ class OffsetApi:
         return {"groups": await each_row(body["groups"], fetch, same("group_id", topics=[]))}
 
     async def _confirmed(self, name: str, member_id: str | None, epoch: int) -> GroupShard:
-        """The shard of a group, once it is certain that this node has it. :raises GroupError: it has not, or this member may not read."""
+        """Return a group's shard once this node's leadership is confirmed. :raises GroupError: it is not, or this
+        member may not read.
+        """
         shard = self.groups.shard(name, nameless=True)
         group = shard.groups.get(name)
         if isinstance(group, AssignedGroup) and group.commits:
@@ -211,7 +214,7 @@ class OffsetApi:
         caller: Caller,
         stable: bool,
     ) -> list[bodies.OffsetFetchAnswerGroupsTopics]:
-        """The group's offsets of topics that the caller may see. `stable`: not those that an open transaction may replace."""
+        """The group's offsets in topics that the caller may describe. `stable` withholds those that an open transaction may replace."""
         offsets = group.offsets if group is not None else {}
         unstable = group.offsets.waiting if group is not None and stable else ()
         places = (
@@ -274,7 +277,7 @@ class OffsetApi:
         return {"error_code": 0, "topics": topics}
 
     def _named(self, topics: list[OffsetsOfTopics]) -> tuple[list[OffsetsOfTopics], list[OffsetsOfTopics]]:
-        """The topics that exist, with their names; those that do not, as they are."""
+        """Split topics given by ID into the existing ones, with their names added, and the unknown ones."""
         known: list[OffsetsOfTopics] = []
         strange: list[OffsetsOfTopics] = []
         for wanted in topics:
@@ -298,7 +301,7 @@ class OffsetApi:
     async def txn_offset_commit(
         self, body: bodies.TxnOffsetCommitRequest, version: int, caller: Caller
     ) -> bodies.OffsetCommitAnswer:
-        """TxnOffsetCommit; answered when the offsets are stored. They can be read once the transaction is committed."""
+        """Handle TxnOffsetCommit. The response waits until the offsets are stored; they become visible when the transaction commits."""
         name, producer = body["group_id"], ProducerEpoch(body["producer_id"], body["producer_epoch"])
         named: bodies.OffsetCommitRequest = {
             "group_id": name, "generation_id_or_member_epoch": body.get("generation_id", -1),
@@ -308,7 +311,8 @@ class OffsetApi:
         rows = self._refused(named, 0)
         if all(row["error_code"] for topic in rows for row in topic["partitions"]):
             return {"topics": rows}  # nothing joins the transaction
-        checked = await self._checked(named, caller)  # no turn may pass between the coordinator's consent and the batch
+        # Nothing may yield between the coordinator's consent and the append.
+        checked = await self._checked(named, caller)
         try:
             shard = self.groups.shard(name)
             place = TopicPartition(GROUPS_TOPIC, shard.index)
@@ -317,7 +321,7 @@ class OffsetApi:
             )
         except NebulaError as refused:
             code = code_of(refused)
-            if code == errors.PRODUCER_FENCED:  # clients do not know it here
+            if code == errors.PRODUCER_FENCED:  # clients do not expect this code from this API
                 code = errors.INVALID_PRODUCER_EPOCH
             return {"topics": self._refused(named, known_code("TxnOffsetCommit", version, code))}
         return {"topics": await self._commit(named, BEFORE_IDS, checked, producer)}
@@ -326,9 +330,10 @@ class OffsetApi:
 def _committing(
     shard: GroupShard, body: bodies.OffsetCommitRequest, version: int, now: float, *, in_transaction: bool
 ) -> tuple[AnyGroup, AssignedMember[Any] | None]:
-    """The group that offsets are committed for, a new one only for who is no member; and the member, if the coordinator assigns to it.
+    """Return the group of an offset commit, and its member if the group has server-side assignment. Only a non-member
+    creates a group.
 
-    :raises GroupError: this member may not, or there is no such group.
+    :raises GroupError: this member may not commit, or there is no such group.
     """
     generation = body["generation_id_or_member_epoch"]
     if generation >= 0 and body["group_id"] not in shard.groups:
@@ -349,7 +354,7 @@ def _committing(
 
 
 def _stale(*, in_transaction: bool) -> int:
-    """The code for a member's epoch that is not right. Producers know no epochs of members."""
+    """The error code for a stale member epoch. Producers do not know about member epochs."""
     return errors.ILLEGAL_GENERATION if in_transaction else errors.STALE_MEMBER_EPOCH
 
 

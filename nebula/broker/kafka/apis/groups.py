@@ -1,4 +1,4 @@
-"""Consumer groups: joining, syncing, heartbeats, leaving; and looking at groups."""
+"""The classic group APIs (join, sync, heartbeat, leave), and listing, describing and deleting groups."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from nebula.wire import bodies, errors
 
 @dataclass(eq=False, repr=False)
 class GroupApi:
-    """Members of the classic protocol, and what is the same for all kinds of groups."""
+    """Handles the classic group protocol, and the APIs common to all kinds of group."""
 
     authorizer: Authorizer
     groups: Coordinators
@@ -30,7 +30,7 @@ class GroupApi:
     DELETED = Rows("groups_names", "results", "group_id", in_slices=100)
 
     async def join_group(self, body: bodies.JoinGroupRequest, version: int, caller: Caller) -> bodies.JoinGroupAnswer:
-        """JoinGroup; answered when the rebalance is over."""
+        """Handle JoinGroup. The response waits until the rebalance is over."""
         session = body["session_timeout_ms"]
         ask = JoinRequest(
             body["member_id"], body.get("group_instance_id"), caller.client_id or "", caller.host, session,
@@ -63,11 +63,11 @@ class GroupApi:
         return joined
 
     async def sync_group(self, body: bodies.SyncGroupRequest, version: int, caller: Caller) -> bodies.SyncGroupAnswer:
-        """SyncGroup; answered when the leader's assignment is committed."""
+        """Handle SyncGroup. The response waits until the leader's assignment is committed."""
         member, now = (body["member_id"], body.get("group_instance_id"), body["generation_id"]), self.groups.now()
         protocol = (body.get("protocol_type"), body.get("protocol_name"))
         try:
-            self.groups.shard(body["group_id"])  # another node's group is refused as that first
+            self.groups.shard(body["group_id"])  # NOT_COORDINATOR takes precedence
             if version >= 5 and None in protocol:
                 raise GroupError(errors.INCONSISTENT_GROUP_PROTOCOL)
             group = self._known(body["group_id"])
@@ -139,7 +139,7 @@ class GroupApi:
     def describe_groups(
         self, body: bodies.DescribeGroupsRequest, version: int, caller: Caller
     ) -> bodies.DescribeGroupsAnswer:
-        """A group nobody knows is Dead, from version 6 with an error (KIP-1043)."""
+        """Handle DescribeGroups. An unknown group is reported as Dead, from version 6 with an error (KIP-1043)."""
         rows = [self._described(name, version) for name in body["groups"]]
         for row in rows:
             asked = body.get("include_authorized_operations") and not row["error_code"]

@@ -1,6 +1,6 @@
-"""Calls about the logs on this node: their offsets, their producers, their sizes, and the deletion of their oldest records.
+"""The APIs for this node's logs: offsets, producers, sizes and record deletion.
 
-Latest offsets are confirmed by a heartbeat round begun after the request.
+Latest offsets are confirmed by a heartbeat round that begins after the request.
 """
 
 from __future__ import annotations
@@ -33,12 +33,14 @@ from nebula.wire import bodies, errors
 
 LATEST, EARLIEST, MAX_TIMESTAMP, EARLIEST_LOCAL, LATEST_TIERED, EARLIEST_PENDING = -1, -2, -3, -4, -5, -6
 FROM_VERSION = {LATEST: 1, EARLIEST: 1, MAX_TIMESTAMP: 7, EARLIEST_LOCAL: 8, LATEST_TIERED: 9, EARLIEST_PENDING: 11}
-"""Times below 0 have a meaning each, from some version on. Nothing is tiered here: -4 is the earliest, -5 and -6 none."""
+"""The special negative timestamps, with the first version of each. There is no tiered storage: -4 is the earliest
+offset, and -5 and -6 have none.
+"""
 NO_VERSION = 1 << 15
 HIGH_WATERMARK = -1
-"""As an offset: all that is committed."""
+"""The special offset that means all committed records."""
 MAX_TIMEOUT_MS = 600_000
-"""A caller waits for no longer: its connection answers nothing else meanwhile."""
+"""The maximum wait for a request, because it delays all later responses on its connection."""
 MAX_PRODUCERS = 20_000
 """Producers per response, not counting the last partition listed: about 50 ms. A partition may have 43,000, and be
 requested many times.
@@ -47,7 +49,7 @@ requested many times.
 
 @dataclass(eq=False, repr=False)
 class LogApi:
-    """Each partition of a request is answered by itself."""
+    """Handles the log APIs. Each partition of a request succeeds or fails independently."""
 
     cluster: ClusterView
     replicas: Replicas
@@ -63,7 +65,7 @@ class LogApi:
     ) -> bodies.ListOffsetsAnswer:
         """ListOffsets: -1 latest (the high watermark), -2 earliest, -3 largest timestamp, else the first record with ts >= t.
 
-        For whoever reads only what transactions have committed, the partition ends at the last stable offset.
+        With read_committed, the partition ends at the last stable offset.
         A partition asked for twice is refused, as by Kafka.
         """
         waits, pace, committed = [], Pace(self.turns), body.get("isolation_level", 0) == READ_COMMITTED
@@ -130,14 +132,16 @@ class LogApi:
                     continue
                 if part["leader_epoch"] <= replica.term:
                     row["leader_epoch"], row["end_offset"] = epoch_end(replica, part["leader_epoch"])
-                else:  # consumers take it for lost records
+                else:  # consumers treat this as data loss
                     waits.append(confirm_leadership(replica, row))
             topics.append({"topic": wanted["topic"], "partitions": rows})
         await all_done(waits)
         return {"topics": topics}
 
     async def delete_records(self, body: bodies.DeleteRecordsRequest, version: int, caller: Caller) -> Any:
-        """DeleteRecords (KIP-107): what lies before an offset goes. Answered when a majority's logs durably begin there."""
+        """Handle DeleteRecords (KIP-107): delete the records before an offset. The response waits until a majority has
+        the new start on disk.
+        """
         until = self.reactor.seconds() + min(body["timeout_ms"], MAX_TIMEOUT_MS) / 1000
 
         async def delete(
@@ -205,7 +209,7 @@ class LogApi:
     async def describe_log_dirs(
         self, body: bodies.DescribeLogDirsRequest, version: int, caller: Caller
     ) -> bodies.DescribeLogDirsAnswer:
-        """DescribeLogDirs: sizes of the replicas on this broker, and the room on its disk. Null topics are all."""
+        """Handle DescribeLogDirs: the sizes of this broker's replicas, and its disk space. A null topic list means all."""
         wanted = None
         if body["topics"] is not None:
             wanted = {TopicPartition(row["topic"], index) for row in body["topics"] for index in row["partitions"]}
@@ -227,7 +231,7 @@ class LogApi:
     def alter_replica_log_dirs(
         self, body: bodies.AlterReplicaLogDirsRequest, version: int, caller: Caller
     ) -> bodies.AlterReplicaLogDirsAnswer:
-        """AlterReplicaLogDirs: a replica is where it is. Its own directory is answered with success, any other is not there."""
+        """Handle AlterReplicaLogDirs. Replicas never move: their current directory succeeds, and any other is not found."""
         topics: dict[str, list[bodies.AlterReplicaLogDirsAnswerPartitions]] = {}
         for moved in body["dirs"]:
             for row in moved["topics"]:

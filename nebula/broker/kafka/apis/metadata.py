@@ -43,7 +43,7 @@ clients.
 ASKS_WHY = ("nebula",)
 """Clients that ignore an empty response, ask the node why it is waiting (DescribeCluster), and try another node."""
 WantedTopic = tuple[str | None, bytes | None]
-"""A topic's name, or the id that says which it is."""
+"""A topic's name or ID."""
 
 
 class _Answer:
@@ -112,9 +112,9 @@ class _Answer:
         return self._api.authorizer.allowed(self._caller, Resource.TOPIC, name)
 
     async def _refused(self, wants: list[WantedTopic]) -> set[WantedTopic]:
-        """The topics that the caller may not see, and those that are not there and that it may not create.
+        """The topics that the caller may not describe, and the missing ones that it may not create.
 
-        An id that no topic has is not refused: it says nothing about any topic.
+        An unknown topic ID is not denied, since it reveals nothing about any topic.
         """
         refused = set[WantedTopic]()
         if not self._api.authorizer.enabled:
@@ -187,7 +187,7 @@ class _Answer:
     # ── waiting ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
     async def _known(self) -> None:
-        """Wait until this node knows what its client may have heard of already; for a short time."""
+        """Wait briefly until this node has all metadata that the client may already have seen."""
         cluster = self._api.cluster
         await cluster.wait_for_seen_topics()
         if not cluster.caught_up and (cluster.formed or not self._asks_why):
@@ -196,11 +196,11 @@ class _Answer:
 
     @property
     def _creates(self) -> bool:
-        """Are topics created that are asked for and not there?"""
+        """Whether this request automatically creates missing topics."""
         return bool(self._body.get("allow_auto_topic_creation", True)) and self._api.authorizer.auto_create
 
     async def _create(self, wants: list[WantedTopic]) -> bool:
-        """Have those created that are not there; is one being created?"""
+        """Start creating the missing topics. Return whether any is being created."""
         creating = False
         if self._creates:
             for want in wants:
@@ -209,7 +209,7 @@ class _Answer:
         return creating
 
     async def _settled(self, wants: list[WantedTopic], creating: bool) -> None:
-        """Wait until no topic's answer will be better in a moment, for a short time."""
+        """Wait briefly for pending topic creations and elections that would improve the response."""
         cluster, coming, unled = self._api.cluster, list[WantedTopic](), list[GroupID]()
         for want in wants:
             topic = cluster.topic(*want)
@@ -220,7 +220,7 @@ class _Answer:
             await self._spend(FOUND)
 
         def settled() -> bool:
-            """Looked at whenever a leader changes: only as far as the first that is not."""
+            """Checked whenever a leader changes. Stops at the first topic or partition that is not ready."""
             while coming and ((topic := cluster.topic(*coming[-1])) or coming[-1][0] not in self._api.topics.creating):
                 unled.extend(info.group for info in (topic.partitions if topic is not None else ()))
                 coming.pop()
@@ -233,7 +233,7 @@ class _Answer:
             self._topic_metadata.fresh()
 
     async def _unled(self, topic: Topic) -> list[GroupID]:
-        """The topic's partitions that have no leader, and may have one in a moment."""
+        """The topic's leaderless partitions that may have a leader shortly."""
         cluster, looked, found = self._api.cluster, self._topic_metadata.cached(topic), list[GroupID]()
         if not looked.led:
             for info in topic.partitions:
@@ -245,12 +245,12 @@ class _Answer:
 
 
 MAX_PARTITIONS = 2000
-"""max.request.partition.size.limit of Kafka: a longer answer goes on at its cursor."""
+"""Kafka's max.request.partition.size.limit. A longer result continues at the response's cursor."""
 
 
 @dataclass(eq=False, repr=False)
 class MetadataApi:
-    """Answers the calls that say where topics and their leaders are."""
+    """Handles the APIs that locate topics and their leaders."""
 
     cluster: ClusterView
     replicas: Replicas
@@ -276,15 +276,16 @@ class MetadataApi:
         return Deferred.fromCoroutine(_Answer(self, body, version, caller).named(wanted))
 
     def controller_among(self, nodes: list[bodies.MetadataAnswerBrokers]) -> int:
-        """The node that is to change the cluster. While nobody leads the controller's log it is this one, which waits for a leader:
-        librdkafka would wait for minutes until it asks again. Kafka's brokers name any of themselves, too."""
+        """The node to report as controller. While there is none, this node names itself and waits for a leader, because
+        librdkafka would not ask again for minutes. Kafka's brokers also name an arbitrary broker.
+        """
         listed = {row["node_id"] for row in nodes}
         return next(
             (each for each in (self.cluster.controller_id, self.cluster.my_id) if each in listed), nodes[0]["node_id"]
         )
 
     def create_used(self, name: str | None, topic_id: bytes | None) -> bool:
-        """Have a topic created if it has a possible name and is not there; is one being created?"""
+        """Start creating a missing topic if its name is valid. Return whether it is being created."""
         if name is None or self.cluster.topic(name, topic_id) is not None:
             return False
         try:
@@ -309,8 +310,8 @@ class MetadataApi:
     async def describe_topic_partitions(
         self, body: bodies.DescribeTopicPartitionsRequest, version: int, caller: Caller
     ) -> bodies.DescribeTopicPartitionsAnswer:
-        """DescribeTopicPartitions (KIP-966): topics in order of their names, as many partitions as asked for, and where to go on."""
-        await self.cluster.wait_for_seen_topics()  # what other nodes have answered before is known here
+        """Handle DescribeTopicPartitions (KIP-966): topics in name order, up to the requested partition limit, with a cursor."""
+        await self.cluster.wait_for_seen_topics()  # never older than another node's earlier response
         cursor = body["cursor"]
         asked = sorted({row["name"] for row in body["topics"]})
         first = cursor["topic_name"] if cursor is not None else ""
@@ -345,7 +346,7 @@ class MetadataApi:
 
 
 def _refused(wanted: list[bodies.MetadataRequestTopics]) -> bodies.MetadataAnswer:
-    """Ids, and names that are null, are for version 12 on (KAFKA-12394)."""
+    """The error response for topic IDs or null names, which need version 12 (KAFKA-12394)."""
     rows: list[bodies.MetadataAnswerTopics] = [
         {"error_code": errors.INVALID_REQUEST, "name": want.get("name"), "topic_id": want.get("topic_id", NO_ID),
          "partitions": []}
@@ -367,7 +368,7 @@ def _topic(name: str, code: int) -> bodies.DescribeTopicPartitionsAnswerTopics:
 
 
 def _elected(row: bodies.MetadataAnswerPartitions) -> bodies.DescribeTopicPartitionsAnswerPartitions:
-    """Raft elects among voters with all that is committed: nobody else is ever eligible (KIP-966's lists are empty)."""
+    """Add KIP-966's lists of eligible replicas. They are empty, since Raft elects only voters that have all committed records."""
     return {**row, "eligible_leader_replicas": [], "last_known_elr": []}
 
 
@@ -380,9 +381,9 @@ def _elected(row: bodies.MetadataAnswerPartitions) -> bodies.DescribeTopicPartit
 
 METADATA = wire.NUMBERS["Metadata"]
 MAX_KEPT = 32 << 20
-"""Of rows kept: ten thousand topics at a few versions. When it is full all of it goes; what is asked for comes again."""
+"""The cache size in bytes: enough for 10,000 topics in a few versions. When full, the cache is cleared and refills on demand."""
 PARTITION, FOUND = 10, 1
-"""Units of work (see `process/turns.py`): a partition's row made and encoded; a topic that was there, or a leader looked up."""
+"""Work units (see `process/turns.py`) for building and encoding a partition's row, and for a cache hit or a leader lookup."""
 
 
 class MetadataForm(NamedTuple):
@@ -394,7 +395,7 @@ class MetadataForm(NamedTuple):
 
 
 class CachedTopicRow:
-    """One topic in one form, in the making or done."""
+    """One topic's row in one encoding, complete or partial."""
 
     __slots__ = ("_at", "_parts", "data")
 
@@ -405,7 +406,7 @@ class CachedTopicRow:
         self._parts: list[Buffer] = []
 
     def go_on(self, topic: Topic, form: MetadataForm, rows: TopicRows, most: int) -> int:
-        """Encode at most so many more partitions; returns how many."""
+        """Encode at most `most` more partitions, and return the number encoded."""
         first, end = self._at, min(len(topic.partitions), self._at + most)
         some = [rows.partition(topic, index) for index in range(first, end)]
         self._parts += wire.encode_rows(METADATA, form.version, "topics.partitions", some).data
@@ -419,7 +420,7 @@ class CachedTopicRow:
 
 
 class CachedTopic:
-    """One topic: who leads it, and its rows."""
+    """The cache entry of one topic: its leadership status and its rows."""
 
     __slots__ = ("led", "rows", "topic")
 
@@ -452,7 +453,7 @@ class TopicMetadataCache(ClusterListener):
         self._bytes = 0
 
     def fresh(self) -> None:
-        """Look whether nodes came, went, got other ids, or have a full disk."""
+        """Clear the cache if nodes have come, gone, changed IDs or filled their disks."""
         rows, before = TopicRows(self._cluster, self._replicas), self._rows
         if before is None or (rows.up, rows.ids, rows.full) != (before.up, before.ids, before.full):
             self._rows = rows
@@ -468,7 +469,7 @@ class TopicMetadataCache(ClusterListener):
         return made
 
     def row(self, topic: Topic, form: MetadataForm) -> CachedTopicRow:
-        """The topic's row, done or to be gone on with."""
+        """The topic's row, which may still be incomplete."""
         looked = self.cached(topic)
         row = looked.rows.get(form)
         if row is None:
@@ -476,7 +477,7 @@ class TopicMetadataCache(ClusterListener):
         return row
 
     def go_on(self, row: CachedTopicRow, topic: Topic, form: MetadataForm, units: int) -> int:
-        """Make some more of a row: at least one partition, and about so many units of work; returns how many it took."""
+        """Encode more of a row: at least one partition, and about `units` of work. Return the units used."""
         assert self._rows is not None
         made = row.go_on(topic, form, self._rows, max(1, units // PARTITION))
         if row.data:
@@ -496,14 +497,14 @@ class TopicMetadataCache(ClusterListener):
 class TopicRows:
     """The rows of topics and partitions in Metadata and DescribeTopicPartitions.
 
-    Makes rows from what was known when it was made: node ids, and who is up.
+    The rows are built from a snapshot of the node IDs and of which nodes are up.
     """
 
     def __init__(self, cluster: ClusterView, replicas: Replicas) -> None:
         self._view = cluster
         self.ids = {name: info.node_id for name, info in cluster.state.nodes.items()}
         self.up = cluster.up()
-        """Nodes that can be reached, and their disks of now."""
+        """The reachable nodes, with their current disks."""
         self.full = cluster.full_disks()
         self._here = replicas.by_name
 

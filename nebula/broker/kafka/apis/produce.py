@@ -54,16 +54,16 @@ if TYPE_CHECKING:
     from nebula.broker.kafka.connection import KafkaConnection
 
 WITH_START = ("invalid_record", "invalid_timestamp", "unsupported_codec")
-"""Refusals that say where the log starts, as Kafka's do: they come from its log, the others from before it."""
+"""Rejections that include the log start offset. In Kafka these come from the log layer, and the others from earlier checks."""
 OF_THE_TOPIC = ("invalid_record", "invalid_timestamp", "too_large")
-"""Refusals of batches that another topic might take."""
+"""Rejections that depend on the topic's configs."""
 ZSTD, ZSTD_SINCE = 4, 7
-"""The codec, and the first version whose clients know it."""
+"""The codec number of zstd, and the first Produce version that supports it."""
 ENDPOINTS, IDS = 10, 13
-"""First versions that name the nodes that lead instead, and that name topics by id."""
+"""The first versions that return the new leaders' endpoints, and that identify topics by ID."""
 ACKS = (-1, 0, 1)
 LOOKED_AT = MAX_RECORDS
-"""Records that are looked at for one request, which takes a third of a second. Clients send the batches behind them again."""
+"""The maximum records inspected per request, which takes a third of a second. Clients retry the remaining batches."""
 LEAST_WAIT_S = 1.0
 """A batch waits under back-pressure for the request's timeout, but at least this long."""
 
@@ -79,15 +79,17 @@ class _Produce:
         self.caller = caller
         self.version = version
         self.place: NamedPartition = (None, -1)
-        """The partition of the batch that is being looked at."""
+        """The partition of the current batch."""
         self.looked_at = 0
-        """Records of this request's batches whose topics demand something of each."""
+        """The number of records inspected so far, for topics with per-record requirements."""
         self.left = 0
         self.done: Deferred[bodies.ProduceAnswer] | None = None
-        """Made only if something is left to wait for: the one Deferred of a request."""
+        """The request's only Deferred, created only if there is something to wait for."""
 
     def look_at(self, count: int) -> None:
-        """A batch of `count` records is to be looked at. :raises Overloaded: not in this request, unless it is the first."""
+        """Account for inspecting `count` records. :raises Overloaded: the request's limit is exceeded, and this is not
+        its first batch.
+        """
         if self.looked_at and self.looked_at + count > LOOKED_AT:
             raise Overloaded("the request has more records than are looked at in one turn")
         self.looked_at += count
@@ -129,7 +131,7 @@ class _Produce:
 
 
 MAX_FILLERS = 4096
-"""In front of one batch. They cover four billion times a thousand offsets."""
+"""The maximum number of fillers before one batch. Together they cover four trillion offsets."""
 
 
 @dataclass(eq=False, repr=False)
@@ -179,7 +181,7 @@ class ProduceApi:
                     call.left = waiting
                     _refuse(row, error, version)
                     refused.note(call.place, header_of(part["records"]), row["error_code"])
-                # The request is kept until it is answered; what is written need not be in memory.
+                # The request lives until its response is sent, so release the records that were written.
                 part["records"] = None
         if body["acks"] == 0:
             _close_if_refused(responses)
@@ -229,7 +231,7 @@ class ProduceApi:
                 self.schemas.check(topic.name, admission.schema_parts, records)
             batch, header = admission.take(replica.name, records, header, now)
             behind = call.caller.connection.refused.behind(call.place, header)
-            if behind and not replica.producers.state.expects(header):  # the refused one may have been a repetition
+            if behind and not replica.producers.state.expects(header):  # the rejected batch may have been a duplicate
                 raise CallRefused(behind, "a batch before this one was refused")
             if header.attributes & LOG_APPEND_TIME:
                 row["log_append_time_ms"] = header.max_timestamp
@@ -255,9 +257,11 @@ class ProduceApi:
         row: bodies.ProduceAnswerPartitionResponses,
         error: RefusedBatch,
     ) -> bool:
-        """Refuse a transaction's batch only after its coordinator was asked, as Kafka does. False if it belongs to none.
+        """Reject a transactional batch only after consulting its coordinator, as Kafka does. Return False if that does
+        not apply.
 
-        So a fenced producer hears that first, and one that goes on without the batch has a transaction to commit.
+        A fenced producer thus learns of the fencing first, and one that continues without the batch has a transaction
+        to commit.
         """
         header, name = header_of(part["records"]), call.body["transactional_id"]
         if not (name and header and header.is_transactional and call.body["acks"] and error.reason in OF_THE_TOPIC):
@@ -295,7 +299,7 @@ def _close_if_refused(responses: list[bodies.ProduceAnswerResponses]) -> None:
 def checked(
     admission: Admission, records: memoryview, version: int = ZSTD_SINCE, transactional_id: str | None = None
 ) -> Header:
-    """The header of a batch from outside. :raises InvalidBatch: it must not enter the log."""
+    """Validate a client's batch and return its header. :raises InvalidBatch: it must not enter the log."""
     header = admission.check(records)
     if header.is_transactional and not transactional_id:
         raise RefusedBatch(
@@ -317,7 +321,7 @@ def _refuse(row: bodies.ProduceAnswerPartitionResponses, error: Exception, versi
 
 
 def restore(replica: Replica, records: memoryview, waiter: Callable[[Header], CommitCallback]) -> None:
-    """Append the batches. `waiter` gives what is called when the last one is committed.
+    """Append backup batches at their original offsets. `waiter` creates the callback for the last one's commit.
 
     :raises CallRefused: a producer sent them, or the log has their offsets already. :raises RefusedBatch: they are not valid.
     """
@@ -360,7 +364,7 @@ def _check_restored(header: Header, batch: memoryview, end: Offset) -> None:
 
 
 def _unheard(_offset: Offset, _error: Exception | None) -> None:
-    """The last batch of the request is answered for all."""
+    """Ignore a commit: the request's last batch reports the result for all."""
 
 
 ADDS_SINCE = 12
@@ -370,20 +374,20 @@ ABORTABLE_SINCE = 11
 AppendBatch = Callable[[], None]
 """Puts a batch into the log. It may raise a NebulaError."""
 RefuseBatch = Callable[[Any], None]
-"""Gets the exception that says why."""
+"""Receives the exception that explains a rejection."""
 
 
 class TransactionalBatches:
-    """The first batch of a transaction in a partition waits until the transaction's coordinator knows of the partition.
+    """Holds a transaction's first batch in a partition until the coordinator has added the partition.
 
-    Only then will the partition get a marker. A batch that came after its transaction's end would open one that nobody ends, and readers
-    of committed records would wait behind it for ever.
+    Only then will the partition get a marker. A batch that arrived after its transaction ended would open a hanging
+    transaction, which would block read_committed consumers forever.
     """
 
     def __init__(self, coordinators: TransactionCoordinators) -> None:
         self._coordinators = coordinators
         self._waiting: dict[tuple[GroupID, int], list[tuple[AppendBatch, RefuseBatch]]] = {}
-        """By partition and producer id. Their clients' connections bound them."""
+        """Waiting batches by partition and producer ID. The limits of their connections bound them."""
 
     def take(
         self,
@@ -410,7 +414,7 @@ class TransactionalBatches:
     async def _let_in(self, key: tuple[GroupID, int], asked: Awaitable[None], version: int) -> None:
         try:
             await asked
-        except Exception as error:  # each batch is answered, whatever it is
+        except Exception as error:  # every batch needs a result, whatever the error
             if isinstance(error, TransactionRefused):
                 error = TransactionRefused(_told(error.kafka_code, version), str(error))
             for _append, refuse in self._waiting.pop(key):
@@ -428,7 +432,7 @@ def _try(append: AppendBatch, refuse: RefuseBatch) -> None:
 
 
 def _told(code: int, version: int) -> int:
-    """The coordinator's code, as producers understand it from a partition's leader."""
+    """Translate the coordinator's error code to one that producers understand in a Produce response."""
     if code in AGAIN:
         return errors.NOT_ENOUGH_REPLICAS
     if code == errors.TRANSACTION_ABORTABLE and version < ABORTABLE_SINCE:
@@ -443,14 +447,15 @@ def _told(code: int, version: int) -> int:
 # out. Each connection has at most one queued request, and `connection_limits.py` limits their total memory.
 
 STILL_S = 5.0
-"""How long nothing is committed before those in line are refused. A leader that hears no majority steps down after a second;
-this is for followers that live and write nothing."""
+"""Seconds without a commit after which queued batches are rejected. A leader without a quorum steps down after a
+second; this covers followers that are alive but write nothing.
+"""
 LOOK_S = 1.0
-"""Between two looks for timeouts, while anybody waits."""
+"""Seconds between timeout checks while batches are queued."""
 
 
 class QueuedPublish:
-    """One batch that waits, and with it its connection."""
+    """A queued batch, which also pauses its connection."""
 
     __slots__ = ("batch", "connection", "done", "header", "line", "refused", "until")
 
@@ -468,13 +473,13 @@ class QueuedPublish:
         self.line: PublishQueue | None = None
 
     def leave(self) -> None:
-        """The connection has ended: the batch is given up."""
+        """Drop the batch, because its connection has closed."""
         if self.line is not None:
             self.line.leave(self)
 
 
 class PublishQueue:
-    """Those who wait for one partition, in the order they came."""
+    """The queued batches of one partition, in arrival order."""
 
     def __init__(self, replica: Replica, backlog: PublishQueues) -> None:
         self._replica = replica
@@ -484,7 +489,7 @@ class PublishQueue:
         self._moved = backlog.reactor.seconds()
         """When the commit was last seen to have moved."""
         self._wake = Once(partial(at_turn_end, backlog.reactor), self._go_on)
-        """Something was committed, or the leader changed. It is looked at outside of the drain."""
+        """Schedules the queue's processing, outside the drain, after a commit or a leader change."""
         self._over = False
         replica.watch(self._wake)
 
@@ -496,20 +501,20 @@ class PublishQueue:
         return any(held.header.producer_id == producer_id for held in self._row)
 
     def join(self, held: QueuedPublish) -> None:
-        """Put a batch at the end; its connection waits with it."""
+        """Enqueue a batch and pause its connection."""
         held.line, self._row[held] = self, None
         held.connection.pause_requests(held.leave)
         self._reserve()
 
     def leave(self, held: QueuedPublish) -> None:
-        """Take a batch out, and let its connection go on."""
+        """Remove a batch and resume its connection."""
         del self._row[held]
         held.line = None
         held.connection.resume_requests(held.leave)
         self._end()
 
     def _end(self) -> None:
-        """Without anybody the line ends; but where no majority writes, the next to come need not find that out again."""
+        """Close an empty queue, unless commits are stalled: the next batch then need not wait to find that out again."""
         if not self._over and not self._row and not self._still():
             self._over = True
             self._reserve()
@@ -517,14 +522,14 @@ class PublishQueue:
             self._backlog.over(self._replica)
 
     def _still(self) -> bool:
-        """Nothing was committed for so long that waiting helps nobody."""
+        """Whether commits have stalled for so long that waiting is pointless."""
         replica, now = self._replica, self._backlog.reactor.seconds()
         if replica.commit != self._commit:
             self._commit, self._moved = replica.commit, now
         return replica.leads and now - self._moved >= STILL_S
 
     def _reserve(self) -> None:
-        """The room that a commit makes is for those in line, not for what comes in the meantime."""
+        """Reserve the space that commits free for the queued batches, ahead of new ones."""
         self._replica.appends.reserve(bool(self._row))
 
     def _go_on(self) -> None:
@@ -538,16 +543,16 @@ class PublishQueue:
                 replica.append_then(held.batch, held.header, held.done)
             except NebulaError as error:
                 held.refused(error)
-        if not self._over:  # else there may be another line for the partition
+        if not self._over:  # otherwise the partition may already have another queue
             self._reserve()
             self._end()
 
     def tick(self, now: float) -> None:
-        """Refuse those who have waited for too long."""
+        """Reject the batches that have waited too long."""
         name, still = self._replica.name, self._still()
         for held in [held for held in self._row if still or held.until <= now]:
             if held.line is None:
-                continue  # its connection was closed for the one before
+                continue  # its connection was closed because of an earlier batch
             self.leave(held)
             if still:
                 held.refused(Overloaded(f"no majority of {name} has written anything for {STILL_S:.0f} s"))
@@ -557,7 +562,7 @@ class PublishQueue:
 
 
 class PublishQueues:
-    """The lines of all partitions of a node."""
+    """The back-pressure queues of all partitions of a node."""
 
     def __init__(self, reactor: Clock) -> None:
         self.reactor = reactor
@@ -583,7 +588,7 @@ class PublishQueues:
             self._timer = self.reactor.callLater(LOOK_S, self._look)
 
     def over(self, replica: Replica) -> None:
-        """Nobody waits for `replica` any more."""
+        """Remove the empty queue of `replica`."""
         self._lines.pop(replica, None)
         if not self._lines and self._timer is not None:
             self._timer.cancel()

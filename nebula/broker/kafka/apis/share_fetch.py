@@ -1,4 +1,4 @@
-"""ShareFetch and ShareAcknowledge: records for a member of a share group, which nobody else gets meanwhile, and what it says of them."""
+"""ShareFetch and ShareAcknowledge: a share group's member acquires records exclusively, and acknowledges them."""
 
 from __future__ import annotations
 
@@ -37,26 +37,22 @@ from nebula.wire import bodies, errors
 if TYPE_CHECKING:
     from nebula.broker.kafka.connection import KafkaConnection
 
-# Share sessions (KIP-932): which partitions a member of a share group reads at this node.
-#
-# Rules:
-#
-# 1. A session belongs to a group and a member. Epoch 0 begins it, and it goes on with 1, 2, 3 …; a repeated request is refused, for what it
-#    says of records would count twice. Epoch -1 ends it.
-# 2. When it ends, or its connection does, others get what was out to the member.
-# 3. A member that begins anew keeps what it has: it may still answer for that.
+# Share sessions (KIP-932): the partitions that a share group's member reads from this node. Rules: 1. A session belongs
+# to a group and a member. Epoch 0 opens it, it continues with 1, 2, 3 …, and epoch -1 closes it. A repeated request is
+# refused, because its acknowledgements would count twice. 2. When the session or its connection closes, the member's
+# acquired records are released. 3. A member that opens a new session keeps its records and may still acknowledge them.
 
 SESSIONS = 2_000
 """group.share.max.share.sessions: as many as Kafka lets a broker have."""
 PARTITIONS = 100_000
-"""Of all sessions together: each costs some hundred bytes."""
+"""The maximum number of partitions in all sessions. Each costs a few hundred bytes."""
 BEGINS, ENDS = 0, -1
 """Epochs."""
 LAST_EPOCH = 2**31 - 1
 
 
 class TopicIdIndex(NamedTuple):
-    """A partition, as these calls name it."""
+    """A partition, identified by topic ID and index."""
 
     topic_id: bytes
     number: int
@@ -81,7 +77,7 @@ class ShareSession:
         """Called when its connection ends."""
 
     def rotate(self, places: Iterable[TopicIdIndex]) -> None:
-        """These have just given something: the others come first next time."""
+        """Move partitions that just returned records to the end, so that the others come first next time."""
         for place in places:
             if place in self.places:
                 del self.places[place]
@@ -96,17 +92,17 @@ class ShareSessions:
         self._partitions = partitions
         self._sessions: dict[MemberKey, ShareSession] = {}
         self._size = 0
-        """Partitions in all of them."""
+        """The number of partitions in all sessions."""
 
     def __len__(self) -> int:
         return len(self._sessions)
 
     def reads(self, group: str) -> bool:
-        """Has some member of the group a session?"""
+        """Whether any member of the group has a session."""
         return any(key.group == group for key in self._sessions)
 
     def begin(self, key: MemberKey, connection: KafkaConnection) -> ShareSession:
-        """A member begins, perhaps anew. :raises CallRefused: there are too many sessions."""
+        """Open a member's session, replacing any earlier one. :raises CallRefused: there are too many sessions."""
         before = self._sessions.pop(key, None)
         if before is not None:
             self._forget(before)
@@ -118,7 +114,7 @@ class ShareSessions:
         return session
 
     def of(self, key: MemberKey, epoch: int) -> ShareSession:
-        """The session of a request, which counts. :raises CallRefused: there is none, or it is at another epoch."""
+        """Return a request's session and advance its epoch. :raises CallRefused: there is none, or its epoch differs."""
         session = self._sessions.get(key)
         if session is None:
             raise CallRefused(errors.SHARE_SESSION_NOT_FOUND, f"Member {key.member} has no share session here.")
@@ -130,7 +126,7 @@ class ShareSessions:
         return session
 
     def update(self, session: ShareSession, topics: Iterable[Any], forgotten: Iterable[Any]) -> None:
-        """Take note of what the member reads now. :raises CallRefused: all sessions together have too many partitions."""
+        """Update the session's partitions. :raises CallRefused: all sessions together have too many partitions."""
         before = len(session.places)
         for topic in topics:
             for row in topic["partitions"]:
@@ -145,7 +141,7 @@ class ShareSessions:
             raise CallRefused(errors.SHARE_SESSION_LIMIT_REACHED, text)
 
     def end(self, key: MemberKey) -> None:
-        """The session is over, or its connection is."""
+        """Close a session, on request or because its connection has closed."""
         session = self._sessions.pop(key, None)
         if session is not None:
             self._forget(session)
@@ -169,7 +165,7 @@ WITH_OTHERS = 1
 
 
 class ShareFetchAttempts:
-    """One request for records: what there is for the member now, until that is something or its time is over."""
+    """One ShareFetch request, which is retried until there are records or it times out."""
 
     def __init__(self, api: ShareApi, body: bodies.ShareFetchRequest, caller: Caller, session: ShareSession) -> None:
         self._api = api
@@ -195,7 +191,9 @@ class ShareFetchAttempts:
         return poll.wait(list(self._watched), self._wait_ms)
 
     def _attempt(self, last: bool) -> tuple[ShareRows, bool]:
-        """The rows as of now, and whether they say anything. Nothing is given out before there is enough, unless the time is over."""
+        """Build the rows, and return whether they have any content. Nothing is acquired until enough is available or
+        the wait is over.
+        """
         rows: ShareRows = {}
         self._watched = []
         left = self._wanted
@@ -220,7 +218,7 @@ class ShareFetchAttempts:
         return rows, bool(rows) or self._more or self.last_try
 
     def _is_enough(self, left: Wanted) -> bool:
-        """Are there as many bytes as the member waits for, or is there bad news?"""
+        """Whether the requested minimum of bytes is available, or there is an error to report."""
         self._watched = []
         wanted = left._replace(nbytes=min(self._least, left.nbytes))
         for place in self._session.places:
@@ -229,7 +227,7 @@ class ShareFetchAttempts:
                 self._watched.append(led)
                 wanted = wanted._replace(nbytes=wanted.nbytes - waiting_bytes(led, wanted))
             except (CallRefused, DamagedLog, OSError):
-                return True  # the attempt meets it again, and tells the member
+                return True  # the attempt hits the error again and reports it
             if led.ended or wanted.nbytes <= 0:
                 return True
         return False
@@ -278,7 +276,7 @@ class AcknowledgementOutcome(NamedTuple):
 
 @dataclass(eq=False, repr=False)
 class ShareApi:
-    """The partitions that this node leads, as members of share groups read them."""
+    """Handles the requests of share group members for partitions that this node leads."""
 
     cluster: ClusterView
     partitions: PartitionServers
@@ -313,7 +311,7 @@ class ShareApi:
             member = self.member_of(body)
             session = self._session(body, member, caller)
         except CallRefused as refused:
-            if refused.kafka_code == errors.SHARE_SESSION_LIMIT_REACHED:  # its client tries again at once
+            if refused.kafka_code == errors.SHARE_SESSION_LIMIT_REACHED:  # its client retries immediately
                 await pause(self.turns.clock, min(max(body["max_wait_ms"], 0), MAX_WAIT_MS) / 1000)
             return {"error_code": code_of(refused), "error_message": str(refused) or None, "responses": []}
         ends, renews = body["share_session_epoch"] == ENDS, bool(body.get("is_renew_ack"))
@@ -324,7 +322,7 @@ class ShareApi:
             found = attempts.start()
             rows = await found if isinstance(found, Deferred) else found
         told = await answered
-        if body["share_session_epoch"] == BEGINS:  # the first answer has all partitions, as Kafka's
+        if body["share_session_epoch"] == BEGINS:  # as in Kafka, the first response lists all partitions
             rows = {place: rows.get(place) or blank(place) for place in session.places}
         if ends:
             self.share_sessions.end(member)
@@ -396,7 +394,7 @@ class ShareApi:
         }
 
     def leader_hint(self, place: TopicIdIndex, code: int) -> Any:
-        """The field that says who leads a partition instead."""
+        """The current-leader hint for a partition's error row."""
         if code not in MOVED:
             return {"leader_id": -1, "leader_epoch": -1}
         return self.partitions.current_leader(self.cluster.topic(None, place.topic_id), place.number)
@@ -404,7 +402,7 @@ class ShareApi:
     async def share_acknowledge(
         self, body: bodies.ShareAcknowledgeRequest, version: int, caller: Caller
     ) -> bodies.ShareAcknowledgeAnswer:
-        """Epoch -1 ends the session, too."""
+        """Handle ShareAcknowledge. Epoch -1 also closes the session."""
         epoch, renews = body["share_session_epoch"], bool(body.get("is_renew_ack"))
         try:
             member = self.member_of(body)
@@ -432,7 +430,7 @@ class ShareApi:
 
 
 def blank(place: TopicIdIndex) -> bodies.ShareFetchAnswerPartitions:
-    """The row of a partition of which there is nothing to tell."""
+    """An empty response row for a partition."""
     return {
         "partition_index": place.number, "error_code": 0, "error_message": None, "acknowledge_error_code": 0,
         "acknowledge_error_message": None, "current_leader": {"leader_id": -1, "leader_epoch": -1}, "records": b"",
@@ -441,7 +439,7 @@ def blank(place: TopicIdIndex) -> bodies.ShareFetchAnswerPartitions:
 
 
 def _answering(body: bodies.ShareFetchRequest) -> list[Any]:
-    """The topics of a request, with those partitions alone for whose records it answers."""
+    """The request's topics, with only the partitions that have acknowledgements."""
     topics = (
         {**topic, "partitions": [row for row in topic["partitions"] if row["acknowledgement_batches"]]}
         for topic in body["topics"]
@@ -450,7 +448,7 @@ def _answering(body: bodies.ShareFetchRequest) -> list[Any]:
 
 
 def _answers(batches: Iterable[Any], renews: bool) -> list[MemberAcknowledgements]:
-    """:raises CallRefused: they are not in order, or ask for more time where the request has not said so."""
+    """Parse acknowledgement batches. :raises CallRefused: they are out of order, or renew locks in a request not marked for that."""
     found: list[MemberAcknowledgements] = []
     for batch in batches:
         row = MemberAcknowledgements(
@@ -465,7 +463,7 @@ def _answers(batches: Iterable[Any], renews: bool) -> list[MemberAcknowledgement
 
 
 def by_topic(rows: Iterable[tuple[TopicIdIndex, Any]]) -> list[Any]:
-    """Rows of partitions below their topics."""
+    """Group partition rows by topic."""
     found: dict[bytes, list[Any]] = {}
     for place, row in rows:
         found.setdefault(place.topic_id, []).append(row)

@@ -1,4 +1,4 @@
-"""The calls about where share groups are (KIP-932): how far they have come, and beginning elsewhere, or anew."""
+"""The offset APIs of share groups (KIP-932): describe, alter and delete."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ from nebula.wire import bodies, errors
 
 @dataclass(eq=False, repr=False)
 class ShareOffsetApi:
-    """For the coordinators of share groups."""
+    """Handles the offset APIs on a share group's coordinator."""
 
     cluster: ClusterView
     replicas: Replicas
@@ -61,7 +61,7 @@ class ShareOffsetApi:
         try:
             shard = self._shard(name)
             if topics is None:
-                group = shard.groups.get(name)  # as in Kafka, what is no share group has read nothing
+                group = shard.groups.get(name)  # as in Kafka, other kinds of group have no share offsets
                 begun = group.begun.values() if isinstance(group, ShareGroup) else ()
                 wanted = [(topic.name, sorted(topic.partitions)) for topic in begun]
                 wanted = [
@@ -95,7 +95,7 @@ class ShareOffsetApi:
         return {"topic_name": name, "topic_id": bytes.fromhex(topic.topic_id), "partitions": rows}
 
     async def _logs(self, topic: Topic, numbers: Iterable[int]) -> list[OffsetRange]:
-        """Where the logs of these partitions begin and end; 0 and -1 where nobody can say."""
+        """The start and end offsets of these partitions; 0 and -1 where they are unknown."""
         found = []
         for number in numbers:
             log = OffsetRange(0, UNKNOWN)
@@ -116,7 +116,7 @@ class ShareOffsetApi:
     async def alter_share_group_offsets(
         self, body: bodies.AlterShareGroupOffsetsRequest, version: int, caller: Caller
     ) -> bodies.AlterShareGroupOffsetsAnswer:
-        """AlterShareGroupOffsets: a group without members begins elsewhere. It is made if there is none."""
+        """Handle AlterShareGroupOffsets: set the start offsets of an empty group, creating the group if necessary."""
         name = body["group_id"]
         try:
             self._shard(name)
@@ -195,7 +195,7 @@ class ShareOffsetApi:
     async def delete_share_group_offsets(
         self, body: bodies.DeleteShareGroupOffsetsRequest, version: int, caller: Caller
     ) -> bodies.DeleteShareGroupOffsetsAnswer:
-        """DeleteShareGroupOffsets: a group without members forgets topics. When it reads them again, it begins as a new group would."""
+        """Handle DeleteShareGroupOffsets for an empty group. If it reads these topics again, it starts as a new group would."""
         name = body["group_id"]
         try:
             shard = self._shard(name)
@@ -231,6 +231,6 @@ def _row(number: int, state: ShareState | None, end: Offset, code: int = 0, text
 
 
 def _empty(group: ShareGroup) -> None:
-    """:raises GroupError: the group has members, and may not be changed under their hands."""
+    """:raises GroupError: the group has members, so its offsets must not change."""
     if group.live:
         raise GroupError(errors.NON_EMPTY_GROUP, f"Group {group.name} has members. Stop them first.")

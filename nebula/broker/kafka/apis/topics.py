@@ -1,4 +1,4 @@
-"""Calls that change topics: they are created and deleted, get partitions, and their replicas and leaders move."""
+"""The APIs that create and delete topics, add partitions, reassign replicas and elect leaders."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ from nebula.model import GroupID, NebulaError, NodeName
 from nebula.wire import bodies, errors
 
 LEADERS_S = 1.0
-"""How long CreateTopics waits for the new partitions' leaders before it answers all the same."""
+"""How long CreateTopics waits for the new partitions' leaders before it responds anyway."""
 MAX_TOPICS = 2000
 """The maximum number of topics per request, since the response includes all configs of each."""
 DESCRIBED = 500
@@ -50,7 +50,7 @@ WAIT_S = 10.0
 
 @dataclass(eq=False, repr=False)
 class TopicApi:
-    """Answers the calls that create, grow and delete topics."""
+    """Handles the APIs that create, grow and delete topics."""
 
     cluster: ClusterView
     authorizer: Authorizer
@@ -68,7 +68,7 @@ class TopicApi:
     GROWN = Rows("topics", "results", "name")
 
     async def create_topics(self, body: bodies.CreateTopicsRequest, version: int, caller: Caller) -> Any:
-        """CreateTopics; answered when the new partitions have leaders."""
+        """Handle CreateTopics. The response waits until the new partitions have leaders."""
         state, count, made = self.cluster.state, len({topic["name"] for topic in body["topics"]}), dict[str, int]()
         if count > MAX_TOPICS:
             text = f"At most {MAX_TOPICS} topics are created by one request."
@@ -111,7 +111,9 @@ class TopicApi:
         return len(wanted["assignments"]) or (self.settings.partitions if count == -1 else max(0, count))
 
     async def _have_leaders(self, partitions: dict[str, int]) -> None:
-        """Wait until these topics are known here with so many partitions or more, all with leaders: clients publish at once (gotcha 34)."""
+        """Wait until these topics have at least the given partition counts, all with leaders: clients produce
+        immediately (gotcha 34).
+        """
         left = list(partitions.items())
 
         def is_led(name: str, count: int) -> bool:
@@ -143,9 +145,9 @@ class TopicApi:
         return await self.DELETED.each(body, delete, twice="Duplicate topic name or id.")
 
     def _deleted(self, name: str | None, topic_id: bytes) -> Topic:
-        """The topic that is to go. Whether it still is there the controller's log decides: this node may lag behind it.
+        """Find the topic to delete. The controller decides whether it still exists, since this node may lag.
 
-        :raises CallRefused: the request is wrong, or the topic is not there.
+        :raises CallRefused: the request is invalid, or the topic does not exist.
         """
         if name is not None and topic_id != NO_ID:
             raise CallRefused(errors.INVALID_REQUEST, "You may not specify both topic name and topic id.")
@@ -161,7 +163,7 @@ class TopicApi:
         return topic
 
     async def create_partitions(self, body: bodies.CreatePartitionsRequest, version: int, caller: Caller) -> Any:
-        """CreatePartitions; answered when they have leaders."""
+        """Handle CreatePartitions. The response waits until the new partitions have leaders."""
         load, made = leaders(self.cluster.state), dict[str, int]()
 
         async def grow(wanted: bodies.CreatePartitionsRequestTopics) -> None:
@@ -182,7 +184,7 @@ class TopicApi:
         assignments: list[bodies.CreatePartitionsRequestAssignments] | None,
         load: dict[NodeName, int],
     ) -> AddPartitions:
-        """The command, checked. :raises NebulaError: with the reason why it cannot be."""
+        """Build and validate the command that adds partitions. :raises NebulaError: the request is invalid."""
         state, topic = self.cluster.state, self.cluster.topic(name)
         if topic is None:
             raise UnknownTopic("This server does not host this topic-partition.")
@@ -213,7 +215,7 @@ class TopicApi:
 
 @dataclass(eq=False, repr=False)
 class PlacementApi:
-    """Where replicas lie, and which of them leads."""
+    """Handles the APIs for partition reassignment and leader election."""
 
     cluster: ClusterView
     replicas: Replicas
@@ -229,7 +231,9 @@ class PlacementApi:
     async def alter_partition_reassignments(
         self, body: bodies.AlterPartitionReassignmentsRequest, version: int, caller: Caller
     ) -> Any:
-        """AlterPartitionReassignments; answered when the wish is committed. The list shows how far it has come."""
+        """Handle AlterPartitionReassignments. The response is sent once the goal is committed;
+        ListPartitionReassignments shows the progress.
+        """
         free = body.get("allow_replication_factor_change", True)
 
         async def move(name: str, wanted: bodies.AlterPartitionReassignmentsRequestPartitions) -> None:
@@ -248,7 +252,7 @@ class PlacementApi:
         if not free and len(names) != len(info.replicas):
             raise ReplicaCountRefused(f"The replication factor would change from {len(info.replicas)} to {len(names)}.")
         restoring = self.cluster.state.topics.topics[name].own.get("nebula.restoring") == "true"
-        if restoring and set(names) != set(info.replicas):  # a change of members takes an offset
+        if restoring and set(names) != set(info.replicas):  # a membership change consumes an offset
             raise PlacementRefused(
                 f"{name} is being restored from a backup. Move its replicas when the restore is over."
             )
@@ -293,8 +297,9 @@ class PlacementApi:
     async def elect_leaders(
         self, body: bodies.ElectLeadersRequest, version: int, caller: Caller
     ) -> bodies.ElectLeadersAnswer:
-        """ElectLeaders: leadership moves to the preferred replica, by a transfer that the present leader begins. Of all partitions only
-        those are answered that do not have the wanted leader, as in Kafka."""
+        """Handle ElectLeaders: the current leader transfers leadership to the preferred replica. As in Kafka, a request
+        for all partitions lists only those that lack the preferred leader.
+        """
         kind, wanted = body.get("election_type", PREFERRED), body["topic_partitions"]
         if kind not in (PREFERRED, UNCLEAN):
             return {"error_code": errors.INVALID_REQUEST, "replica_election_results": []}
@@ -323,7 +328,7 @@ class PlacementApi:
         return {"error_code": 0, "replica_election_results": results}
 
     def _to_elect(self, kind: int, info: PartitionPlacement) -> GroupID:
-        """The group whose leadership has to move. :raises CallRefused: it need not, or cannot."""
+        """The group whose leadership must move. :raises CallRefused: an election is unnecessary or impossible."""
         leader, _term = self.cluster.live_leader(info.group)
         if leader is not None and (kind == UNCLEAN or leader == info.goal[0]):
             raise CallRefused(errors.ELECTION_NOT_NEEDED, "Leader election not needed.")
@@ -339,7 +344,7 @@ class PlacementApi:
         return self.cluster.live_leader(group)[0] == self._preferred(group)
 
     async def _ask_leaders(self, groups: Iterable[GroupID]) -> None:
-        """Ask each leader to hand over. One that does not answer stays the leader."""
+        """Ask each leader to transfer leadership. One that does not respond stays the leader."""
         by_leader: dict[NodeName | None, list[GroupID]] = {}
         for group in groups:
             by_leader.setdefault(self.cluster.leader(group)[0], []).append(group)

@@ -1,6 +1,8 @@
-"""Transactions: producers' ids, what producers ask of the coordinators of their transactional ids, and looking at transactions.
+"""The transaction APIs: producer IDs, producers' requests to their coordinators, and listing and describing
+transactions.
 
-WriteTxnMarkers is for an operator who ends transactions that hang, as `kafka-transactions abort` does. Coordinators need no such request.
+WriteTxnMarkers is for operators who abort hanging transactions, as `kafka-transactions abort` does. Coordinators do not
+use it.
 """
 
 from __future__ import annotations
@@ -43,7 +45,7 @@ LABELS = {status.label: status for status in TransactionStatus}
 
 @dataclass(eq=False, repr=False)
 class TransactionApi:
-    """Answers the calls about producers and their transactions."""
+    """Handles the APIs for producers and their transactions."""
 
     cluster: ClusterView
     partitions: PartitionServers
@@ -56,10 +58,11 @@ class TransactionApi:
     async def init_producer_id(
         self, body: bodies.InitProducerIdRequest, version: int, caller: Caller
     ) -> bodies.InitProducerIdAnswer:
-        """InitProducerId. A producer takes its transactional id over, and whoever had it before is fenced.
+        """Handle InitProducerId. A producer takes over its transactional ID, and the previous owner is fenced.
 
-        Without one, each producer gets an id that nobody had, whatever id it names (some name 0 when they have none). Two producers with
-        one id would take each other's records for retries, which are answered and not stored.
+        Without a transactional ID, each producer gets a new producer ID, whatever ID it sends (some send 0 for none).
+        If two producers shared an ID, each one's records could be taken for the other's retries, and be acknowledged
+        without being stored.
         """
         name = body["transactional_id"]
         given = ProducerEpoch(body.get("producer_id", -1), body.get("producer_epoch", -1))
@@ -82,8 +85,9 @@ class TransactionApi:
     async def add_partitions_to_txn(
         self, body: bodies.AddPartitionsToTxnRequest, version: int, caller: Caller
     ) -> bodies.AddPartitionsToTxnAnswer:
-        """AddPartitionsToTxn: a producer is about to write to these partitions. From version 4 on brokers make it, about several
-        transactions."""
+        """Handle AddPartitionsToTxn, which precedes writes to these partitions. From version 4, brokers send it for
+        several transactions.
+        """
         if version < MANY_SINCE:
             asker = ProducerEpoch(body["v3_and_below_producer_id"], body["v3_and_below_producer_epoch"])
             name, topics = body["v3_and_below_transactional_id"], body["v3_and_below_topics"]
@@ -134,7 +138,9 @@ class TransactionApi:
     async def add_offsets_to_txn(
         self, body: bodies.AddOffsetsToTxnRequest, version: int, caller: Caller
     ) -> bodies.AddOffsetsToTxnAnswer:
-        """AddOffsetsToTxn: a producer is about to commit offsets of a group. They have a partition like all records."""
+        """Handle AddOffsetsToTxn, which precedes a transactional offset commit: add the group's offsets partition to
+        the transaction.
+        """
         # librdkafka looks for the group's coordinator only after this.
         if self.groups.place_of(body["group_id"]) is None:
             await self.topics.ensure(GROUPS_TOPIC)
@@ -189,7 +195,7 @@ class TransactionApi:
     def list_transactions(
         self, body: bodies.ListTransactionsRequest, version: int, caller: Caller
     ) -> bodies.ListTransactionsAnswer:
-        """ListTransactions: the transactional ids that this node coordinates. States that are none are named."""
+        """Handle ListTransactions for the transactional IDs that this node coordinates. Unknown state filters are reported."""
         strange = [state for state in body["state_filters"] if state not in LABELS]
         if self.transactions.loading:
             return {
@@ -257,7 +263,7 @@ class TransactionApi:
         return {"markers": answers}
 
     def _refusal(self, row: MarkerRow) -> int:
-        """Why a marker is not written, as Kafka's code; 0 if it may be."""
+        """The error code that prevents writing a marker; 0 if it may be written."""
         if not self.cluster.finalized(THIRD):
             return errors.UNSUPPORTED_VERSION
         if row[2] < 0 or row[3] < 0:

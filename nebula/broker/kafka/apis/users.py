@@ -39,11 +39,13 @@ AUTHENTICATION_DISABLED = "Clients do not log in here: connect without a user na
 MAX_TOKEN_LIFETIME_MS = 7 * 86_400_000
 """delegation.token.max.lifetime.ms of Kafka."""
 RENEWED_MS = 86_400_000
-"""delegation.token.expiry.time.ms of Kafka: for how long a new or renewed token lasts, if nobody asks for less."""
+"""Kafka's delegation.token.expiry.time.ms: the lifetime of a new or renewed token, unless less is requested."""
 USER = "User"
 """The only kind of principal."""
 MAX_RENEWERS, MAX_PRINCIPAL_LENGTH = 10, 260
-"""Renewers of a token, and letters of a principal. Every node has them in memory, and everybody may make tokens."""
+"""The maximum number of renewers per token, and length of a principal. Every node holds them in memory, and any user
+may create tokens.
+"""
 
 
 @dataclass(eq=False, repr=False)
@@ -88,7 +90,7 @@ class UserApi:
     async def alter_user_scram_credentials(
         self, body: bodies.AlterUserScramCredentialsRequest, version: int, caller: Caller
     ) -> Any:
-        """AlterUserScramCredentials: all that is asked for one user is checked before anything of it is done."""
+        """Handle AlterUserScramCredentials. All changes for one user are validated before any is applied."""
         asked: dict[str, list[Any]] = {}
         for row in (*body["deletions"], *body["upsertions"]):
             asked.setdefault(row["name"], []).append(row)
@@ -160,7 +162,7 @@ def _credential(user: str, mechanism: str, row: bodies.AlterUserScramCredentials
 
 @dataclass(eq=False, repr=False)
 class TokenApi:
-    """Answers the calls about delegation tokens."""
+    """Handles the delegation token APIs."""
 
     cluster: ClusterView
     authorizer: Authorizer
@@ -192,7 +194,7 @@ class TokenApi:
         return self._told(token)
 
     def _new(self, body: bodies.CreateDelegationTokenRequest, caller: Caller) -> DelegationToken:
-        """:raises CallRefused: the caller may not have such a token."""
+        """Build the requested token. :raises CallRefused: the caller may not have it."""
         secret = self._check(caller)
         owner = caller.principal
         if body.get("owner_principal_name"):
@@ -226,7 +228,7 @@ class TokenApi:
     async def expire_delegation_token(
         self, body: bodies.ExpireDelegationTokenRequest, version: int, caller: Caller
     ) -> Any:
-        """A negative period ends the token at once."""
+        """Handle ExpireDelegationToken. A negative period expires the token immediately."""
         return await self._ended(bytes(body["hmac"]), body["expiry_time_period_ms"], caller)
 
     async def _ended(self, password: bytes, period_ms: int, caller: Caller) -> Any:
@@ -259,7 +261,7 @@ class TokenApi:
             return {"error_code": refused.kafka_code, "tokens": []}
         owners = body["owners"]
         wanted = None if owners is None else {f"{row['principal_type']}:{row['principal_name']}" for row in owners}
-        # Most have no such right, and then nobody asks for each token.
+        # Most callers lack this permission entirely, which saves a check per token.
         sees_others = any(
             self.authorizer.somewhere(caller, deed, kind)
             for deed, kind in (
@@ -294,7 +296,7 @@ class TokenApi:
 
 
 def _principal(kind: str | None, name: str | None) -> str:
-    """:raises CallRefused: it is no user."""
+    """Build a principal's name. :raises CallRefused: it is not a user."""
     if kind != USER or not name:
         raise CallRefused(errors.INVALID_PRINCIPAL_TYPE)
     return f"{kind}:{name}"

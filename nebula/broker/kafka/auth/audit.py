@@ -26,20 +26,20 @@ from nebula.broker.process.limited_warnings import LimitedWarnings
 from nebula.model import StartRefused
 
 LINES = 200
-"""Lines of one kind of event that are written in a period: a script that creates topics one by one stays below it."""
+"""The maximum lines per kind of event and period. A script that creates topics one by one stays below it."""
 PERIOD_S = 10.0
 REPEATED_S = 60.0
 """Seconds for which an identical authentication or denial is not logged again."""
 REMEMBERED = 10_000
 """The number of events remembered for deduplication. When it is exceeded, all are forgotten."""
 NAMES = 100
-"""Names in one line: a request may create two thousand topics."""
+"""The maximum number of names per line. One request may create 2,000 topics."""
 MAX_TEXT_LENGTH = 256
 """The maximum length of a logged string. Clients choose the user names that are logged."""
 
 
 class Actor(Protocol):
-    """Whoever does something: `nebula.broker.kafka.connection.Caller` fits."""
+    """The client behind an audited event, such as a `nebula.broker.kafka.connection.Caller`."""
 
     @property
     def principal(self) -> str: ...
@@ -80,7 +80,7 @@ class Audit:
         self._tell("changed", who, what, tuple(names), refused)
 
     def tick(self) -> None:
-        """Called about once a second: tells how many lines were left out of a period that is over."""
+        """Log how many lines were omitted in the period that has ended. Called about once a second."""
         if self._counts and self._seconds() >= self._until:
             for event, count in self._counts.items():
                 if count > LINES:
@@ -141,7 +141,7 @@ def _cut(text: str) -> str:
 
 
 class _File(WatchedFileHandler):
-    """A file for this process's user alone. It is opened anew when logrotate has moved it."""
+    """A log file that only this process's user can access. It is reopened when logrotate has moved it."""
 
     def __init__(self, path: str, lost: Callable[[BaseException | None], None]) -> None:
         self._lost = lost

@@ -55,7 +55,7 @@ class AuthenticationClaim(NamedTuple):
 
 
 class Authenticator(ClusterListener):
-    """The mechanisms of one node, and what they are checked with."""
+    """A node's SASL mechanisms, and the credentials that they verify against."""
 
     log = Logger()
 
@@ -87,12 +87,12 @@ class Authenticator(ClusterListener):
         self._rules = parse_rules(self._settings.certificate_users)
         self.wall_ms = wall_ms
         self._first_on_way = False
-        """The first user is being made."""
+        """Whether the first user is being created."""
         self._optional = optional
         self._cluster.listen(self)
 
     def make_first(self, password: str) -> None:
-        """Make the user `admin` if the cluster has no users. Clients that come meanwhile wait for it."""
+        """Create the user `admin` if the cluster has no users. Clients that connect meanwhile wait for that."""
         cluster = self._cluster
 
         def made(outcome: Result) -> None:
@@ -120,7 +120,7 @@ class Authenticator(ClusterListener):
         return [mechanism for mechanism, made in mine.items() if any(fits(each, made) for each in known)]
 
     def replace_first(self, mechanisms: Iterable[str], password: str) -> None:
-        """Give `admin` this password for these mechanisms. If that fails, whoever asks for it asks again."""
+        """Set this password for `admin` with these mechanisms. On failure, the caller retries."""
         for mechanism in mechanisms:
             replaced = self._cluster.submit(credential(FIRST, password, mechanism))
             replaced.addErrback(lambda failure: failure.trap(NebulaError))
@@ -177,7 +177,7 @@ class Authenticator(ClusterListener):
         return Verifier(provider, s.oauth_issuer, s.oauth_audience)
 
     def mechanisms(self, connection: KafkaConnection) -> dict[str, Callable[[], Exchange]]:
-        """Those that a connection may use, by name. Passwords and tokens themselves are sent over TLS only."""
+        """The mechanisms that a connection may use, by name. Those that send a password or token itself require TLS."""
         from nebula.broker.kafka.auth.scram import ScramExchange  # scramp takes long to import, and few nodes need it
 
         credential = partial(self.credential_for, connection.address)
@@ -218,7 +218,7 @@ class Authenticator(ClusterListener):
         return BearerExchange(verifier)
 
     def _any_mechanism(self, user: str) -> str:
-        """One for which the user has a password."""
+        """A mechanism for which the user has a password."""
         return next(iter(sorted(self._passwords(user))), next(iter(HASHES)))
 
     def by_certificate(self, connection: KafkaConnection) -> Proved | None:
@@ -229,7 +229,7 @@ class Authenticator(ClusterListener):
         return user_of(certificate, self._rules) if certificate is not None else None
 
     def failed(self, address: str, mechanism: str, failure: CredentialsRejected) -> None:
-        """Write it down, and count it."""
+        """Count a failed authentication and write it to the audit log."""
         self._failures.count(address, self._tried(failure.user))
         self._authorizer.audit.login(AuthenticationClaim(f"User:{failure.user}", address), mechanism, str(failure))
 
@@ -274,11 +274,10 @@ class Authenticator(ClusterListener):
         return cluster.caught_up
 
 
-# Users by certificate: which name in a client's certificate is the user's.
-#
-# A rule is written like the name itself, with ``{user}`` for the user: ``CN={user},OU=services`` or ``DNS={user}.clients.example``. Each
-# part of a rule must fit one name of the certificate from its first letter to its last, and a certificate that fits no rule is refused.
-# Rules see names that `cryptography` has parsed, never text in which a comma may belong to a name.
+# Mapping client certificates to users. A rule is written like the name itself, with ``{user}`` as the placeholder:
+# ``CN={user},OU=services`` or ``DNS={user}.clients.example``. Each part of a rule must fully match one name of the
+# certificate, and a certificate that matches no rule is rejected. Rules see names as parsed by `cryptography`, never as
+# text in which a comma could be part of a name.
 
 SUBJECT = {
     "CN": x509.NameOID.COMMON_NAME, "OU": x509.NameOID.ORGANIZATIONAL_UNIT_NAME, "O": x509.NameOID.ORGANIZATION_NAME,
@@ -331,10 +330,10 @@ def _fit(pattern: re.Pattern[str], names: list[str]) -> tuple[str, ...] | None:
 
 
 EACH, ALL = 10, 100
-"""Failures a minute from one address: of one user, and of all."""
+"""The allowed failures per minute from one address: per user, and in total."""
 PERIOD_S = 60.0
 MAX_COUNTED_NAMES = 50_000
-"""Names that are counted in a period: some megabytes. Beyond, only addresses that are known already are."""
+"""The maximum number of counters per period, which take a few megabytes. Beyond it, only existing counters are updated."""
 
 
 class Failures:
@@ -350,7 +349,7 @@ class Failures:
     def __init__(self, seconds: Callable[[], float]) -> None:
         self._seconds = seconds
         self._counts: Counter[tuple[str, int]] = Counter()
-        """By address and the hash of what was tried: whoever fails chooses how long the name is. 0 stands for all."""
+        """Failure counts by address and the hash of the attempt, since clients choose the name's length. 0 is the address's total."""
         self._until = 0.0
 
     def count(self, address: str, tried: Hashable) -> None:
@@ -436,10 +435,10 @@ class AuthenticationSession:
         self._client_ca_version = authenticator.client_ca_version
         """The version of `client_ca` that the TLS handshake uses."""
         self._lasts_ms = 0
-        """How long the latest login lasts."""
+        """The lifetime of the current session."""
         self._ended = False
         self._unseen = True
-        """Nobody has looked yet whether the client has a certificate."""
+        """Whether the client certificate has not been checked yet."""
         if needed:
             connection.gate = self
             connection.limit_frames(MAX_FRAME)
@@ -447,7 +446,7 @@ class AuthenticationSession:
     # ── frames ──────────────────────────────────────────────────────────────────────────────────────────────────────
 
     def admits(self, frame: memoryview) -> bool:
-        """May this frame be carried out like any other? If not, it was dealt with here."""
+        """Return whether this frame may be processed normally. If not, it has been handled here."""
         if self._stage is AuthenticationStage.BARE:
             self._answer(bytes(frame)).addCallbacks(self._say, self._say_nothing)
             return False
@@ -490,7 +489,7 @@ class AuthenticationSession:
     # ── calls ───────────────────────────────────────────────────────────────────────────────────────────────────────
 
     async def handshake(self, mechanism: str, version: int) -> bodies.SaslHandshakeAnswer:
-        """SaslHandshake: the client names its mechanism. A wrong one may be followed by another."""
+        """Handle SaslHandshake, in which the client selects a mechanism. After an unsupported one, it may try another."""
         known = self._authenticator.mechanisms(self._connection)
         names = sorted(known, reverse=True)
         if mechanism not in known:
@@ -517,18 +516,18 @@ class AuthenticationSession:
         self._connection.say(reply.token)
 
     def _say_nothing(self, failure: Failure) -> None:
-        """An old client has no way to hear why: it sees the connection end."""
+        """Ignore the failure: the old protocol cannot report it, so the client only sees the connection close."""
         failure.trap(CredentialsRejected)
 
     # ── the outcome ─────────────────────────────────────────────────────────────────────────────────────────────────
 
     def _answer(self, token: bytes) -> Deferred[Reply]:
-        """The reply to a token. What it means for the connection is settled before it is sent."""
+        """Compute the reply to a token. The connection's state is updated before the reply is sent."""
         assert self._exchange is not None
         return self._alone(maybeDeferred(self._exchange.answer, token)).addCallbacks(self._judge, self._failed)
 
     def _alone(self, outcome: Deferred[Any]) -> Deferred[Any]:
-        """Look at no further frame before `outcome`."""
+        """Process no further frames until `outcome` fires."""
         held, over = False, False
 
         def resume_requests(result: Any) -> Any:
@@ -608,11 +607,11 @@ class AuthenticationSession:
 
     @property
     def may_have_tokens(self) -> bool:
-        """May the client ask for delegation tokens? Others on the way must not read them, and a token gives no further ones."""
+        """Whether the client may request delegation tokens. That requires TLS, and a session that is not itself based on a token."""
         return self._connection.certificate is not None and not (self._proved and self._proved.token)
 
     def end(self) -> None:
-        """The session ends. The connection does so when the client asks for anything but another login."""
+        """Expire the session. The connection closes if the client's next request is anything but reauthentication."""
         if self._stage is AuthenticationStage.SERVED:
             self._stage = AuthenticationStage.NEW
             self._connection.gate = self
@@ -627,15 +626,16 @@ def _nothing() -> None:
     """Do nothing: a request that waits for authentication needs no cleanup."""
 
 
-# PLAIN (RFC 4616): the client sends its password. So it is taken only over TLS, and is checked like SCRAM's on a thread of its own.
+# PLAIN (RFC 4616): the client sends its password, so this requires TLS. The password is checked against the SCRAM
+# credential on a separate thread.
 
 MAX_PENDING_PASSWORDS = 100
-"""Passwords that wait to be checked; each takes some milliseconds. More are refused, and their clients try again."""
+"""The maximum number of pending password checks, of a few milliseconds each. Further ones are refused, and their clients retry."""
 T = TypeVar("T")
 
 
 class Checks:
-    """Computes what takes some milliseconds, one after the other, where that keeps nobody waiting."""
+    """Runs computations of a few milliseconds one at a time, off the reactor thread."""
 
     def __init__(self, jobs: JobRunner) -> None:
         self._jobs = jobs
@@ -665,12 +665,12 @@ class Checks:
         return outcome
 
     def fits(self, password: str, credential: SetCredential) -> Deferred[bool]:
-        """Is it the password? :raises CredentialsRejected: (as failure) too many wait already."""
+        """Check a password. :raises CredentialsRejected: (through the Deferred) too many checks are pending."""
         return self.compute(partial(fits, password, credential))
 
 
 class PlainExchange:
-    """One login: one token, and an empty answer."""
+    """One PLAIN authentication: a single token, and an empty reply."""
 
     def __init__(self, credential: Callable[[str], SetCredential], checks: Checks) -> None:
         self._credential = credential

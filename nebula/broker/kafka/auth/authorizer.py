@@ -32,7 +32,7 @@ CODES = {
     Resource.USER: errors.DELEGATION_TOKEN_AUTHORIZATION_FAILED,
 }
 NOT_ASKED = -(2**31)
-"""The field when nobody asked for it, or nobody can tell (gotcha 33)."""
+"""The value of an authorized-operations field that was not requested or is unknown (gotcha 33)."""
 _CONFIGS = (Operation.DESCRIBE_CONFIGS, Operation.ALTER_CONFIGS)
 EXISTING = {
     Resource.TOPIC: (
@@ -46,18 +46,18 @@ EXISTING = {
 """The operations that exist for a kind of resource."""
 ALL = {kind: sum(1 << operation for operation in existing) for kind, existing in EXISTING.items()}
 MAX_CACHED_DECISIONS = 20_000
-"""Answers that are remembered. When there are more, all are forgotten; each takes some microseconds to find again."""
+"""The size of the decision cache. When it is exceeded, the cache is cleared; each decision takes microseconds to recompute."""
 MAX_CACHED_NAME_LENGTH = 249
 """The longest resource name whose decision is cached. No topic name is longer, and names are untrusted input."""
 
 
 def requester(caller: Caller) -> Requester:
-    """A client as ACLs know it: rules name the plain address."""
+    """The caller's identity for ACL matching, with a plain IP address."""
     return Requester(caller.principal, plain_if_address(caller.host.removeprefix("/")))
 
 
 class Authorizer:
-    """May this caller do that? Decided from this node's own copy of the ACLs, and remembered until they change."""
+    """Authorizes operations from this node's copy of the ACLs, and caches the decisions until the ACLs change."""
 
     def __init__(self, cluster: ClusterView, settings: NodeSettings, identity: Identity, audit: Audit) -> None:
         self.cluster, self.audit = cluster, audit
@@ -66,7 +66,7 @@ class Authorizer:
         self._identity = identity
         self.super_users = frozenset(principals(settings.super_users))
         self.needed: set[Rule] = set()
-        """Rules that decided a question since this node started."""
+        """The ACLs that have decided a request since this node started."""
         self._version = -1
         self._known: dict[tuple[str, str, Operation, Resource, str | None], bool] = {}
 
@@ -81,7 +81,7 @@ class Authorizer:
         return self._settings.auto_create and (not self.enabled or "auto_create" in self._settings.given)
 
     def fresh(self) -> Acls:
-        """The rules of now. What was concluded from others is forgotten."""
+        """Return the current ACLs, clearing the cache if they have changed."""
         acls = self.cluster.state.access.acls
         if acls.version != self._version or len(self._known) > MAX_CACHED_DECISIONS:
             self._version = acls.version
@@ -106,7 +106,7 @@ class Authorizer:
         return known
 
     def somewhere(self, caller: Caller, operation: Operation, resource: Resource) -> bool:
-        """Has the caller that right for any resource of this kind, whether it exists or not?"""
+        """Whether the caller may perform the operation on any resource of this type, existing or not."""
         if not self.enabled:
             return True
         acls = self.fresh()
@@ -118,12 +118,12 @@ class Authorizer:
         return known
 
     def denied(self, caller: Caller, operation: Operation, resource: Resource, name: str) -> str:
-        """The caller is refused for want of this right: have that written down. Returns what to tell people."""
+        """Write a denial to the audit log, and return the error message for the client."""
         self.audit.denied(caller, operation.name, f"{resource.name}:{name}")
         return missing(caller.principal, operation.name, resource.name, name)
 
     def require(self, caller: Caller, operation: Operation, resource: Resource, *names: str) -> None:
-        """:raises CallRefused: the caller lacks this right for one of them. That is written down."""
+        """Require the operation on all named resources. :raises CallRefused: it is denied on one of them, which is audited."""
         for name in names:
             if not self.may(caller, operation, resource, name):
                 raise CallRefused(CODES[resource], self.denied(caller, operation, resource, name))

@@ -1,7 +1,7 @@
-"""OAUTHBEARER (RFC 7628): the client shows a token that an identity provider has signed.
+"""OAUTHBEARER (RFC 7628): the client presents a token that an identity provider has signed.
 
-A token is taken only if all of this holds: one of the provider's published keys has signed it, by an algorithm of ALGORITHMS; it names that
-key, the issuer and the audience that the node was given; and it has not ended.
+A token is accepted only if it is signed by one of the provider's published keys with an algorithm in ALGORITHMS, names
+that key and the configured issuer and audience, and has not expired.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from nebula.model import StartRefused
 from nebula.text_files import decoded
 
 ALGORITHMS = ("RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512")
-"""Signatures by a private key. `none` is not among them, and neither are those by a shared secret: a public key would be taken for one."""
+"""The accepted signature algorithms, all asymmetric. `none` and HMAC are excluded: a public key could be misused as the HMAC secret."""
 SKEW_S = 30
 """How far the provider's clock may be from ours."""
 REFUSED = json.dumps({"status": "invalid_token"}).encode()
@@ -35,7 +35,7 @@ class ProviderKeys(Protocol):
 
 
 class Verifier:
-    """Says who a token belongs to."""
+    """Verifies bearer tokens and identifies their users."""
 
     def __init__(self, keys: ProviderKeys, issuer: str, audience: str) -> None:
         self._keys = keys
@@ -43,7 +43,7 @@ class Verifier:
         self._audience = audience
 
     def verify(self, token: str) -> Proved:
-        """The token's user, and when it ends. :raises CredentialsRejected: it is not to be trusted."""
+        """Return the token's user and expiry. :raises CredentialsRejected: the token is invalid."""
         try:
             head = jwt.get_unverified_header(token)
             key_id = str(head.get("kid", ""))
@@ -68,7 +68,7 @@ class Verifier:
 
 
 class BearerExchange:
-    """One login. A bad token is answered with a status; the client acknowledges that, and hears then that it failed."""
+    """One OAUTHBEARER authentication. An invalid token gets an error status, and the failure follows the client's acknowledgement."""
 
     def __init__(self, verifier: Verifier) -> None:
         self._verifier = verifier
@@ -102,16 +102,18 @@ def _bearer(message: bytes) -> str:
 
 
 AGAIN_S = 60.0
-"""Between two looks. A token with an unknown key asks for one at once: providers change keys. But anybody may send such tokens."""
+"""The minimum interval between key fetches. An unknown key triggers a fetch, since providers rotate keys, but anyone
+can send such tokens.
+"""
 RENEWED_S = 3600.0
 LATE_S = 10.0
-"""How long the provider may take."""
+"""The timeout of requests to the provider."""
 MAX_RESPONSE_BYTES = 1 << 20
 """The maximum size of the identity provider's response."""
 
 
 NAME = f"nebula/{__version__}"
-"""How the node introduces itself. Firewalls of web sites refuse the name of Python's own library."""
+"""The User-Agent header. Web application firewalls block that of Python's own library."""
 Key = jwt.PyJWK | RSAPublicKey
 """A key for one algorithm; or one for all of RSA, if the provider has not said for which it is (RFC 7517, 4.4)."""
 
@@ -162,7 +164,7 @@ class Provider:
         self._look()
 
     def get(self, key_id: str) -> Key | None:
-        """The key of this id. If it is unknown or the keys are old, the next login may know more."""
+        """Return the key with this ID. If it is unknown or the keys are stale, refresh them for later authentications."""
         found = self._keys.get(key_id)
         age = self._seconds() - self._asked
         if age >= (AGAIN_S if found is None else RENEWED_S):

@@ -1,4 +1,4 @@
-"""Exchange: what a mechanism does with the tokens of one login."""
+"""The interface of a SASL mechanism: the exchange of tokens in one authentication."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import NamedTuple, Protocol
 from twisted.internet.defer import Deferred
 
 MAX_MESSAGE_BYTES = 1024
-"""Bytes of a message that has a user's name in it. Each letter takes some 8 µs to check, and anybody may send the longest frame."""
+"""The maximum size of a message with a user name. Checking takes about 8 µs per character, and the sender is unauthenticated."""
 
 
 class CredentialsRejected(Exception):
@@ -24,7 +24,7 @@ class Proved(NamedTuple):
 
     user: str
     until_ms: int | None = None
-    """When the proof ends, by the wall clock; None if it has no end of its own."""
+    """When the credential expires, in wall-clock time; None if it never does."""
     token: str = ""
     """The ID of the delegation token that was used; empty for other credentials."""
     key_id: str | None = None

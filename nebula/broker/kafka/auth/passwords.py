@@ -1,4 +1,4 @@
-"""Passwords, and what a cluster keeps of them."""
+"""Passwords, and the credentials that a cluster stores for them."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def credential(user: str, password: str, mechanism: str = "SCRAM-SHA-256", first
 
 
 def fits(password: str, made: SetCredential) -> bool:
-    """Is it the user's password? It takes some milliseconds to compute, and as long for a wrong one."""
+    """Whether the password matches the credential. This takes a few milliseconds, whether it matches or not."""
     found = keys(made.mechanism, salted(made.mechanism, password, bytes.fromhex(made.salt), made.iterations))
     return hmac.compare_digest(found.stored, bytes.fromhex(made.stored_key))
 

@@ -37,7 +37,7 @@ Finish = Callable[[Any], Any]
 
 
 class RequestRefused(Exception):
-    """Nothing of the request is carried out. `answer` says so."""
+    """The whole request is denied. `answer` is the error response."""
 
     def __init__(self, answer: Any) -> None:
         super().__init__()
@@ -78,7 +78,7 @@ class RequiredAcl:
 
 @dataclass(frozen=True, slots=True)
 class CheckedByCall(RequiredAcl):
-    """The call's own function asks, with `Authorizer.may`."""
+    """An ACL that the handler checks itself, with `Authorizer.may`."""
 
     def judge(self, _asked: CheckedRequest) -> Finish | None:
         return None
@@ -86,7 +86,7 @@ class CheckedByCall(RequiredAcl):
 
 @dataclass(frozen=True, slots=True)
 class WholeRequest(RequiredAcl):
-    """The request is about one thing: the cluster, or what a field names."""
+    """An ACL on the request's single resource: the cluster, or the one that a field names."""
 
     field: str = ""
     refuse: Refuse | None = plain
@@ -102,12 +102,12 @@ class WholeRequest(RequiredAcl):
 
 @dataclass(frozen=True, slots=True)
 class EachRow(RequiredAcl):
-    """Each of the call's rows is about something of its own."""
+    """An ACL that is checked on the resource of each row."""
 
     about: Callable[[CheckedRequest, Any], AclTarget] | None = None
-    """Says what that is, if it need not be of the right's kind."""
+    """Determines a row's resource, if its type can differ from the ACL's."""
     or_cluster: bool = False
-    """Whoever may do it to the cluster may do it to each."""
+    """Whether the same permission on the cluster also suffices."""
 
     def judge(self, asked: CheckedRequest) -> Finish | None:
         rows = asked.rows
@@ -139,7 +139,7 @@ class EachRow(RequiredAcl):
 
 @dataclass(frozen=True, slots=True)
 class ShownRows(RequiredAcl):
-    """A list of all that there is shows what the caller may see."""
+    """An ACL that filters a listing down to the resources that the caller may see."""
 
     or_cluster: bool = False
 
@@ -192,9 +192,9 @@ DESCRIBE_CONFIGS, ALTER_CONFIGS = Operation.DESCRIBE_CONFIGS, Operation.ALTER_CO
 TOPIC, GROUP, CLUSTER, TRANSACTIONAL_ID = Resource.TOPIC, Resource.GROUP, Resource.CLUSTER, Resource.TRANSACTIONAL_ID
 
 CONFIGURED = {2: TOPIC, 32: GROUP}
-"""Resources of configs that are no part of the cluster itself, as the calls about configs number them."""
+"""The ACL resource types by config resource type, for configs that do not belong to the cluster resource."""
 TRANSACTIONS = 1
-"""The kind of key under which FindCoordinator takes transactional ids."""
+"""The FindCoordinator key type of transactional IDs."""
 
 
 def configured(_asked: CheckedRequest, row: Any) -> AclTarget:
@@ -221,13 +221,13 @@ class TransactionTopics(RequiredAcl):
 
 
 def unadded(topic: Any, code: int, _text: str | None) -> Any:
-    """A topic that is not added to a transaction."""
+    """The error row for a topic that is not added to a transaction."""
     partitions = [{"partition_index": index, "partition_error_code": code} for index in topic["partitions"]]
     return {"name": topic["name"], "results_by_partition": partitions}
 
 
 def no_markers(body: Any, code: int, text: str | None) -> Any:
-    """WriteTxnMarkers has topics below each transaction."""
+    """The error response for WriteTxnMarkers, which nests topics under each transaction."""
     refuse = parts("partition_indexes")
     return {
         "markers": [
@@ -253,7 +253,7 @@ class CoordinatorLookup(EachRow):
 
 
 class Idempotence(RequiredAcl):
-    """An idempotent producer needs to be allowed to write some topic. A transaction needs its own right."""
+    """An idempotent producer needs WRITE on some topic. A transactional one needs an ACL on its transactional ID."""
 
     __slots__ = ()
 
@@ -271,26 +271,26 @@ def _no_producer(_body: Any, code: int, _text: str | None) -> Any:
 
 
 def no_offsets(body: Any, code: int, text: str | None) -> Any:
-    """OffsetFetch has the error of a group in its partitions before version 2."""
+    """The error response for OffsetFetch, which before version 2 has a group's error in its partitions."""
     refuse = parts("partition_indexes", committed_offset=-1)
     return {"error_code": code, "topics": [refuse(row, code, text) for row in body["topics"] or ()]}
 
 
 def no_moves(body: Any, code: int, text: str | None) -> Any:
-    """AlterReplicaLogDirs has topics below each directory, and is answered with a list of topics."""
+    """The error response for AlterReplicaLogDirs, whose request nests topics under directories but whose response lists topics."""
     refuse = parts(name="topic_name")
     topics = [{**topic, "topic_name": topic["name"]} for where in body["dirs"] for topic in where["topics"]]
     return {"results": [refuse(topic, code, text) for topic in topics]}
 
 
 def no_users(body: Any, code: int, text: str | None) -> Any:
-    """AlterUserScramCredentials is answered once for each user."""
+    """The error response for AlterUserScramCredentials, with one row per user."""
     users = dict.fromkeys(row["name"] for row in (*body["deletions"], *body["upsertions"]))
     return {"results": [{"user": name, "error_code": code, "error_message": text} for name in users]}
 
 
 FREE: tuple[RequiredAcl, ...] = ()
-"""For everybody: how to talk to a broker, and who one is."""
+"""No ACL is required: for version negotiation and authentication."""
 ADMINISTER = (WholeRequest(ALTER, CLUSTER),)
 ADMINISTER_ROWS = (WholeRequest(ALTER, CLUSTER, refuse=IN_ROWS),)
 LOOK = (WholeRequest(DESCRIBE, CLUSTER),)

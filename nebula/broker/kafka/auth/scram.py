@@ -27,11 +27,11 @@ class TokenCredentials(Protocol):
         """The token's SCRAM credential; None if there is no such token."""
 
     def proved(self, token_id: str) -> Proved:
-        """Whom a token stands for. :raises CredentialsRejected: it has ended."""
+        """The identity that a token authenticates. :raises CredentialsRejected: the token has expired."""
 
 
 class ScramExchange:
-    """One login. `scramp` checks the messages, the nonce and the proof."""
+    """One SCRAM authentication. `scramp` checks the messages, the nonce and the proof."""
 
     def __init__(
         self, mechanism: str, credential: Callable[[str, str], SetCredential], tokens: TokenCredentials
@@ -56,10 +56,12 @@ class ScramExchange:
         self._user = user = self._refused_name or user
         found = self._known = self._of_token or self._credential(user, self._mechanism)
         salt, stored, server = (bytes.fromhex(key) for key in (found.salt, found.stored_key, found.server_key))
-        return salt.ljust(USUAL_SALT), stored, server, found.iterations  # `_begin` tells the real salt
+        return salt.ljust(USUAL_SALT), stored, server, found.iterations  # `_begin` sends the real salt
 
     def answer(self, token: bytes) -> Reply | Deferred[Reply]:
-        """Both messages of the client. :raises CredentialsRejected: (perhaps as failure) one is not valid, or the proof is wrong."""
+        """Handle either of the client's two messages. :raises CredentialsRejected: (possibly as failure) it is invalid,
+        or the proof is wrong.
+        """
         if len(token) > MAX_MESSAGE_BYTES:
             raise CredentialsRejected("its message is too long", self._user)
         step, self._begun = (self._finish if self._begun else self._begin), True
@@ -94,7 +96,7 @@ class ScramExchange:
         """`scramp` takes no extension whose name has several letters. So it sees the message without it, and the proof covers all of it."""
         self._by_token = True
         token_id = message.partition(",n=")[2].partition(",")[0]
-        self._credential(token_id, self._mechanism)  # whoever has failed too often has to wait here, too
+        self._credential(token_id, self._mechanism)  # the lockout after repeated failures applies here too
 
         def found(made: SetCredential | None) -> Reply:
             self._of_token = made
@@ -109,7 +111,7 @@ class ScramExchange:
 
     def _finish(self, message: str) -> Reply:
         nonce = next((part[2:] for part in message.split(",") if part.startswith("r=")), "")
-        # A librdkafka before 2.6.1 says its own part twice. Kafka takes that, too.
+        # librdkafka before 2.6.1 repeats its own part of the nonce. Kafka accepts that too.
         if nonce.endswith(str(self._server.nonce)):
             self._server.nonce = type(self._server.nonce)(nonce)
         self._server.set_client_final(message)

@@ -1,7 +1,7 @@
-"""Delegation tokens at the door: their passwords, and whom they stand for.
+"""Authentication with delegation tokens: their passwords (HMACs) and owners.
 
-A token's password is computed from its id and the cluster's secret (KIP-48). So each node knows the passwords of all tokens, and whoever
-reads a node's data directory knows none.
+A token's password is derived from its ID and the cluster secret (KIP-48). So every node can compute all tokens'
+passwords, and none is stored in a data directory.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from nebula.cluster.access.users import SetCredential
 
 Compute = Callable[[Callable[[], SetCredential]], Deferred[SetCredential]]
 MAX_CACHED_CREDENTIALS = 1000
-"""Credentials that are remembered, since each takes some milliseconds to compute. When there are more, all are forgotten."""
+"""The size of the credential cache; each takes milliseconds to compute. When it is exceeded, the cache is cleared."""
 
 
 class TokenKeys:
@@ -62,7 +62,7 @@ class TokenKeys:
         return hmac.digest(key, token.id.encode(), "sha512") if key is not None else None
 
     def find(self, password: bytes) -> DelegationToken | None:
-        """The token that has this password. Everybody may ask, with any password, so no token is looked at twice."""
+        """Find the token with this password. Any user can trigger this, so each token's password is computed only once."""
         rows = self._cluster.state.access.tokens.rows
         if len(self._ids) > 2 * MAX_TOKENS or self.keys() is not self._indexed_with:
             self._ids.clear()
