@@ -77,6 +77,8 @@ class Recovery:
         """Was something cut off damage, and kept?"""
         self._surveyed = False
         """The log was read whole after rot was found, and the checkpoint describes what is left (`survey.py`)."""
+        self._was_replicated = False
+        """The log was quarantined for corruption, which happens only while its group has other voters."""
         self.returned = False
         """Nothing rotted. The replica was moved away, and is made anew (`creation.py`)."""
         self._claimed: Checkpoint | None = None
@@ -167,6 +169,7 @@ class Recovery:
         try:
             place, note = decode_quarantine(self._disk.read_file(self._layout.quarantine))
             self._surveyed, self.returned = note == SURVEYED, note == RETURNED
+            self._was_replicated = not self.returned
             return place
         except DecodeError:  # torn, because a crash interrupted the creation of a new log in the place of an old one
             return max(self._bases[-1] if self._bases else self._start.position, self._had)
@@ -305,9 +308,13 @@ class Recovery:
             self._disk.replace_file(self._layout.quarantine, encode_quarantine(self._known, note))
 
     def _is_alone(self) -> bool:
-        """Does the group have only one voter, according to the chain (`Outline.is_alone`)?"""
+        """Return whether the group has only one voter (`Outline.is_alone`).
+
+        A group of two has one voter while a disk is replaced. The chain may break off there, before the entry that adds the new voter.
+        """
         later = [config for config in self.configs if config[0] > self._start.position]
-        return len(later[-1][1] if later else self._start.voters) == 1
+        sizes = [len(self._start.voters), *(len(config[1]) for config in later)]
+        return sizes[-1] == 1 and not (self._was_replicated and max(sizes) > 1)
 
     def _drop_all(self) -> None:
         """Use nothing of what was found, because the chain ends before the log's start."""

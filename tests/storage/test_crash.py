@@ -28,6 +28,7 @@ from tests.storage.world import (
     reopen,
     settle,
     start_at,
+    voters,
 )
 
 SEEDS = range(6)
@@ -454,6 +455,21 @@ class RotTests(SynchronousTestCase):
             self.assertEqual({path: bytes(disk._seen[path].seen) for path in disk.files()}, before)
             disk.damage(disk.files()[1], 70)
             self.assertIsNone(reopen(disk, verify=True).quarantine)
+
+    def test_corruption_from_a_time_with_one_voter(self) -> None:
+        """If this failed, a group of two that has once replaced a disk could not repair what it wrote meanwhile."""
+        disk = StoppableDisk()
+        log = create(disk)
+        for names in (["n1"], ["n1", "n2"]):
+            fill(log, 1)
+            log.append([voters(log.end(), *names)])
+            fill(log)
+        end = log.end()
+        disk.damage(disk.files()[2], 70)
+        self.assertRaises(DamagedLog, log.report_corruption, "a wrong checksum")
+        log.close()
+        log = reopen(disk)
+        self.assertEqual((log.quarantine, log.is_alone), (end, True))
 
     def test_quarantine_is_durable_before_the_cut(self) -> None:
         """If this failed, a crash during the first start after rot would leave a short log that knows nothing of it."""
