@@ -29,6 +29,12 @@ def known(member: Member) -> list[tuple[str, int]]:
 class CalmTests(SynchronousTestCase):
     """Nodes tick seldom while all is well."""
 
+    def test_a_new_data_directory_is_durable(self) -> None:
+        """If this failed, a power failure could take a new node's whole data directory, with acknowledged records."""
+        with Scene() as scene:
+            for member in scene.members.values():
+                self.assertIn("data", member.machine.files.root.durable)
+
     def test_few_ticks_and_a_quick_fail_over(self) -> None:
         """If this failed, idle nodes would be busy with their timers, or followers that tick seldom would all stand at once."""
         for seed in range(3):

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import errno
+import os
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
@@ -31,6 +33,26 @@ def refusing(path: str) -> Iterator[None]:
         ) from error
 
 
+def _make_durably(path: str, system: System) -> None:
+    """Make the data directory, and sync the names that lead to it: a power failure must not take it with all its synced files."""
+    parents = [os.path.dirname(os.path.abspath(path))]
+    while not system.isdir(parents[-1]):
+        parents.append(os.path.dirname(parents[-1]))
+    system.files.makedirs(path, mode=0o700, exist_ok=True)  # records are for nobody else on this machine
+    for parent in parents:
+        try:
+            fd = system.files.open(parent, os.O_RDONLY | os.O_DIRECTORY)
+        except PermissionError:
+            continue  # an administrator has made the directory for this user
+        try:
+            system.files.fsync(fd)
+        except OSError as error:
+            if error.errno not in (errno.EINVAL, errno.EROFS):  # a read-only file system around a mount point
+                raise
+        finally:
+            system.files.close(fd)
+
+
 class DataDirectory:
     """It is locked from the moment it is made until `release`."""
 
@@ -48,7 +70,7 @@ class DataDirectory:
         :raises StartRefused: it cannot be used, or is in use.
         """
         try:
-            system.files.makedirs(path, mode=0o700, exist_ok=True)  # records are for nobody else on this machine
+            _make_durably(path, system)
         except OSError as error:
             raise StartRefused(
                 f"NEB-1201 cannot use data directory {path}: {error.strerror}. Name another with --data-dir."
