@@ -33,6 +33,7 @@ MOVED = {
 SECTIONS = {
     ("operations", "what-strangers-can-take"): "limits.html#connections",
     ("operations", "replace-or-remove-a-node"): "scaling.html#decommission-a-node",
+    ("operations", "backup"): "backup.html",
     ("operations", "health"): "monitoring.html#health-checks",
     ("operations", "prometheus-and-grafana"): "monitoring.html#prometheus-and-grafana",
     ("operations", "logs"): "monitoring.html#logs",

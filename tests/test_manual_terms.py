@@ -18,6 +18,7 @@ IN_A_HEADING = {
     "consumer lag": "troubleshooting.md",
     "corruption": "troubleshooting.md",
     "decommission": "scaling.md",
+    "disaster recovery": "backup.md",
     "exactly-once": "protocol.md",
     "failover": "reliability.md",
     "high availability": "reliability.md",
@@ -29,7 +30,10 @@ IN_A_HEADING = {
     "rack awareness": "operations.md",
     "rebalance": "groups.md",
     "replication factor": "concepts.md",
+    "rollback": "upgrades.md",
+    "rolling upgrade": "upgrades.md",
     "SASL": "logins.md",
+    "schema registry": "schemas.md",
 }
 """Terms that name the subject of a page or a section. The manual's search ranks a match in a heading first."""
 

@@ -89,7 +89,8 @@ class DisasterTests(RecoveryCase):
         self.fill()
         self.replace_a_disk(cluster)
         self.assert_recovered(2)
-        create, restore = steps("operations.md", "Backup")
+        (create,) = steps("backup.md", "Create a backup")
+        (restore,) = steps("backup.md", "Restore a backup")
         self.terminal.play(create)
         self.publish()
         self.restore_the_directories(cluster)
@@ -151,7 +152,7 @@ class UpgradeTests(RecoveryCase):
         cluster = self.enterContext(MixedCluster(previous))
         self.bootstrap = self.terminal.environ["NEBULA_BROKERS"] = cluster.bootstrap
         self.fill()
-        after_first, after_last = steps("upgrades.md", "Upgrades")
+        after_first, after_last = steps("upgrades.md", "Rolling upgrades and rollback")
         (_doctor, unfinished), (finalize, finalized) = commands(after_last)
         self.change(cluster, "n1", None)
         self.observe(after_first)

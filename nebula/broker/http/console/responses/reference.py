@@ -31,7 +31,7 @@ is not known. Later versions may add fields. An error has a status from 400 on, 
 ```
 
 Where clients log in, name a user and a password of the cluster: `curl -u alice localhost:8001/api/topics`. Answers have what that user may
-see. [The console's page](console.md#what-it-may-do) says what else protects a node.
+see. [The console's page](console.md#access-control) says what else protects a node.
 
 """
 LISTS = """### Lists
