@@ -1,11 +1,11 @@
-"""Backups of a running cluster, and their way back into one.
+"""Backups of a running cluster, and restoring them.
 
 A backup is a place with two kinds of files:
 
 - *Chunks* hold what partitions hold: batches as they are stored, one after the other, each with its offset. Their names say whose they
   are and which offsets they cover: `topics/<topic id>/<partition>/<first>-<end>.batches`. A later backup writes only what is new.
 - A *catalog* for each backup (`catalogs/<moment>.json`) says what there was at that moment: the offsets that each partition held, and all
-  groups, configs, users, rights and quotas.
+  groups, configs, users, ACLs and quotas.
 
 Whatever was interrupted is repeated: chunks that are whole stay, and a catalog is written last. Committed offsets are read before the
 ends of the partitions, and none is restored beyond them.

@@ -31,7 +31,7 @@ def kept(
 ) -> Iterator[tuple[Header, bytearray]]:
     """The committed batches with records between two offsets, without their producers.
 
-    :param data: as fetched with the isolation level "read_committed". :param aborted: the transactions that the answer names.
+    :param data: as fetched with the isolation level "read_committed". :param aborted: the transactions that the response lists.
     """
     hidden = AbortedBatches(aborted)
     for at, header in walk(data):

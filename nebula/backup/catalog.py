@@ -64,7 +64,7 @@ class Catalog:
     users: list[list[Any]] | None = None
     """Credentials, each as the cluster tells it. None: the cluster did not tell them."""
     rules: list[dict[str, Any]] | None = None
-    """Rights; None if nobody logs in there."""
+    """The ACLs; None if authorization is disabled in the cluster."""
     quotas: list[dict[str, Any]] = field(default_factory=list)
     group_configs: dict[str, dict[str, str]] = field(default_factory=dict)
     """By group, which need not exist."""
@@ -73,7 +73,7 @@ class Catalog:
     users_without_credentials: list[str] = field(default_factory=list)
     """Users whose credentials the cluster does not give out."""
     incomplete: list[list[str]] = field(default_factory=list)
-    """What could not be copied: rows of a topic, or "" for other state, and a sentence."""
+    """The parts that could not be copied. Each row has a topic ("" for other state) and a message."""
     diverged: list[str] = field(default_factory=list)
     """Partitions, as "topic id/number", that have lost records which the backup has. Their offsets now stand for other records."""
 
@@ -89,7 +89,7 @@ class Catalog:
 
     @classmethod
     def decode(cls, data: bytes) -> Catalog:
-        """:raises DecodeError: it is damaged, or its form is not known here."""
+        """Decode a catalog. :raises DecodeError: it is corrupt, or its format is unknown."""
         try:
             fields = json.loads(data)
             form = fields.pop("form")

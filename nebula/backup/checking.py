@@ -1,4 +1,4 @@
-"""Reads chunks with care: what is whole is given, and what is damaged or missing is named."""
+"""Reads and verifies chunks: yields the intact batches, and reports corrupt or missing ones."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def uncovered(row: Iterable[KeptChunk], at: Offset, end: Offset) -> Iterator[Gap
 
 
 def whole_batches(place: Place, chunk: KeptChunk, lost: Callable[[Gap], object]) -> Iterator[tuple[memoryview, Header]]:
-    """The batches of a chunk that are whole. `lost` is told of the offsets between them where others are not."""
+    """Yield the intact batches of a chunk. `lost` is called with each gap between them."""
     behind, why = chunk.first, ""
     try:
         data = memoryview(place.read(chunk.name))
@@ -62,9 +62,9 @@ def listed(faults: list[str]) -> str:
 
 
 def checked(place: Place, told: Callable[[int], object]) -> int:
-    """How many batches a backup has. `told` is called with the number of files just read.
+    """Verify a backup and return its number of batches. `told` is called with the number of files just read.
 
-    :raises BackupFailed: catalogs or batches are damaged, chunks are missing, or there is no whole backup.
+    :raises BackupFailed: catalogs or batches are corrupt, chunks are missing, or there is no whole backup.
     """
     every, count = chunks(place.names()), 0
     faults: list[str] = []

@@ -1,4 +1,4 @@
-"""What a backup asks of a cluster beyond the calls that every program has: batches as they are stored, and groups' offsets as a whole."""
+"""The cluster operations that a backup needs beyond the public API: batches as they are stored, and all offsets of a group."""
 
 from __future__ import annotations
 
@@ -24,9 +24,9 @@ from nebula.wire.errors import NONE
 S = TypeVar("S")
 T = TypeVar("T")
 AT_ONCE = 32
-"""Small calls that are under way together: a sync or an election serves many at once."""
+"""The number of concurrent small requests. One sync or election then serves many."""
 FETCHED = 8 << 20
-"""Bytes of one answer, unless its first batch is larger."""
+"""The size of a fetch response, unless its first batch is larger."""
 LAST_TRY_S = 3.0
 """Seconds for one more request to a partition or node that seems unavailable: a little longer than an election."""
 LIST_CONFIG_RESOURCES = 74
@@ -50,7 +50,7 @@ def is_transient(error: ClientError) -> bool:
 
 
 def side_by_side(ask: Callable[[S], T], items: Iterable[S]) -> list[T]:
-    """What `ask` gives for each item, in their order. Thousands of small calls, one after the other, would mostly wait."""
+    """Map `ask` over the items concurrently, keeping their order. Thousands of sequential requests would mostly wait."""
     with ThreadPoolExecutor(AT_ONCE) as pool:
         return list(pool.map(ask, items))
 

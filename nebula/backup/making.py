@@ -90,12 +90,12 @@ def made_at(place: Place) -> list[str]:
 
 
 def catalog_of(place: Place, made: str) -> Catalog:
-    """:raises nebula.model.DecodeError: it is damaged."""
+    """Read one catalog. :raises nebula.model.DecodeError: it is corrupt."""
     return Catalog.decode(place.read(f"catalogs/{made}.json"))
 
 
 def catalogs(place: Place) -> list[Catalog]:
-    """All that a place has, oldest first. :raises nebula.model.DecodeError: one is damaged."""
+    """All catalogs of a backup target, oldest first. :raises nebula.model.DecodeError: one is corrupt."""
     return [catalog_of(place, made) for made in made_at(place)]
 
 
@@ -138,7 +138,7 @@ class Making:
         """Partitions that stay as the previous backup has them."""
         self.notes: list[str] = []
         self.catalog = Catalog(self._made, self._client.cluster_id() or "")
-        """What it has looked at so far."""
+        """The catalog of everything examined so far."""
         self._previous = Catalog("", self.catalog.cluster)
         self.left = 0
         """Offsets that are to be read."""
@@ -323,7 +323,7 @@ class Making:
         self.catalog = replace(self.catalog, users=users, rules=listed)
 
     def _rules(self) -> list[Acl] | None:
-        """The rights. None if the cluster has none, since nobody logs in there, or does not tell them to this user."""
+        """The ACLs; None if authorization is disabled, or this user may not describe them."""
         try:
             return self._client.acls()
         except (InvalidRequest, NotAuthorised) as refused:
@@ -457,13 +457,13 @@ def thin_out(place: Place, most: int) -> int:
         for chunk in row
         if key not in needed or chunk.end <= needed[key]
     ]
-    return place.remove(old if damaged else [*old, *unneeded])  # nobody knows what a damaged catalog needs
+    return place.remove(old if damaged else [*old, *unneeded])  # it is unknown which chunks a corrupt catalog needs
 
 
 def chosen(place: Place, moment: str | None) -> Catalog:
     """The newest catalog, or the newest that is not younger than a moment.
 
-    :raises BackupFailed: there is none, it is damaged, or `moment` is no moment.
+    :raises BackupFailed: there is none, it is corrupt, or `moment` is no moment.
     """
     every = moments(place)
     count = len(every) if moment is None else bisect_right(every, _as_listed(moment.strip(), every) + "~")

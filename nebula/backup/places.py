@@ -16,11 +16,11 @@ from nebula.platforms import changing_directory, try_lock
 PART = ".part"
 """How a file's name ends while it is written. An interruption may leave one; it counts for nothing."""
 FOLDERS = ("catalogs", "topics")
-"""What a backup has in its directory. The rest may be somebody else's."""
+"""The folders that belong to a backup. Other files in its directory may belong to someone else."""
 LOCK = "lock" + PART
 """The file of a directory that is locked while somebody writes there. Its name keeps it out of the backup."""
 NO_LOCKS = (errno.ENOLCK, errno.ENOSYS, errno.EOPNOTSUPP)
-"""What file systems say that know no locks."""
+"""The errors of file systems that do not support locks."""
 BLOCK = tarfile.BLOCKSIZE
 
 

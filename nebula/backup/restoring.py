@@ -1,7 +1,7 @@
 """Puts a backup back into a running cluster: all of it into a new one, or single topics into any.
 
 While a topic is filled it takes nothing else, and keeps everything. Then groups get their offsets, and at last topics their own configs.
-What was interrupted goes on where it was when it is begun again. What is damaged or refused is left out and named; the rest is restored.
+An interrupted restore resumes when it is rerun. What is corrupt or refused is left out and named; the rest is restored.
 """
 
 from __future__ import annotations
@@ -167,7 +167,7 @@ class Restoring:
         at = self._resume(topic, place, first, end)
         tries = 0
         for _batch in self._batches(topic.id, place, first, min(at, end)):
-            pass  # the command that was interrupted has not said what is damaged there
+            pass  # the interrupted command did not report the corruption in this range
         told(max(0, min(at, end) - first))
         while at < end:
             try:

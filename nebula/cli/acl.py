@@ -56,7 +56,7 @@ def parse_operations(text: str) -> list[str]:
 
 
 def parse_thing(kind: str, name: str | None) -> tuple[str, str]:
-    """What a rule is about. :raises click.UsageError: there is no such kind, or it needs a name."""
+    """Parse an ACL's resource type and name. :raises click.UsageError: the type is unknown, or needs a name."""
     known = [word for word in KINDS if word != "any"]
     given, kind = kind, kind.lower().replace("_", "-")
     if kind not in known:

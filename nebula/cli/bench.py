@@ -60,7 +60,7 @@ def publish(topic: str, count: int, size: int, compression: str | None, brokers:
 
 
 def _begin(client: Any, topic: str, value: bytes) -> None:
-    """Have the topic made, its leaders found and connections opened. Where clients log in, publishing makes no topic."""
+    """Warm up: create the topic, find its leaders and open connections. With authentication, topics are not created automatically."""
     from nebula.errors import TopicExists
 
     if topic not in client.topics(internal=True):

@@ -156,7 +156,7 @@ def connect(brokers: list[tuple[str, int]], **settings: Any) -> NebulaClient:
 
 
 def _knows_how(brokers: list[tuple[str, int]], said: str) -> bool:
-    """The cluster wants TLS or a login, and the command was given addresses alone. If a context is for that cluster, log in as it says."""
+    """If the cluster requires TLS or authentication and only addresses were given, apply a saved context for that cluster, if any."""
     from nebula.errors import AuthenticationRequired, TLSExpected
 
     wanted = any(kind.__name__ in said for kind in (AuthenticationRequired, TLSExpected))
@@ -216,7 +216,7 @@ def plain(brokers: list[tuple[str, int]], **settings: Any) -> NebulaClient:
 
 
 def login() -> dict[str, str]:
-    """Who asks: user and password as NEBULA_USER and NEBULA_PASSWORD_FILE say. Nothing without a user."""
+    """The user and password from NEBULA_USER and NEBULA_PASSWORD_FILE; empty without a user."""
     user, path = os.environ.get("NEBULA_USER"), os.environ.get("NEBULA_PASSWORD_FILE")
     if not user:
         return {}
@@ -235,8 +235,9 @@ def login() -> dict[str, str]:
 
 
 def told(client: NebulaClient, path: str, node: int | None = None, timeout: float | None = TELLS_S) -> Any:
-    """What the nodes, or one of them, tell beyond Kafka's calls (`NebulaClient.report`). None if they do not, or if this user has no
-    right to it."""
+    """Fetch a report (`NebulaClient.report`) from the cluster or one node. None if it is unsupported, or this user is
+    not authorized.
+    """
     from nebula.errors import ClientError
 
     with suppress(ClientError):
@@ -258,7 +259,7 @@ def reporter_id(report: Any) -> int:
 
 
 def told_rows(client: NebulaClient, path: str) -> tuple[float, list[dict[str, Any]]]:
-    """All pages of a list that the nodes tell beyond Kafka's calls, and the time that they are of. No rows if they tell nothing."""
+    """Fetch all pages of a report's list, with its timestamp. There are no rows if the report is unavailable."""
     at, rows = 0.0, list[dict[str, Any]]()
     while answer := told(client, f"{path}{'&' if '?' in path else '?'}rows={PAGE}&page={len(rows) // PAGE + 1}"):
         at = answer["at"]

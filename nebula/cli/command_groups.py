@@ -46,7 +46,7 @@ class NearGroup(click.Group):
 
 
 def _help(ctx: click.Context, group: click.Group) -> tuple[str | None, click.Command | None, list[str]]:
-    """What `nebula help` does: the group's own help."""
+    """Implement `nebula help`: print the group's own help."""
     click.echo(group.get_help(ctx))
     ctx.exit()
 

@@ -34,11 +34,11 @@ class Context(NamedTuple):
     ca: str | None = None
     """A file with the certificates to trust, or "system"; None: no TLS."""
     user: str | None = None
-    """Who logs in; None: nobody."""
+    """The user to authenticate as; None for no authentication."""
     password_file: str | None = None
 
     def variables(self) -> dict[str, str | None]:
-        """What it holds beside addresses, as the environment variables that say the same."""
+        """The context's settings other than addresses, as the equivalent environment variables."""
         return {"NEBULA_CA": self.ca, "NEBULA_USER": self.user, "NEBULA_PASSWORD_FILE": self.password_file}
 
 
@@ -197,7 +197,7 @@ def met(address: HostPort) -> KnownCluster | None:
 
 
 def remember(cluster: str, nodes: list[HostPort]) -> None:
-    """Keep the nodes of a cluster, so that a command finds it when the node that it was told of is down."""
+    """Save a cluster's nodes, so that a command can find the cluster when the node that it was given is down."""
     known = _all_met()
     if list(known.items())[-1:] == [(cluster, [list(node) for node in nodes])]:
         return

@@ -221,8 +221,8 @@ def _rss_mb(cluster: ProcessCluster, name: str) -> int:
         return 0
 
 
-# What becomes of records while a demo's nodes are broken: a publisher numbers them, a reader counts what comes.
-# The console's page for chaos reads the count from a topic.
+# Tracks records while a demo's nodes are broken: a publisher numbers them, and a reader counts the arrivals. The
+# console's chaos page reads the count from a topic.
 
 COUNTED, COUNT = "chaos.counted", "chaos.count"
 """Topics: numbered records, and what became of them. The console reads the second."""
@@ -230,13 +230,13 @@ COUNTED_EVERY_S = 0.05
 
 
 class Count:
-    """What became of numbered records that one publisher publishes one after the other to one partition."""
+    """Counts the outcomes of numbered records that one publisher sends in order to one partition."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self._last = 0
         self._skipped: set[int] = set()
-        """Lower numbers that have not come. Those without an answer may come late."""
+        """Lower numbers that have not arrived. Unacknowledged ones may arrive late."""
         self._awaited: set[int] = set()
         """Acknowledged, and not yet read."""
         self.acknowledged = self.lost = self.doubled = 0
@@ -354,7 +354,7 @@ class Shop:
                 time.sleep(ROUND_S)
 
     def round(self) -> dict[str, list[tuple[str, str]]]:
-        """What people do in a moment: keys and values by topic."""
+        """Generate one round of sample traffic: keys and values by topic."""
         self._order += 1
         order, customer = self._order, f"c{random.randrange(500)}"
         total = round(random.uniform(5, 200), 2)

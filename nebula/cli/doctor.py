@@ -38,17 +38,19 @@ SLOW_MS = 500.0
 SLOW_SYNC_MS = 50.0
 """Healthy disks sync faster, spinning ones too."""
 LOOKS, BETWEEN_S = 3, 0.5
-"""A follower may be behind for a moment, so trouble counts only if it is still there at the last look."""
+"""The number of checks and the pause between them. A follower may lag briefly, so a problem counts only if it lasts to
+the final check.
+"""
 UNHEARD_LOOKS = 8
 """The nodes need about three seconds to notice that another one has gone, and to elect leaders in its place."""
 GROUPS = 5
-"""So many groups that somebody should look at are named, and so many troubles of one kind."""
+"""The maximum number of groups, and of problems of one kind, that are listed."""
 LASTS_S = 3.0
-"""What contradicts the verdict, and still does after so long, does not pass by itself."""
+"""A contradiction of the verdict that lasts this long is not transient."""
 PATIENCE_S = 8.0
-"""After so long the latest look is believed. In a cluster that is in trouble each may take seconds."""
+"""After this time, the latest check is accepted. In an unhealthy cluster, each may take seconds."""
 CLOCKS_S, REFUSED_S = 120.0, 3600.0
-"""From so many seconds on it is told that the cluster's clock differs from this machine's; and from so many on publishes are refused."""
+"""The clock skew between the cluster and this machine at which a warning is given, and at which writes are refused."""
 WORDS = {"ok": "ok", "warn": "!", "bad": "BAD", "unknown": "?"}
 COLOURS = {"ok": "green", "warn": "yellow", "bad": "red"}
 
@@ -93,7 +95,7 @@ def doctor(verbose: bool, brokers: Any, output: str) -> int:
 
 
 def _upgrade(levels: dict[str, Any] | None) -> Iterator[Finding]:
-    """How far an upgrade has come; nothing if none is under way."""
+    """Report the progress of an upgrade, if one is in progress."""
     if levels is None or levels["finalized"] == levels["newest"]:
         return
     older, away = behind(levels)
@@ -125,10 +127,10 @@ def _look(client: Any, first: Any) -> list[Finding]:
 
 
 def steady(look: Callable[[], Any], silent: Collection[int] = (), sleep: Callable[[float], object] = time.sleep) -> Any:
-    """What `look` says of the cluster, once it is believed.
+    """Call `look` until its result is stable, and return that.
 
-    What is wrong with replicas must last: a follower may be late for a moment, and an election takes one. That a node is away is believed
-    at once. Nodes that are `silent` to clients have probably just gone.
+    A replica problem must persist: a follower may lag briefly, and an election takes a moment. A node that is reported
+    down is accepted immediately. Nodes that are `silent` to clients have probably just failed.
     """
     told: Any = None
     until = time.monotonic() + PATIENCE_S
@@ -359,7 +361,7 @@ def _ready(client: Any, node: dict[str, Any]) -> Finding:
     return Finding("bad" if missing else "ok", "ready", node["node"], "; ".join(missing) or "ready")
 
 
-# What `nebula doctor` says of the cluster's security: who may do everything, and how an open cluster becomes secured, step by step.
+# The security findings of `nebula doctor`: super users, and the steps from an open cluster to a secured one.
 
 PAGE = "docs/security.md"
 CLOSED = 3
@@ -367,9 +369,9 @@ CLOSED = 3
 
 
 def how_secured(told: Mapping[str, Any]) -> Finding:
-    """One sentence, and the next step.
+    """Describe the cluster's security in one sentence, with the next step.
 
-    :param told: what each node that answers says of itself: the report "security".
+    :param told: the "security" report of each node that responded.
     """
     having = {name: each for name, each in told.items() if each["stage"]}
     if not having:
@@ -436,10 +438,10 @@ def _warn(text: str, todo: str) -> Finding:
     return Finding("warn", "security", None, text, todo)
 
 
-# What `nebula doctor` can check of a cluster that is not Nebula's: what every Kafka broker answers.
+# The checks of `nebula doctor` for other clusters than Nebula's, which use only standard Kafka APIs.
 
 SLOW_S = 0.5
-"""An answer about the cluster that takes longer counts as a fault."""
+"""A metadata response that takes longer counts as a fault."""
 
 
 def examine(client: Any, foreign: bool = True) -> Iterator[Finding]:

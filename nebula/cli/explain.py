@@ -55,7 +55,7 @@ def explain(name: str, brokers: Any) -> None:
 
 
 def _waits_for_restore(client: Any, topic: str) -> bool:
-    """Is the topic closed to producers? Whoever may not see its configs is not told."""
+    """Whether the topic is closed to producers by a restore. False if the user may not describe its configs."""
     try:
         config = client.topic_configs(topic).get("nebula.restoring")
     except ClientError:
@@ -64,7 +64,7 @@ def _waits_for_restore(client: Any, topic: str) -> bool:
 
 
 def _topic(client: Any, topic: str, called: _Names) -> Iterator[str]:
-    """What a topic's partitions have in common if they are well, and each of the others by itself."""
+    """Explain a topic: one summary of its healthy partitions, and each of the others individually."""
     partitions = client.describe_topic(topic).partitions
     if len(partitions) == 1:
         yield from _partition(client, topic, 0, called)
@@ -172,7 +172,7 @@ def _lost(client: Any, name: str) -> str:
 
 
 def _leaderless(each: Any, nodes: list[Any], needed: int, ours: bool, called: _Names) -> str:
-    """What to do so that the partition gets a leader."""
+    """Advice on how to get a leader for the partition."""
     if not ours:
         return f"Start a node that was in step: {called[each.in_step]}."
     mine = [node for node in nodes if node.id in each.replicas]

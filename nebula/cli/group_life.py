@@ -1,6 +1,7 @@
-"""The life of a consumer group in sentences: who is silent, whom a rebalance waits for, and why the latest ones began.
+"""Explains a consumer group's state: silent members, the members that a rebalance waits for, and the causes of recent
+rebalances.
 
-What is told comes from the group's coordinator (`describe_group` and `describe_assigned_group` in `nebula.cluster.groups`).
+The data comes from the group's coordinator (`describe_group` and `describe_assigned_group` in `nebula.cluster.groups`).
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ from typing import Any
 from nebula.errors.words import counted
 
 SILENT_S = 10.0
-"""Members give a sign of life every 3 s, unless they were told otherwise."""
+"""The silence after which a member is reported. By default, members send a heartbeat every 3 s."""
 GroupDescription = Mapping[str, Any]
 
 

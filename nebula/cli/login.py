@@ -112,7 +112,7 @@ def _refusal(
 
 
 def _surprising(secret: bytes) -> Iterator[str]:
-    """What counts as a part of a secret although an editor or a shell may have added it."""
+    """Warn of characters that count as part of a secret although an editor or a shell may have added them."""
     if marked(secret)[0]:
         yield "the byte-order mark counts as a part"
     if secret[:1] == secret[-1:] and secret[:1] in b"\"'":

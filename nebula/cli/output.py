@@ -1,4 +1,4 @@
-"""What commands print: tables for people, JSON for programs, progress. Data goes to stdout, everything else to stderr."""
+"""Command output: tables for people, JSON for programs, progress. Data goes to stdout, everything else to stderr."""
 
 from __future__ import annotations
 

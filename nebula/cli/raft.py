@@ -70,11 +70,11 @@ def _row(partition: dict[str, Any], replica: dict[str, Any]) -> dict[str, Any]:
     }  # fmt: skip
 
 
-# What happens in the cluster, as it happens: `nebula raft -w`. It goes on when nodes die, and says so.
+# `nebula raft -w`: a live view of the cluster's events. It continues when nodes fail, and reports that.
 
 PAUSE_S = 0.5
 QUIET_S = 1.0
-"""A cause is told when nothing more has come of it for so long."""
+"""A cause is printed once it has had no further effects for this long."""
 NAMELESS_S = 6.0
 """Leaders move within a second of a node's death. It takes gossip some more to say that the node is lost."""
 
@@ -146,7 +146,7 @@ def follow(client: Any, group: str | None, as_json: bool, sleep: Callable[[float
 
 
 def changes(states: dict[str, str], nodes: list[dict[str, Any]]) -> Iterator[str]:
-    """What to say of nodes that are not heard any more, or again. `states` has what was known, and is brought up to date."""
+    """Yield messages for nodes that became unreachable or reachable again. `states` holds the previous states, and is updated."""
     for node in nodes:
         name, state = node["node"], node["state"]
         before, states[name] = states.get(name, "up"), state

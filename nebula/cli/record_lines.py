@@ -398,7 +398,7 @@ def _row(names: list[str], cells: list[str], line: int) -> dict[str, str]:
 
 
 def _record(row: dict[str, str], null: bool, whole_rows: bool) -> dict[str, Any]:
-    """What a line of JSON would say of the same record. Empty cells say nothing."""
+    """Convert a CSV row to the fields of the equivalent JSON line. Empty cells are omitted."""
     if whole_rows or "value" not in row:
         return {"key": row.get("key", row.get("Key", row.get("KEY"))) or None, "value": row}
     found: dict[str, Any] = {name: cell.strip() for name, cell in row.items() if cell.strip()}

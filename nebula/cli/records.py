@@ -359,7 +359,7 @@ def _json(record: Message) -> bytes:
     return line.encode() + b"\n"
 
 
-# What people want to see of a topic: the newest records, those since ten minutes ago, and those that contain something.
+# Selecting a topic's records: the newest, those since some time, or those that contain something.
 
 NEWEST = 100_000
 """Most records that `-s -NUMBER` shows: they are held in memory, to be put in order."""

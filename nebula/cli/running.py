@@ -136,7 +136,7 @@ HERE = {
 
 
 def no_such_option(wrong: click.NoSuchOption) -> str:
-    """What to say of an option that a command does not have."""
+    """The error message for an option that a command does not have."""
     name, command = wrong.option_name, wrong.ctx.command if wrong.ctx is not None else None
     known = [option for each in command.params for option in each.opts] if command is not None else []
     ours, hint = HERE.get(name, ("", ""))

@@ -252,7 +252,7 @@ def delete(ask: AskRegistry, subject: str, version: int | None, permanent: bool)
 def decoded_records(
     client: NebulaClient, records: Iterable[Message], own_schemas_only: bool = False
 ) -> Iterator[Message]:
-    """Records whose keys and values are JSON where they name a registered schema. What cannot be decoded stays, and is told of once.
+    """Records whose keys and values are JSON where they name a registered schema. Undecodable data is left as is, and reported once.
 
     :param own_schemas_only: ignore schemas without a GUID. Nebula's registry always writes one, so those come from another registry.
     """

@@ -1,4 +1,4 @@
-"""`nebula secret rotate|certificate`: the secret of a cluster is replaced, and clients are told whom to trust."""
+"""`nebula secret rotate|certificate`: replace the cluster secret, and print the certificate that clients should trust."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ def certificate(brokers: Any) -> None:
 NEXT = "secret.next"
 """The file with the new secret, beside the contexts."""
 PATIENCE_S = 40.0
-"""How long the nodes are watched. It takes a few seconds, unless one is away."""
+"""How long to wait for the rotation. It takes a few seconds, unless a node is down."""
 PAUSE_S, MAX_PAUSE_S = 0.3, 4.0
 """Between two looks. It grows while nobody answers."""
 
@@ -144,7 +144,7 @@ def _order(client: Any, path: str, expelled: int | None) -> Secret:
 
 
 def _standing(client: Any, expelled: int | None, timeout: float) -> dict[int, Any]:
-    """What each node that answers, and is to stay, says of its secrets."""
+    """The security report of each node that responds and is not being expelled."""
 
     def one(node: Any) -> Any:
         with suppress(ClientError):
@@ -184,9 +184,10 @@ def _wait(brokers: Any, new: Secret, expelled: int | None) -> None:
 
 
 def _again(client: Any, new: Secret, expelled: int | None, told: Mapping[int, Any]) -> None:
-    """The node that had the order ended before it told another one: order it again.
+    """Repeat the order, because the node that had it failed before passing it on.
 
-    :raises click.ClickException: somebody else has replaced the secret."""
+    :raises click.ClickException: someone else has replaced the secret.
+    """
     if max(said["number"] for said in told.values()) >= new.number:
         raise click.ClickException(
             "somebody else replaces the secret at the same time. When that is done, type nebula login with the secret of a node"

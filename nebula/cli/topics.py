@@ -87,8 +87,7 @@ def list_(internal: bool, brokers: Any, output: str) -> None:
 
 
 def _told(client: Any) -> dict[str, dict[str, Any]]:
-    """What the nodes tell of all topics beyond Kafka's calls, by name, with `ago`: the seconds since the last record. Empty if they tell
-    nothing."""
+    """The nodes' report on all topics, by name, with `ago`: the seconds since the last record. Empty if it is unavailable."""
     at, rows = told_rows(client, "topics?internal=1")
     return {
         row["topic"]: row

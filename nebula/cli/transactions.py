@@ -32,7 +32,7 @@ def age(each: OpenTransaction) -> float:
 
 
 def typed_name(each: OpenTransaction) -> str:
-    """What a person types for it: its transactional id or, if it hangs, its producer's number."""
+    """The name by which a user selects a transaction: its transactional ID or, if it hangs, its producer ID."""
     return each.name or str(each.producer_id)
 
 

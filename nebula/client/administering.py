@@ -1,4 +1,4 @@
-"""The methods for the cluster, its topics, configs, groups, users and rights: one list, from which all three clients have theirs."""
+"""The admin methods for the cluster, topics, configs, groups, users and ACLs, shared by all three clients."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ EVERY_ACL = AclFilter()
 
 
 class Administration:
-    """The part of `nebula.client.base.BaseClient` that administers. A method that is added here is one of all three clients."""
+    """The admin part of `nebula.client.base.BaseClient`. A method added here appears in all three clients."""
 
     if TYPE_CHECKING:
 
@@ -55,21 +55,21 @@ class Administration:
 
     @call
     async def flush(self, timeout: float | None = None) -> None:
-        """Wait until every published record is acknowledged or has failed. :raises nebula.errors.TimedOut: some are not in time."""
+        """Wait until every published record is acknowledged or has failed. :raises nebula.errors.TimedOut: some are still pending."""
         patience = MAX_TIMEOUT_S if timeout is None else timeout  # by then `delivery_timeout` has ended each of them
         return await self._ask(lambda deadline: self._core.publisher.flush(deadline), patience)
 
     @call
     async def room(self, timeout: float | None = None) -> None:
-        """Wait until fewer than `buffer_bytes` are unacknowledged. :raises nebula.errors.BufferFull: there is no room in time."""
+        """Wait until fewer than `buffer_bytes` are unacknowledged. :raises nebula.errors.BufferFull: the buffer stayed full."""
         return await self._ask(lambda deadline: self._core.publisher.room_by(deadline), timeout)
 
     @call
     async def resend_dead_letters(self, topic: str, *, dry_run: bool = False, timeout: float | None = None) -> Resent:
-        """Publish the dead letters in `topic` again, each to the topic and partition where it was.
+        """Republish the dead letters in `topic`, each to its original topic and partition.
 
-        Each goes back once: the group `TOPIC-resent` keeps in mind how far this has come. `timeout` is that of each step. Returns how
-        many went back to which topic or, with `dry_run`, would go.
+        Each is resent once: the group `TOPIC-resent` tracks the progress. `timeout` applies to each step. Returns the
+        number of records resent per topic or, with `dry_run`, the number that would be.
         """
         seconds = self._core.settings.timeout if timeout is None else timeout
         return await self._ask(lambda _deadline: resend(self._core, topic, seconds, dry_run), MAX_TIMEOUT_S)
@@ -78,7 +78,7 @@ class Administration:
 
     @call
     async def leader(self, topic: str | None = None, partition: int = 0, *, timeout: float | None = None) -> Node:
-        """The node that leads the cluster (its controller) or, if `topic` is given, one of its partitions."""
+        """Return the cluster's controller or, if `topic` is given, the leader of one of its partitions."""
         if topic is None:
             return await self._ask(lambda deadline: self._core.controller(deadline), timeout)
         return await self._ask(lambda deadline: self._core.leader(topic, partition, deadline), timeout)
@@ -90,12 +90,12 @@ class Administration:
 
     @call
     async def cluster_id(self, *, timeout: float | None = None) -> str | None:
-        """The cluster's id, by which it can be told from others; None from brokers that have none."""
+        """Return the cluster's unique ID; None from brokers that have none."""
         return await self._ask(self._core.cluster_id, timeout)
 
     @call
     async def topics(self, *, internal: bool = False, timeout: float | None = None) -> list[str]:
-        """Names of the topics; with `internal` also the cluster's own."""
+        """List the topic names. With `internal`, include the internal topics."""
         return await self._ask(lambda deadline: self._core.topics(deadline, internal), timeout)
 
     # Topics.
@@ -110,9 +110,11 @@ class Administration:
         *,
         timeout: float | None = None,
     ) -> None:
-        """Create a topic, and return when it can be used. -1 leaves a number to the cluster.
+        """Create a topic, and return when it is usable. For `partitions` and `replicas`, -1 selects the cluster's
+        default.
 
-        :raises nebula.errors.TopicExists: it exists already. :raises nebula.errors.InvalidConfig: a config is not valid.
+        :raises nebula.errors.TopicExists: the topic already exists.
+        :raises nebula.errors.InvalidConfig: a config is invalid.
         """
         return await self._ask(
             lambda deadline: self._core.admin.create(name, deadline, partitions, replicas, configs), timeout
@@ -120,14 +122,14 @@ class Administration:
 
     @call
     async def delete_topic(self, name: str, *, timeout: float | None = None) -> None:
-        """Delete a topic with all its records. :raises nebula.errors.NoSuchTopic: there is none."""
+        """Delete a topic with all its records. :raises nebula.errors.NoSuchTopic: the topic does not exist."""
         return await self._ask(lambda deadline: self._core.admin.delete(name, deadline), timeout)
 
     @call
     async def describe_topic(self, name: str, *, offsets: bool = True, timeout: float | None = None) -> TopicInfo:
-        """A topic's partitions: leaders, replicas and, with `offsets`, first and last offset.
+        """Describe a topic's partitions: leaders, replicas and, with `offsets`, the start and end offsets.
 
-        :raises nebula.errors.NoSuchTopic: there is none.
+        :raises nebula.errors.NoSuchTopic: the topic does not exist.
         """
         return await self._ask(lambda deadline: self._core.admin.describe(name, deadline, offsets), timeout)
 
@@ -140,21 +142,21 @@ class Administration:
         offsets: bool = True,
         timeout: float | None = None,
     ) -> list[TopicInfo]:
-        """Like `describe_topic`, for all topics or those of these names, with few requests. With `internal` also the cluster's own."""
+        """Like `describe_topic`, for all topics or the named ones, in few requests. With `internal`, include the internal topics."""
         return await self._ask(
             lambda deadline: self._core.admin.describe_many(names, deadline, internal, offsets), timeout
         )
 
     @call
     async def add_partitions(self, name: str, total: int, *, timeout: float | None = None) -> None:
-        """Give a topic more partitions: `total` in all. New records of a key may then go to another partition than before."""
+        """Increase a topic's partition count to `total`. New records of a key may then go to a different partition than before."""
         return await self._ask(lambda deadline: self._core.admin.add_partitions(name, total, deadline), timeout)
 
     @call
     async def offsets(self, topic: str, *, timeout: float | None = None) -> dict[int, tuple[int, int]]:
-        """For each partition: its first offset, and its end: the offset that the next record gets.
+        """Return each partition's start offset and end offset (the offset of the next record).
 
-        An offset is -1 if no leader tells it within some seconds.
+        An offset is -1 if no leader reports it within a few seconds.
         """
 
         async def ends(deadline: float) -> dict[int, tuple[int, int]]:
@@ -175,9 +177,10 @@ class Administration:
     async def quorums(
         self, places: Iterable[PartitionName], *, timeout: float | None = None
     ) -> dict[TopicPartition, Quorum]:
-        """Which nodes vote on each partition, and which of them are in step, as its leader reports. Works with Nebula only.
+        """Return each partition's voters and in-sync replicas (ISR), as its leader reports them. Works only with
+        Nebula.
 
-        Partitions without a leader are left out.
+        Partitions without a leader are omitted.
         """
         return await self._ask(lambda deadline: quorums(self._core.cluster, checked(places), deadline), timeout)
 
@@ -185,22 +188,24 @@ class Administration:
     async def move_replicas(
         self, wanted: Mapping[TopicPartition, Sequence[int] | None], *, timeout: float | None = None
     ) -> None:
-        """Say which nodes (ids) shall have which partitions; None cancels a move. The cluster copies them; `moving` says how far it is."""
+        """Reassign partitions to the given node IDs; None cancels a reassignment. The cluster copies the data, and
+        `moving` shows the progress.
+        """
         return await self._ask(lambda deadline: reassign(self._core.cluster, checked(wanted), deadline), timeout)
 
     @call
     async def moving(self, *, timeout: float | None = None) -> dict[TopicPartition, Moving]:
-        """The partitions whose replicas are on their way to other nodes."""
+        """List the partition reassignments in progress."""
         return await self._ask(lambda deadline: reassignments(self._core.cluster, deadline), timeout)
 
     @call
     async def remove_node(self, node: int, *, timeout: float | None = None) -> None:
-        """Take a node off the cluster for good. It must be stopped, and have no replicas any more."""
+        """Permanently remove a node from the cluster. The node must be stopped and have no replicas."""
         return await self._ask(lambda deadline: unregister(self._core.cluster, node, deadline), timeout)
 
     @call
     async def topic_configs(self, name: str, *, timeout: float | None = None) -> dict[str, Config]:
-        """A topic's configs by name. :raises nebula.errors.NoSuchTopic: there is none."""
+        """A topic's configs by name. :raises nebula.errors.NoSuchTopic: the topic does not exist."""
         return await self._ask(lambda deadline: self._core.admin.configs(name, deadline), timeout)
 
     @call
@@ -210,22 +215,23 @@ class Administration:
 
     @call
     async def group_configs(self, name: str, *, timeout: float | None = None) -> dict[str, Config]:
-        """A group's configs by name, as they are in effect. The group need not exist."""
+        """Return a group's effective configs by name. The group need not exist."""
         return await self._ask(lambda deadline: self._core.admin.group_configs(name, deadline), timeout)
 
     @call
     async def alter_group_configs(
         self, name: str | None, changes: Mapping[str, Any], *, timeout: float | None = None
     ) -> None:
-        """Set configs of a group, also before it exists; a value None resets one. With the name None: the defaults of all share groups.
+        """Set a group's configs; a value of None resets one. The group need not exist. If `name` is None, set the
+        defaults of all share groups.
 
-        :raises nebula.errors.InvalidConfig: one is not valid.
+        :raises nebula.errors.InvalidConfig: a config is invalid.
         """
         return await self._ask(lambda deadline: self._core.admin.alter_group_configs(name, changes, deadline), timeout)
 
     @call
     async def alter_topic_configs(self, name: str, changes: Mapping[str, Any], *, timeout: float | None = None) -> None:
-        """Set configs of a topic; None resets one to its default. :raises nebula.errors.InvalidConfig: one is not valid."""
+        """Set configs of a topic; None resets one to its default. :raises nebula.errors.InvalidConfig: a config is invalid."""
         return await self._ask(lambda deadline: self._core.admin.alter_configs(name, changes, deadline), timeout)
 
     # Quotas.
@@ -241,7 +247,7 @@ class Administration:
     ) -> None:
         """Set quotas: ``alter_quota({"user": "alice"}, {"producer_byte_rate": 1e6})``. A value of None removes one.
 
-        In place of a name, None stands for all that have no quota of their own.
+        A name of None sets the default for all entities without a quota of their own.
         """
         return await self._ask(lambda deadline: alter_quota(self._core.cluster, entity, changes, deadline), timeout)
 
@@ -256,30 +262,31 @@ class Administration:
 
     @call
     async def groups(self, *, timeout: float | None = None) -> list[GroupRow]:
-        """All groups. Groups whose coordinator does not answer are missing."""
+        """List all groups, except those whose coordinator does not respond."""
         return await self._ask(self._core.groups.all, timeout)
 
     @call
     async def describe_group(self, group: str, *, timeout: float | None = None) -> GroupInfo:
-        """A group's state and members. :raises nebula.errors.InvalidGroup: there is none."""
+        """A group's state and members. :raises nebula.errors.InvalidGroup: the group does not exist."""
         return await self._ask_about(group, lambda deadline: self._core.groups.describe(group, deadline), timeout)
 
     @call
     async def report(self, path: str, *, node: int | None = None, timeout: float | None = None) -> Any:
-        """What the console's API says below /api, as in `report("cluster")`; None from other brokers than Nebula's.
+        """Return the console API's response for a path below /api, as in `report("cluster")`; None if the broker is not
+        Nebula.
 
-        :param node: the id of the node to ask; None: any.
+        :param node: the ID of the node to ask; None for any node.
         """
         return await self._ask(lambda deadline: self._core.admin.report(path, deadline, node), timeout)
 
     @call
     async def order(self, node: int, name: str, value: str = "", *, timeout: float | None = None) -> None:
-        """Have a node of Nebula do something that Kafka's protocol has no call for, such as `nebula token create`."""
+        """Run a Nebula operation that has no Kafka API on a node, such as `nebula token create`."""
         return await self._ask(lambda deadline: self._core.admin.order(node, name, value, deadline), timeout)
 
     @call
     async def group_portrait(self, name: str, *, timeout: float | None = None) -> dict[str, Any] | None:
-        """What a group's coordinator knows of its members and latest rebalances; None from other brokers than Nebula's."""
+        """Return the coordinator's details of a group's members and recent rebalances; None if the broker is not Nebula."""
         return await self._ask(lambda deadline: self._core.groups.portrait(name, deadline), timeout)
 
     @call
@@ -293,9 +300,10 @@ class Administration:
 
     @call
     async def group_lag(self, group: str, *, seconds: bool = False, timeout: float | None = None) -> list[Lag]:
-        """How far the group is behind in each partition; with `seconds` also for how long its next record has waited.
+        """Return the group's consumer lag per partition. With `seconds`, include how long the next record has been
+        waiting.
 
-        :raises nebula.errors.InvalidGroup: there is none.
+        :raises nebula.errors.InvalidGroup: the group does not exist.
         """
         return await self._ask_about(group, lambda deadline: self._core.groups.lag(group, deadline, seconds), timeout)
 
@@ -310,9 +318,10 @@ class Administration:
         dry_run: bool = False,
         timeout: float | None = None,
     ) -> dict[TopicPartition, int]:
-        """Set where the group goes on reading: an offset, "earliest", "latest", a moment or an age, as for `consume`.
+        """Reset a group's offsets to an offset, "earliest", "latest", a time or an age, as for `consume`.
 
-        Returns the offsets that were set or, with `dry_run`, would be set. A partition that does not reach so far goes on at its end.
+        Returns the offsets that were set or, with `dry_run`, would be set. A target beyond a partition's end selects
+        the end.
 
         :raises nebula.errors.GroupNotEmpty: the group has members; stop them first.
         """
@@ -326,11 +335,13 @@ class Administration:
     async def remove_group_member(
         self, group: str, member: str, *, dry_run: bool = False, timeout: float | None = None
     ) -> MemberInfo:
-        """Remove a member that hangs or is gone, so that others read its partitions at once. A program that still runs joins again.
-        Returns what it was or, with `dry_run`, is.
+        """Remove a hung or dead member, so that its partitions are reassigned immediately. A program that is still
+        running rejoins.
 
-        :param member: its id, or the name of its client or as a static member, if only one has that.
-        :raises nebula.errors.InvalidGroup: there is no such group, or no such member.
+        Returns the member that was removed or, with `dry_run`, would be.
+
+        :param member: the member ID, or its client ID or static instance ID if that is unique.
+        :raises nebula.errors.InvalidGroup: the group or the member does not exist.
         """
         return await self._ask(
             lambda deadline: self._core.groups.remove_member(group, member, deadline, dry_run), timeout
@@ -338,7 +349,7 @@ class Administration:
 
     @call
     async def delete_group(self, group: str, *, timeout: float | None = None) -> None:
-        """Delete a group and its offsets. :raises nebula.errors.GroupNotEmpty: it has members."""
+        """Delete a group and its offsets. :raises nebula.errors.GroupNotEmpty: the group has members."""
         return await self._ask_about(group, lambda deadline: self._core.groups.delete(group, deadline), timeout)
 
     @call
@@ -356,58 +367,59 @@ class Administration:
     async def open_transactions(
         self, topic: str | None = None, *, timeout: float | None = None
     ) -> list[OpenTransaction]:
-        """The transactions that are open now, the oldest first: all, or those that have records in `topic`.
+        """List the open transactions, oldest first: all of them, or those with records in `topic`.
 
-        Consumers of committed records wait behind the first record of each.
+        Consumers of committed records cannot read past the first record of an open transaction.
         """
         return await self._ask(lambda deadline: open_transactions(self._core.cluster, deadline, topic), timeout)
 
     @call
     async def abort_transaction(self, transaction: OpenTransaction, *, timeout: float | None = None) -> None:
-        """Abort one that `open_transactions` has named. Its producer is fenced: it ends, or begins anew."""
+        """Abort a transaction returned by `open_transactions`. Its producer is fenced, and must stop or start over."""
         return await self._ask(lambda deadline: abort_transaction(self._core.cluster, transaction, deadline), timeout)
 
     # Users.
 
     @call
     async def users(self, *, timeout: float | None = None) -> list[User]:
-        """The users who can log in by password."""
+        """List the users that can authenticate with a password."""
         return await self._ask(lambda deadline: self._core.users.all(deadline), timeout)
 
     @call
     async def set_password(self, user: str, password: str, *, timeout: float | None = None) -> None:
-        """Make a user, or give one another password. The broker gets neither the password nor anything to log in with.
+        """Create a user, or change a user's password. The broker receives only a salted form, never the password
+        itself.
 
-        :raises nebula.errors.InvalidRequest: the user's name or the password is not valid.
+        :raises nebula.errors.InvalidRequest: the user name or the password is invalid.
         """
         salt = secrets.token_bytes(32)
         return await self._ask(lambda deadline: self._core.users.set_password(user, password, salt, deadline), timeout)
 
     @call
     async def remove_user(self, user: str, *, timeout: float | None = None) -> bool:
-        """Take all passwords of a user away. Returns False if there was no such user."""
+        """Delete all credentials of a user. Returns False if there was no such user."""
         return await self._ask(lambda deadline: self._core.users.remove(user, deadline), timeout)
 
     # ACLs.
 
     @call
     async def acls(self, wanted: AclFilter = EVERY_ACL, *, timeout: float | None = None) -> list[Acl]:
-        """The rules that say who may do what: all, or those that are wanted.
+        """List all ACLs, or those that match the filter `wanted`.
 
-        :raises nebula.errors.InvalidRequest: this cluster asks nobody for rights.
+        :raises nebula.errors.InvalidRequest: authorization is disabled in this cluster.
         """
         return await self._ask(lambda deadline: self._core.acls.listed(wanted, deadline), timeout)
 
     @call
     async def add_acls(self, acls: Iterable[Acl], *, timeout: float | None = None) -> None:
-        """Add rules. One that is there already is no error.
+        """Add ACLs. Adding one that already exists is not an error.
 
-        :raises nebula.errors.InvalidRequest: a rule can never fit anything. The others are added.
+        :raises nebula.errors.InvalidRequest: an ACL can never match anything. The others are still added.
         """
         rules = list(acls)
         return await self._ask(lambda deadline: self._core.acls.add(rules, deadline), timeout)
 
     @call
     async def remove_acls(self, wanted: AclFilter, *, timeout: float | None = None) -> list[Acl]:
-        """Remove the rules that are wanted, and return them."""
+        """Remove the ACLs that match the filter `wanted`, and return them."""
         return await self._ask(lambda deadline: self._core.acls.remove(wanted, deadline), timeout)

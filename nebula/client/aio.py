@@ -71,7 +71,7 @@ class AsyncioRecord:
 
 
 class AsyncioSession(ClientSession):
-    """A core with a thread of its own, for which tasks wait."""
+    """A client core on its own thread, which asyncio tasks await."""
 
     blocks = False
     published = ClientHost.published  # type: ignore[assignment]

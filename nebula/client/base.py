@@ -1,7 +1,7 @@
-"""What a program sees of a client and of its consumers, written once for threads, asyncio and Twisted.
+"""The public methods of clients and consumers, written once for threads, asyncio and Twisted.
 
-A method here runs in its caller's thread, and reaches the core through a `ClientHost`, which knows how that caller waits.
-`nebula.client.checked_calls` gives each method the form that the caller expects: a result, a coroutine or a Deferred.
+Each method runs in its caller's thread and reaches the core through a `ClientHost`, which implements that caller's way
+of waiting. `nebula.client.checked_calls` adapts each method to return a result, a coroutine or a Deferred.
 """
 
 from __future__ import annotations
@@ -55,16 +55,16 @@ RecordsT = TypeVar("RecordsT")
 FutureT = TypeVar("FutureT")
 BlockT = TypeVar("BlockT")
 HASTE_S = 1.0
-"""Seconds that the end of a block waits for the cluster after Ctrl-C, and that of a client's block after any exception."""
+"""Seconds to wait for the cluster when a block exits after Ctrl-C, or a client's block exits after any exception."""
 
 
 class Block:
-    """What `transaction` and `dead_letters` return: for ``with`` if the client blocks, otherwise for ``async with``."""
+    """The context manager of `transaction` and `dead_letters`: for ``with`` in the blocking client, otherwise for ``async with``."""
 
     def __init__(
         self, host: ClientHost, begin: Callable[[], Awaitable[None]] | None, end: Callable[[Any], Awaitable[bool]]
     ) -> None:
-        """`end` gets the block's exception or None, and says whether it has dealt with that."""
+        """`end` receives the block's exception or None, and returns whether it handled the exception."""
         self._blocks, self._begin, self._end = host.blocks, begin, end
 
     async def _enter(self, blocking: bool) -> None:
@@ -118,7 +118,7 @@ class BaseClient(Administration, SchemaMethods, Generic[RecordsT, FutureT, Block
     async def _records(self, host: ClientHost, begin: CoreCall[Consumer], timeout: float | None) -> RecordsT:
         raise NotImplementedError
 
-    # Publishing. The first two are no coroutines: one for each record would slow the Twisted client down.
+    # Publishing. The first two methods are not coroutines, because one per record would slow down the Twisted client.
 
     @call
     @checks_itself
@@ -138,8 +138,8 @@ class BaseClient(Administration, SchemaMethods, Generic[RecordsT, FutureT, Block
         A value may be str, bytes, or a dict, list, dataclass or pydantic model, which is stored as JSON. `value=None` stores null: on a
         compacted topic that deletes the key. `timestamp_ms` may be a datetime. Cancelling withdraws a record that was not sent yet.
 
-        :raises nebula.errors.DeliveryTimeout: time is over, and the record is certainly not stored.
-        :raises nebula.errors.DeliveryUnknown: time is over, and the record may be stored.
+        :raises nebula.errors.DeliveryTimeout: the timeout expired, and the record was not stored.
+        :raises nebula.errors.DeliveryUnknown: the timeout expired, and the record may have been stored.
         """
         required(value, "publish")
         publish = self._publish if self._tracer is None else self._publish_traced
@@ -172,7 +172,7 @@ class BaseClient(Administration, SchemaMethods, Generic[RecordsT, FutureT, Block
     ) -> Awaitable[list[Published]]:
         """Publish records, and wait for all. Returns their results in order. Cancelling does not stop them from being published.
 
-        Each is (key, value) and, if you like, headers, timestamp_ms and partition after these; or it is a record that was read.
+        Each is (key, value), optionally followed by headers, timestamp_ms and partition, or a consumed record.
 
         :raises nebula.errors.ClientError: the first error, if any record failed. Its `results` has the result or error of each.
         """
@@ -195,12 +195,13 @@ class BaseClient(Administration, SchemaMethods, Generic[RecordsT, FutureT, Block
         headers: Any = (),
         timestamp_ms: Time | None = None,
     ) -> FutureT:
-        """Publish a record, and return a future of its result. Waits only while more than `buffer_bytes` are unacknowledged.
+        """Publish a record and return a future of its result. Waits only while more than `buffer_bytes` are
+        unacknowledged.
 
-        The record comes before whatever the program asks for next: another publish, `flush`, a transaction's end, `close`. The log tells
-        of records that were not stored if the program does not look at their futures.
+        The record is ordered before the program's next operation: another record, `flush`, the end of a transaction, or
+        `close`. If the program ignores the future of a record that was not stored, the failure is logged.
 
-        :raises nebula.errors.BufferFull: there was no room within the client's `timeout`.
+        :raises nebula.errors.BufferFull: no buffer space became free within the client's `timeout`.
         """
         required(value, "publish_later")
         host = self._host.live
@@ -216,9 +217,9 @@ class BaseClient(Administration, SchemaMethods, Generic[RecordsT, FutureT, Block
 
     @checked_call
     def transaction(self, records: Any = None, *, timeout: float | None = None) -> BlockT:
-        """Publish in a transaction: what this client publishes in the block can be read soon after its end, all of it, or never.
+        """Publish in a transaction: the records published in the block become readable soon after it ends, all or none.
 
-        An exception aborts it. While it is open, consumers wait behind its first record in each partition, so keep it short.
+        An exception aborts it. While it is open, consumers cannot read past its first record in each partition, so keep it short.
 
         ::
 
@@ -228,12 +229,13 @@ class BaseClient(Administration, SchemaMethods, Generic[RecordsT, FutureT, Block
                     for record in batch:
                         client.publish_later("bills", record.key, bill(record.json()))
 
-        :param records: a consumer of this client in a group. The transaction commits its offsets too, so that each record has its result
-            once. After an aborted one it reads the same records again.
-        :param timeout: of the beginning, and of the commit.
-        :raises nebula.errors.TransactionAborted: it is certainly not committed, and may be repeated.
-        :raises nebula.errors.TransactionUnknown: there was no clear answer, and it may be committed.
-        :raises nebula.errors.ProducerFenced: another client has the same `transactional_id` now, and this one can begin no more.
+        :param records: a consumer of this client in a group. The transaction commits its offsets too, for exactly-once
+            processing. After an abort, the consumer reads the same records again.
+        :param timeout: applies separately to the start and to the commit.
+        :raises nebula.errors.TransactionAborted: the transaction was not committed, and can be retried.
+        :raises nebula.errors.TransactionUnknown: the outcome is unknown; it may have been committed.
+        :raises nebula.errors.ProducerFenced: another client has the same `transactional_id` now, and this one can start
+            no more transactions.
         """
         host = self._host.live
         host.guard()
@@ -252,7 +254,8 @@ class BaseClient(Administration, SchemaMethods, Generic[RecordsT, FutureT, Block
         tries: int | None = None,
         pause: float = PAUSE_S,
     ) -> BlockT:
-        """Set a record aside if the block fails: publish it to `topic`, by default the record's topic and "-dead", and go on.
+        """Send a record to a dead-letter topic if the block fails, and continue. `topic` defaults to the record's topic
+        plus "-dead".
 
         ::
 
@@ -260,14 +263,14 @@ class BaseClient(Administration, SchemaMethods, Generic[RecordsT, FutureT, Block
                 with client.dead_letters(record):       # `async with` for asyncio and Twisted
                     bill(record.json())
 
-        Something else may be at fault: a database that is away. So the loop gets the record again first, six times within 15 s. Errors that
-        would only come again (ValueError, TypeError, KeyError and the like) set it aside at once, and so does any with a record that came
-        from `poll`. An outage of the cluster is raised. Headers say where the record was, and what failed; `resend_dead_letters` sends it
-        back.
+        The failure may be transient, such as a database that is down, so the loop first gets the record again, six
+        times within 15 s. Deterministic errors (ValueError, TypeError, KeyError and the like) send it to the
+        dead-letter topic immediately, as does any error with a record from `poll`. A cluster outage is raised. Headers
+        record the origin and the error, and `resend_dead_letters` sends the record back.
 
-        :param errors: the exceptions that count. Others are raised.
-        :param tries: how often the record is tried, whatever the error.
-        :param pause: seconds before the second try; doubled before each further one.
+        :param errors: the exceptions to handle. Others are raised.
+        :param tries: the number of attempts, whatever the error.
+        :param pause: seconds before the second attempt; doubled before each further one.
         """
         given = rules(topic, errors, tries, pause)
 
@@ -300,11 +303,11 @@ class BaseClient(Administration, SchemaMethods, Generic[RecordsT, FutureT, Block
     ) -> RecordsT:
         """Read one or more topics: all their partitions or some, alone or as a member of a group.
 
-        :param offset: where to begin: an offset, "earliest", "latest", a moment (a datetime, or text such as "2026-11-25T10:00:00"), an age
+        :param offset: where to begin: an offset, "earliest", "latest", a time (a datetime, or text such as "2026-11-25T10:00:00"), an age
             such as "10m", or -10 for the last ten records of each partition. In a group this is used only where nothing is committed.
             A share group takes "earliest" or "latest", and its config `share.auto.offset.reset` overrides both.
-        :param until: where to stop, in the same forms; the record there is left out. What lies in the future counts as the present end.
-        :param timeout: the iterator ends when no record came for so many seconds; None: it waits forever.
+        :param until: where to stop, in the same forms; it is exclusive. A point in the future means the current end.
+        :param timeout: the iterator ends after this many seconds without a record; None: it waits forever.
         :param until_end: the same as until="latest": the end that the partitions have now.
         :param more: other fields of `nebula.client.Consume`: auto_commit, assignors, instance, reset …
 
@@ -350,19 +353,19 @@ class BaseClient(Administration, SchemaMethods, Generic[RecordsT, FutureT, Block
         timeout: float | None = None,
         odd: str | None = None,
     ) -> pyarrow.Table:
-        """The committed records of a topic as a table of Arrow, partition by partition. It needs the extra `tables`.
+        """The committed records of a topic as an Arrow table, partition by partition. It needs the extra `tables`.
 
         Its columns are `_partition`, `_offset`, `_time`, `_key` and `_headers`, and then the fields of the values, or `_value`.
 
-        :param since: and `until`: as for `consume`, such as "1h" or a datetime. The future is the present end.
-        :param values: "json", "schema" (Avro, Protobuf or JSON that names its schema), "text", "bytes", or a function that makes a dict
-            of bytes. "auto" finds out which.
-        :param types: those of some fields, such as ``{"at": "timestamp", "sum": "decimal(12,2)"}``. The others are found in the records.
-        :param columns: the only fields to take, with their types, in the same form or as a schema of Arrow.
+        :param since: and `until`: as for `consume`, such as "1h" or a datetime. A point in the future means the current end.
+        :param values: "json", "schema" (Avro, Protobuf or JSON that names its schema), "text", "bytes", or a function from bytes
+            to a dict. "auto" detects the format.
+        :param types: the types of some fields, such as ``{"at": "timestamp", "sum": "decimal(12,2)"}``. The others are inferred.
+        :param columns: the only fields to include, with their types, in the same form or as an Arrow schema.
         :param on_invalid: a record that does not fit is an "error", or is left out ("skip"), or has `_value` and `_error` ("keep").
-        :param timeout: of each request.
+        :param timeout: applies to each request.
         :param odd: the former name of `on_invalid`.
-        :raises nebula.errors.RecordSchemaMismatch: it names the first such record.
+        :raises nebula.errors.RecordSchemaMismatch: a record does not fit; the error names the first one.
         """
         shape = {"values": values, "types": types, "columns": columns, "odd": _policy(on_invalid, odd)}
         return await (await self._table(topic, since, until, partitions, timeout, shape))._whole()
@@ -383,7 +386,7 @@ class BaseClient(Administration, SchemaMethods, Generic[RecordsT, FutureT, Block
         timeout: float | None = None,
         odd: str | None = None,
     ) -> TableBatches:
-        """The same as `table` batch by batch, for what is larger than memory.
+        """Like `table`, but batch by batch, for data that is larger than memory.
 
         :param thorough: find fields and types in all records, which are then read twice, and not only in the first and last ones. Where
             invalid records are no error, this is always done, unless `columns` are stated: a valid record must not look invalid.
@@ -434,7 +437,7 @@ def _publish_rows(
 
 
 def _handed_over(host: ClientHost, accept: Callable[..., object], topic: str, record: tuple[Any, ...]) -> Any:
-    """The future of a record, which the core has by then. If it fails, so does its transaction: nobody may look at the future."""
+    """Hand a record to the core and return its future. A failure also fails its transaction, since the future may be ignored."""
     target, producer = host.target(topic), host.core.producer
     try:
         host.tell(accept, topic, producer.prepared(*record), target)
@@ -447,7 +450,7 @@ def _handed_over(host: ClientHost, accept: Callable[..., object], topic: str, re
 
 
 class TransactionSteps:
-    """What the block of a transaction does when it begins and when it ends."""
+    """The steps at the start and the end of a transaction's block."""
 
     def __init__(self, host: ClientHost, records: BaseRecords | None, timeout: float | None) -> None:
         self._host = host
@@ -479,7 +482,7 @@ class TransactionSteps:
     async def end(self, failed: BaseException | None) -> bool:
         """Commit or, if the block has failed, abort."""
         core, reader = self._host.core, self._reader
-        spare = ABORT_S + core.settings.request_timeout  # after the timeout, to find out what has become of it
+        spare = ABORT_S + core.settings.request_timeout  # extra time to learn the outcome after a timeout
 
         async def end(deadline: float) -> None:
             transactions = core.producer.transactions
@@ -505,7 +508,7 @@ class TransactionSteps:
 
 
 class BaseRecords:
-    """The methods of what `consume` returns."""
+    """The methods of the consumers that `consume` returns."""
 
     def __init__(self, host: ClientHost, begin: CoreCall[Consumer], timeout: float | None) -> None:
         self._host = host
@@ -545,7 +548,7 @@ class BaseRecords:
                 return False
             raise
         if not found and consumer.outage.error is not None and not consumer.at_end:
-            raise consumer.outage.error  # nobody knows whether there are more records
+            raise consumer.outage.error  # it is unknown whether more records exist
         records = one_by_one(consumer, found)
         self._records = records if self._tracer is None else self._tracer.processed(records)
         return bool(found)
@@ -572,9 +575,9 @@ class BaseRecords:
 
     @checked_call
     def position(self, topic: str, partition: int) -> int:
-        """The offset of the next record that you get; -1 until it is known.
+        """The offset of the next record to be returned; -1 until it is known.
 
-        :raises nebula.errors.NotAssigned: this consumer does not read the partition.
+        :raises nebula.errors.NotAssigned: the partition is not assigned to this consumer.
         """
         return self._reading().position(TopicPartition(topic, partition)).handed
 
@@ -590,17 +593,17 @@ class BaseRecords:
 
     @call
     async def seek(self, topic: str, partition: int, offset: Where) -> None:
-        """Continue from there: an offset, "earliest", "latest", a moment or an age, as for `consume`."""
+        """Seek to an offset, "earliest", "latest", a time or an age, as for `consume`."""
         await self._do(lambda consumer: consumer.seek(TopicPartition(topic, partition), checked(offset)))
 
     @call
     async def pause(self, *places: PartitionName) -> None:
-        """Return no more records of these partitions, each (topic, partition); without arguments, of all."""
+        """Pause the given partitions, each (topic, partition); without arguments, pause all."""
         await self._do(lambda consumer: consumer.pause(checked(places)))
 
     @call
     async def resume(self, *places: PartitionName) -> None:
-        """Return records of paused partitions again; without arguments, of all."""
+        """Resume the given partitions; without arguments, resume all."""
         await self._do(lambda consumer: consumer.pause(checked(places), paused=False))
 
     async def _do(self, act: Callable[[Consumer], object]) -> None:
@@ -609,7 +612,7 @@ class BaseRecords:
 
     @call
     async def commit(self, offsets: Mapping[PartitionName, Any] | None = None, timeout: float | None = None) -> None:
-        """Commit all records that you got or, if given, these offsets: {(topic, partition): offset or (offset, text)}.
+        """Commit all records returned so far, or the given offsets: {(topic, partition): offset or (offset, text)}.
 
         :raises nebula.errors.CommitFailed: there is no group, or the partitions now belong to another member.
         """
@@ -620,16 +623,19 @@ class BaseRecords:
 
     @call
     async def release(self, record: Message, delay: float = 0.0) -> None:
-        """Give a record of a share group back: some member gets it again, after `delay` seconds at the earliest.
+        """Release a share group's record for redelivery to any member, after at least `delay` seconds.
 
-        :raises nebula.errors.CommitFailed: it is not this member's any more.
+        :raises nebula.errors.CommitFailed: this member no longer holds the record.
         """
         queue = await self._queue(record)
         await self._host.run(lambda _deadline: queue.release(record, delay), None)
 
     @call
     async def reject(self, record: Message) -> None:
-        """Give a record of a share group up: nobody gets it again. :raises nebula.errors.CommitFailed: it is not this member's any more."""
+        """Reject a share group's record, so that it is never delivered again.
+
+        :raises nebula.errors.CommitFailed: this member no longer holds the record.
+        """
         queue = await self._queue(record)
         await self._host.run(lambda _deadline: queue.reject(record), None)
 

@@ -48,11 +48,14 @@ class ClosedByWith(Blocks):
 class Records(BaseRecords, ClosedByWith):
     """The consumer that `NebulaClient.consume` returns: iterate over it, or call `poll`.
 
-    The iterator ends when no record came for `timeout` seconds, or at the end that `until` or `until_end` has set. Without them it waits
-    for ever, through any outage of the cluster; the logger `nebula.client` has a warning when reading fails, and another when it goes on.
-    With them, an outage raises its cause when `timeout` is over. In a group, `commit()` commits the current record and all before it. With
-    auto_commit the client commits only the records before the current one, so after a crash the record that you were working on is
-    delivered again. Only one thread at a time may iterate or poll; any thread may call `close`.
+    The iterator ends after `timeout` seconds without a record, or at the end set by `until` or `until_end`. Without
+    these, it waits forever, through any cluster outage; the logger `nebula.client` warns when reading fails and when it
+    recovers. With them, an outage raises its cause when `timeout` expires.
+
+    In a group, `commit()` commits the current record and all earlier ones. With auto_commit, the client commits only
+    the records before the current one, so after a crash the record that was being processed is delivered again.
+
+    Only one thread at a time may iterate or poll; any thread may call `close`.
     """
 
     def __iter__(self) -> Iterator[Message]:
@@ -77,7 +80,7 @@ class NebulaClient(BaseClient[Records, Future[Published], AbstractContextManager
 
     The client finds leaders by itself, asks another node when one is dead, and retries until a call's timeout. A record is
     stored once, or an error is raised. Keys and values are str (stored as UTF-8), bytes or None. Every call takes `timeout` in
-    seconds. When that time is over, it raises `nebula.errors.TimedOut`, or the error of the last try. Cancelling the future of
+    seconds. When it expires, the call raises `nebula.errors.TimedOut`, or the error of the last attempt. Cancelling the future of
     `publish_later` does not stop its record.
 
     ::

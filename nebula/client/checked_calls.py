@@ -1,7 +1,8 @@
-"""How calls of the client take their arguments, how they fail, and in which form they give their results.
+"""Argument checking, error tracebacks and result forms of the client's methods.
 
-Each argument is checked in the call that gives it, by what the method's annotation says. So all clients take the same, and refuse the
-same with the same words. An error has a traceback that ends at the caller's line, and names the right call where an argument is missing.
+Each argument is checked at the call, according to the method's annotation, so all clients accept the same values and
+give the same errors. A traceback ends at the caller's line, and the error for a missing argument shows the correct
+call.
 """
 
 from __future__ import annotations
@@ -64,13 +65,13 @@ P = ParamSpec("P")
 C = TypeVar("C", bound=type)
 F = TypeVar("F", bound=Callable[..., Any])
 Check = Callable[[str, Any], Any]
-"""Takes an argument's name and what a caller gave for it, and returns what the core works with."""
+"""Takes an argument's name and value, and returns the value in the form that the core uses."""
 SchemaKind = str
 """avro, json or protobuf."""
 _WAITING: set[object] = set()
 """The methods that `call` has marked."""
 SHORTEST_S = 0.001
-"""Of pauses and timeouts: without any, the client would do nothing but try again."""
+"""The minimum pause or timeout. With zero, the client would retry in a busy loop."""
 
 
 def _where(name: str, value: Any) -> Start:
@@ -114,7 +115,7 @@ def _one_of(*words: str) -> Check:
 
 
 def _names(name: str, value: Any) -> list[str]:
-    """Texts, also none at all."""
+    """Check a list of strings, which may be empty."""
     if isinstance(value, Iterable) and not isinstance(value, str | bytes | Mapping):
         return [text(name, each) for each in value]
     return texts(name, value)
@@ -177,7 +178,7 @@ CHECKS: dict[str, Check] = {
     "Mechanism": _one_of("SCRAM-SHA-256", "SCRAM-SHA-512", "PLAIN", "OAUTHBEARER"),
     "SchemaKind": _one_of("avro", "json", "protobuf"), "RegistryUrls": _urls, "SSLContext": _ssl_context, "Tracing": _tracing,
 }  # fmt: skip
-"""By annotation. Floats are seconds."""
+"""The check for each annotation. Floats are seconds."""
 
 
 def without_traceback(error: BaseException) -> BaseException:
@@ -209,7 +210,7 @@ class _Arguments:
         self._rest = next((each.name for each in every if each.kind is each.VAR_POSITIONAL), "")
 
     def __call__(self, args: tuple[Any, ...], more: dict[str, Any]) -> list[Any]:
-        """Replace what was given by name, and return what was given by place, as the core wants them."""
+        """Convert the keyword arguments in place, and return the converted positional arguments."""
         for name, value in more.items():
             more[name] = self._taken(name, value)
         return [self._taken(*given) for given in zip(chain(self._order, repeat(self._rest)), args, strict=False)]
@@ -220,7 +221,7 @@ class _Arguments:
 
 
 def check_of(annotation: str) -> Check | None:
-    """What checks arguments with this annotation; None if anything may be given."""
+    """The check for arguments with this annotation; None if any value is allowed."""
     check = CHECKS.get(annotation.removesuffix(" | None"))
     if check is None or not annotation.endswith(" | None"):
         return check
@@ -244,7 +245,7 @@ def made(kind: type[T], given: Mapping[str, Any], names: list[str], others: Mapp
 
 
 def checked_call(method: F, run: Callable[[Any], Any] | None = None) -> F:
-    """Give one method these manners. What it returns goes through `run`."""
+    """Wrap a method with argument checks and short tracebacks. Its result is passed through `run`."""
     arguments = None if hasattr(method, "checks_itself") else _Arguments(method)
 
     @wraps(method)
@@ -274,7 +275,7 @@ def _is_awaited(caller: FrameType) -> bool:
 
 
 def _advice(method: Callable[..., Any], more: Mapping[str, Any]) -> str:
-    """What to write in the place of a call whose arguments do not fit."""
+    """Suggest a correction for a call whose arguments do not match the signature."""
     names = list(inspect.signature(method).parameters)[1:]
     unknown = next((name for name in more if name not in names), None)
     return f"call {usage(method)}" if unknown is None else instead(unknown, names)
@@ -292,19 +293,19 @@ def usage(method: Callable[..., Any]) -> str:
 
 
 class Blocks:
-    """Its methods return their results."""
+    """Marks a class whose methods return their results."""
 
 
 class Awaits:
-    """Its methods are coroutines."""
+    """Marks a class whose methods are coroutines."""
 
 
 class Fires:
-    """Its methods return Deferreds."""
+    """Marks a class whose methods return Deferreds."""
 
 
 class ClientMethod(Protocol[P, R]):
-    """What type checkers and editors see of a client method."""
+    """The type of a client method, for type checkers and editors."""
 
     @overload
     def __get__(self, instance: None, owner: Any) -> Callable[Concatenate[Any, P], Awaitable[R]]: ...
@@ -385,7 +386,7 @@ def awaited(method: Callable[P, Awaitable[T]]) -> Callable[P, Coroutine[Any, Any
     return call
 
 
-# What the calls of all three clients have in common: how their arguments become what the core works with.
+# Argument conversion shared by all three clients.
 
 HERE = "127.0.0.1"
 OF_CLIENT = dict.fromkeys((field.name for field in fields(Settings)), "it is an argument of the client")
@@ -396,7 +397,7 @@ OF_CONSUME = dict.fromkeys(
     ),
     "it is an argument of consume",
 )  # fmt: skip
-"""Where arguments belong that are given to the other of these calls."""
+"""Hints for arguments that were passed to the constructor instead of `consume`, or the reverse."""
 
 
 def required(value: Any, call: str) -> None:
@@ -433,7 +434,7 @@ def tls_context(value: Any) -> Any:
 def reading(
     topic: Any, partition: Any, offset: Any, until: Any, until_end: bool, group: str | None, more: dict[str, Any]
 ) -> Consume:
-    """What `consume` is asked for, with arguments that are checked."""
+    """Build and validate the options of a `consume` call."""
     if until_end and until is not None:
         raise TypeError("until_end is until='latest': give one of them")
     known = {"partitions": partition, "start": offset, "end": until, "until_end": until_end, "group": group}
@@ -455,7 +456,7 @@ def rules(topic: str | None, errors: Any, tries: int | None, pause: float) -> Ru
 
 
 class SettingArguments(TypedDict, total=False):
-    """Those of the three clients."""
+    """The keyword arguments of the three clients."""
 
     host: Brokers
     client_id: str
@@ -502,7 +503,7 @@ class SettingArguments(TypedDict, total=False):
 
 
 class ConsumeArguments(TypedDict, total=False):
-    """Those of `consume`, beside the ones that its signature names."""
+    """The keyword arguments of `consume`, besides those in its signature."""
 
     reset: Where | None
     protocol: GroupProtocol

@@ -156,7 +156,7 @@ class Client(
     a `nebula.errors.ClientError`. Cancelling one withdraws a record that was not sent yet; any other request may still be carried out.
 
     Records published in one reactor turn are sent together. While `buffer_bytes` are used up, `publish` and `publish_many` fail with
-    `BufferFull` unless they have a `timeout`, and the record of `publish_later` waits in its turn: wait for `room` if you publish very
+    `BufferFull` unless they have a `timeout`, and the record of `publish_later` is queued: await `room()` if you publish very
     many. The `timeout` of `consume` is for that call alone, and that of `close` is `delivery_timeout` by default.
     """
 
@@ -220,12 +220,12 @@ class ReactorHost(ClientHost):
         self._process = 0
         """Id of the process that has made connections; 0 before there are any."""
         self._trigger: Any = None
-        """What the reactor does for this client before it stops."""
+        """The reactor's shutdown trigger for this client."""
         self.core = Core(self.loop, self, self, addresses, settings)
         if self._watched is not None:  # a reactor of tests does the same in every process
             self.core.cluster.name_process(socket.gethostname(), os.getpid())
 
-    # What `BaseClient` needs.
+    # The `ClientHost` interface.
 
     @property
     def live(self) -> ReactorHost:
@@ -282,7 +282,7 @@ class ReactorHost(ClientHost):
         self._ending = True
         return Deferred.fromCoroutine(end())
 
-    # What the core needs.
+    # The core's `Network` and `Environment` interfaces.
 
     def connect(self, address: Address, receiver: Receiver, timeout_s: float) -> ReactorLink:
         self._process = os.getpid()
@@ -307,7 +307,7 @@ class ReactorHost(ClientHost):
         self.loop.now = max(self.loop.now, self._clock())
 
     def turn(self) -> None:
-        """Run the core's loop now, and schedule its next turn."""
+        """Run the core's loop now, and schedule its next iteration."""
         self.loop.run(self._clock())
         due = self.loop.next_time()
         if due is None or self._stopped or (self._due is not None and self._due_at <= due):
@@ -330,7 +330,7 @@ class ReactorHost(ClientHost):
             self._on_time()
 
     def soon(self) -> None:
-        """Run the core's loop right after this reactor turn, so that everything asked for until then is sent together."""
+        """Run the core's loop right after this reactor turn, so that all requests made until then are sent together."""
         if not self._soon:
             self._soon = True
             self.reactor.callLater(0, self._now)
@@ -340,7 +340,7 @@ class ReactorHost(ClientHost):
         self.turn()
 
     def _stop(self) -> None:
-        """Schedule no more turns."""
+        """Stop scheduling the core's loop."""
         trigger, self._trigger = self._trigger, ()
         if trigger:
             with suppress(ValueError, TypeError):  # it has run: the reactor stops
@@ -404,7 +404,7 @@ class ReactorLink:
         if tls is not None:
             endpoint = wrapClientTLS(tls(address.host), endpoint)
         self._connecting: Deferred[Any] | None = endpoint.connect(Factory.forProtocol(lambda: LinkProtocol(self)))
-        # Even an immediate failure is reported in a later turn, as `Network` promises.
+        # Even an immediate failure is reported asynchronously, as `Network` promises.
         self._connecting.addErrback(lambda why: turns.reactor.callLater(0, self.lost, why))
 
     def made(self, transport: Any) -> None:
@@ -488,11 +488,10 @@ class LinkProtocol(Protocol):
         self._link.lost(reason)
 
 
-# A clock for the Twisted client that nobody sets, and timers that keep to it.
-#
-# Twisted's reactors take the time from the system's clock. If that is set back by an hour, their timers stand still for an hour: a client's
-# would too, and its members would be put out of their groups. So the client goes by the monotonic clock, and a thread looks after its next
-# timer. The thread sleeps until shortly after that is due, and wakes the reactor if it has not done so by itself.
+# A monotonic clock and timers for the Twisted client. Twisted's reactors use the system clock. If that is set back by
+# an hour, their timers stall for an hour, and a client's group members would be evicted. So the client uses the
+# monotonic clock, and a thread watches its next timer. The thread sleeps until shortly after the timer is due, and
+# wakes the reactor if it has not woken by itself.
 
 LATE_S = 0.5
 """How late a timer may be before the reactor is woken: a busy reactor is late too."""

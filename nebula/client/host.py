@@ -1,4 +1,4 @@
-"""What `BaseClient` needs of threads, asyncio or Twisted: a core that runs, and a way to wait for it."""
+"""The interface that `BaseClient` needs from threads, asyncio or Twisted: a running core, and a way to wait for it."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ from nebula.errors.client import ClientError
 
 T = TypeVar("T")
 CoreCall = Callable[[float], Coroutine[Any, Any, T]]
-"""Begins a coroutine of the core, which has until a deadline."""
+"""Starts a coroutine of the core with a deadline."""
 
 
 def nothing(_result: Any) -> None:
-    """What is done with a result that nobody waits for any more, unless it must be given back."""
+    """Discard a result that no caller waits for. This is the default for results that need no cleanup."""
 
 
 class FutureTarget(Target, Protocol):
@@ -38,7 +38,7 @@ class ClientHost(ABC):
     blocks = False
     """Waiting blocks the caller's thread, so no coroutine of `BaseClient` is ever suspended."""
     holds_back = True
-    """Whoever publishes faster than the cluster stores can be made to wait."""
+    """Whether a caller that publishes faster than the cluster stores can be made to wait."""
 
     @property
     @abstractmethod
@@ -47,22 +47,23 @@ class ClientHost(ABC):
 
     @abstractmethod
     def tell(self, act: Callable[..., object], *args: Any) -> None:
-        """Have the core do this, before all that it is told or asked later. :raises ClientClosed: it does nothing any more."""
+        """Schedule `act` in the core, ahead of all later calls. :raises ClientClosed: the core has stopped."""
 
     @abstractmethod
     def ask(self, begin: Callable[[], Promise[T]], patience: float, unwanted: Callable[[T], object]) -> Awaitable[T]:
-        """Have the core call `begin`, and wait for its promise, which it settles within `patience`. Whoever stops waiting cancels it.
+        """Have the core call `begin`, and wait for its promise, which settles within `patience`. Cancelling the wait
+        cancels the promise.
 
-        :param unwanted: the core calls it with a result that came just then.
+        :param unwanted: called in the core with a result that arrived just as the wait was cancelled.
         """
 
     @abstractmethod
     def target(self, topic: str) -> FutureTarget:
-        """Something new that waits for one record."""
+        """Create the `FutureTarget` for one record."""
 
     @abstractmethod
     def sleep(self, seconds: float) -> Awaitable[None]:
-        """Wait."""
+        """Wait for `seconds`."""
 
     @abstractmethod
     def shut(self, timeout: float | None) -> Awaitable[None]:
@@ -70,11 +71,11 @@ class ClientHost(ABC):
 
     @abstractmethod
     def guard(self) -> None:
-        """From now on, do not let the process be stopped before the core has ended."""
+        """From now on, delay the termination of the process until the core has shut down."""
 
     @abstractmethod
     def work(self, job: Callable[[], T]) -> Awaitable[T]:
-        """Compute something that takes long, and hold up nobody else."""
+        """Run a long computation without blocking other work."""
 
     def run(self, begin: CoreCall[T], timeout: float | None, unwanted: Callable[[T], object] = nothing) -> Awaitable[T]:
         """Run a coroutine in the core, and wait for its result."""
@@ -91,7 +92,7 @@ class ClientHost(ABC):
         await self.run(once, None)
 
     def published(self, begin: Callable[[float | None], Promise[T]], timeout: float | None) -> Awaitable[T]:
-        """Wait for what is published. `begin` gets the seconds after which the core gives up."""
+        """Wait for published records to be acknowledged. `begin` receives the core's timeout in seconds."""
         return self.ask(lambda: begin(timeout), MAX_TIMEOUT_S, nothing)
 
     def ends_loop(self, consumer: Consumer) -> bool:

@@ -37,9 +37,9 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 log = logging.getLogger("nebula.client")
 MAX_SLEEP_S = 60.0
-"""Most seconds of one wait in the selector."""
+"""The maximum duration of one wait in the selector."""
 LAST_WORD = 1.0
-"""Seconds that a caller whose time is over waits to hear how far the core has come."""
+"""Seconds that a caller waits after its timeout to learn the outcome from the core."""
 
 
 class GaveUp(TimedOut):
@@ -55,7 +55,7 @@ class IOThread:
         self.loop.on_error = self._bug
         self.selector: selectors.BaseSelector
         self.turn = threading.Lock()
-        """Held during each turn. Whoever holds it finds the core between two turns."""
+        """Held during each loop iteration, so that its holder sees the core between iterations."""
         self._tls = tls
         self.secure = tls is not None
         self._on_start = on_start
@@ -79,7 +79,7 @@ class IOThread:
                 self._started = True
                 self._on_start()
 
-    # What the core needs.
+    # The core's `Network` and `Environment` interfaces.
 
     def connect(self, address: Address, receiver: Receiver, timeout_s: float) -> SocketLink:
         return SocketLink(self, address, receiver, timeout_s, self._tls)
@@ -96,11 +96,11 @@ class IOThread:
     def resolve(self, address: Address, tell: Callable[[list[Any] | Exception], object]) -> None:
         look_up(address, lambda found: self.submit(tell, found))
 
-    # What other threads use.
+    # The interface for other threads.
 
     @property
     def started(self) -> bool:
-        """Has anybody used it?"""
+        """Whether the thread has been started."""
         return self._started
 
     def submit(self, call: Callable[..., object], *args: Any) -> bool:
@@ -229,7 +229,7 @@ class IOThread:
 # The core's connections in the blocking client: non-blocking sockets with a selector, with or without TLS.
 
 READ = 256 << 10
-"""Most bytes of one read: a batch or two, and little enough that several connections can take turns."""
+"""The maximum size of one read: a batch or two, and small enough to be fair to other connections."""
 READABLE, WRITABLE = selectors.EVENT_READ, selectors.EVENT_WRITE
 
 

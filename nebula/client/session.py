@@ -1,4 +1,4 @@
-"""A core with a thread of its own: what the blocking and the asyncio client stand on."""
+"""A client core on its own thread: the base of the blocking and asyncio clients."""
 
 from __future__ import annotations
 
@@ -155,9 +155,10 @@ class ClientSession(ClientHost):
         finish_when_stopped()
 
     def leave_to_parent(self, between_turns: bool) -> None:
-        """The process has forked, and this is the child. What is under way is the parent's; who waits for it here hears that.
+        """Detach from the parent after a fork. In-flight work belongs to the parent, and its waiters in this child get
+        an error.
 
-        :param between_turns: the thread was not in the middle of something.
+        :param between_turns: whether the I/O thread was between loop iterations.
         """
         self._forked, self._succession = True, threading.Lock()
         calls, core = self.thread.leave_to_parent(), self.core
@@ -169,7 +170,7 @@ class ClientSession(ClientHost):
             core.loop.run(core.loop.now)
 
     def unheard(self, error: BaseException) -> None:
-        """A record was not stored, and the program does not look at its result. Many that fail together make one line of the log."""
+        """Note a record that was not stored and whose result the program ignores. Failures close together share one log line."""
         if self.core.producer.transactions is not None and not isinstance(error, TransactionMisuse):
             return  # the program hears it at the end of the transaction
         self._unheard.append(error)
@@ -218,29 +219,24 @@ class ClientSession(ClientHost):
         closed(self)
 
 
-# What becomes of clients when their process forks, ends, or is told to end.
-#
-# A process that forks: the child has none of the parent's threads, and must not touch its connections. So a client begins anew there, and
-# what the parent has begun stays with the parent.
-#
-# A program that ends: clients that are still open send what they have, and leave their groups. If records are left all the same, the log
-# says how many.
-#
-# A process that gets SIGTERM: by default it is gone at once, and the others in its groups wait for the session timeout. So its members
-# leave first, and then it ends as it would have. A program that handles the signal itself closes its clients itself.
+# Forks, exit and signals. After a fork, the child has none of the parent's threads and must not touch its connections,
+# so a client starts over there, and work in progress stays with the parent. At exit, open clients flush and leave their
+# groups; the number of records still unsent is logged. On SIGTERM, a process would by default die immediately, and its
+# groups would wait for the session timeout. So its members leave first, and it then exits as it would have. A program
+# that handles the signal must close its clients itself.
 
 SIGNALS = ("SIGTERM", "SIGHUP")
-"""They end a process that does not handle them."""
+"""The signals that terminate a process unless it handles them."""
 PAUSED_S = 1.0
-"""How long a fork waits until the client's thread has finished its turn. A turn is short, unless a callback of the program blocks it."""
+"""How long a fork waits for the I/O thread to finish its loop iteration, which is short unless a user callback blocks it."""
 STOPPED_S = 5.0
-"""Most seconds that a process goes on after a signal that ends it: `docker stop` kills after ten."""
+"""The maximum shutdown time after a terminating signal. `docker stop` kills after ten seconds."""
 NOTICE_S = 2.0
-"""After so many seconds at the end of a program, the log says what it waits for."""
+"""Seconds of waiting at exit after which the reason is logged."""
 _open: dict[ClientSession, None] = {}
 """The sessions whose threads run, oldest first."""
 _paused: list[ClientSession] = []
-"""Those that a fork holds between two turns."""
+"""The sessions that a fork has paused between loop iterations."""
 
 _guarded = False
 """Whether this process was asked to finish when it is stopped."""

@@ -1,4 +1,4 @@
-"""What `table` and `table_batches` do: they fetch a range of a topic, and have `nebula.tables` make columns of it."""
+"""The implementation of `table` and `table_batches`: fetches a range of a topic and converts it to columns with `nebula.tables`."""
 
 from __future__ import annotations
 
@@ -28,16 +28,17 @@ log = logging.getLogger("nebula.client")
 Spans = dict[TopicPartition, tuple[Offset, Offset]]
 """Of each partition, the first offset to read and the end."""
 FETCHED, GLANCED = 4 << 20, 64 << 10
-"""Bytes of one answer, and of one for the sample."""
+"""The size of a normal fetch, and of a fetch for the sample."""
 SAMPLED, SAMPLED_PARTITIONS = 200, 16
 """The sample has so many records from the beginning and from the end of so many partitions: fields come and go with time."""
 
 
 class TableBatches:
-    """A range of a topic as batches of Arrow, which all have `schema`. The range is fixed, and each loop over it reads it anew.
+    """A range of a topic as Arrow record batches, all with the same `schema`. The range is fixed, and each iteration
+    reads it again.
 
-    Use ``for`` with the blocking client, and ``async for`` with the others. Of the blocking client DuckDB, polars and
-    `pyarrow.RecordBatchReader.from_stream` take it as it is.
+    Use ``for`` with the blocking client, and ``async for`` with the others. With the blocking client, DuckDB, polars
+    and `pyarrow.RecordBatchReader.from_stream` accept it directly.
     """
 
     def __init__(self, host: ClientHost, topic: str, timeout: float | None, **shape: Any) -> None:
@@ -48,7 +49,7 @@ class TableBatches:
         self._spans: Spans = {}
         self._reported: set[str] = set()
         self.failure: ClientError | None = None
-        """What has ended the last loop. A library that reads the batches raises an error of its own in its place."""
+        """The error that ended the last iteration. A library that reads the batches raises its own error instead."""
 
     @property
     def schema(self) -> pa.Schema:
@@ -101,7 +102,7 @@ class TableBatches:
         return await self._host.run(ask, self._timeout)
 
     async def _registry(self, sample: list[pa.RecordBatch]) -> Any:
-        """What finds the cluster's schemas; None if it has none. The range is fixed, so none can be new."""
+        """A lookup of the cluster's schemas; None if it has none. The range is fixed, so it cannot use newer schemas."""
         from nebula.schemas.store import SCHEMAS_TOPIC
         from nebula.schemas.values import UNSEEN, SchemaDecoder, framing
 
@@ -135,7 +136,7 @@ class TableBatches:
         return registered
 
     async def _raw(self, spans: Spans, size: int = FETCHED) -> AsyncIterator[pa.RecordBatch]:
-        """The records as they are stored, partition by partition. The next answer is under way while the caller works on one."""
+        """Yield the stored records, partition by partition. The next fetch is in flight while the caller processes one."""
         for place, (at, end) in spans.items():
             coming = None
             while at < end:

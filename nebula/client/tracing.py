@@ -53,7 +53,7 @@ class TracedHeaders:
 
 
 class SendSpan:
-    """The span of one publish. It ends with the acknowledgement or the failure."""
+    """The span of one publish call. It ends with the acknowledgement or the failure."""
 
     def __init__(self, span: Span) -> None:
         self._span = span
@@ -153,7 +153,7 @@ class ClientTracer:
         )
 
     def send(self, topic: Any, tombstone: bool = False) -> SendSpan:
-        """Start the span of a publish."""
+        """Start the span of a publish call."""
         name = str.__str__(topic) if isinstance(topic, str) else None  # a member of an Enum may stand for a name
         attributes = {"messaging.kafka.message.tombstone": True} if tombstone else {}
         return SendSpan(self._start("send", SpanKind.PRODUCER, name, attributes))

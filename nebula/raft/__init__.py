@@ -52,15 +52,15 @@ A promise leaves only after what it promises is on disk. There are three promise
 
 - A vote, and anything said in a new term: the ballot (term and vote) must be durable first. `say` holds messages back
   until it is; `send` is for messages that promise nothing.
-- An acknowledgement: a follower answers `min(on disk, verified)`, where *verified* is how far its log is known to be this
+- An acknowledgement: a follower reports `min(on disk, verified)`, where *verified* is how far its log is known to be this
   leader's. Heartbeats, repeated appends and empty appends are answered by the same rule (durability rule 1). Entries that a
   follower wrote for an earlier leader do not count until the present leader is known to have them too. This holds even if
   both leaders are the same node, because that node may have lost its tail in between.
 - The leader's own copy: the leader counts itself by `persisted_end`, like any other voter. A group of one commits when its
   own disk has the batch, not before.
 
-The disk answers late. `persisted(end)` for an entry that was cut and replaced in the meantime is ignored, because its
-position is no longer in the log.
+The disk reports completion asynchronously. `persisted(end)` for an entry that was cut and replaced in the meantime is ignored,
+because its position is no longer in the log.
 
 Election
 ========
@@ -77,7 +77,7 @@ the first `tick` notices it. The shell calls that `tick` before it handles any w
 before it answers anything.
 
 *Evidence* is what the shell knows of a leader's process: its connections broke and new ones are refused, or gossip says
-that it is dead. Evidence shortens the wait before a pre-vote to a fraction of a heartbeat, with the voters taking turns,
+that it is dead. Evidence shortens the wait before a pre-vote to a fraction of a heartbeat, staggered between the voters,
 and allows other nodes to grant that pre-vote. It changes no vote, no term and no leader. False evidence causes at worst an
 orderly change of leaders. With true evidence a dead leader is replaced in tens of milliseconds. If the first candidate's
 log is too short, the voter that refuses it stands at once.
@@ -93,13 +93,13 @@ Replication
 ===========
 
 A leader has a `Progress` for each peer. It begins with a *probe*: one append, to see whether the logs agree there. Once the
-peer agrees, the leader streams without waiting for answers, as far as a window of bytes allows. For a peer that is further
+peer agrees, the leader streams without waiting for responses, as far as a window of bytes allows. For a peer that is further
 behind, the leader reads from disk at the pace of the acknowledgements, so a large lag costs no memory. If `match` stands
 still for an election timeout, a run was lost on the way, and the leader probes again. A silent peer gets heartbeats only,
 so nothing is read from disk for it; the leader probes it again once it has answered one.
 
 A *run* is the batches of one append. Before a follower accepts any of it, it checks every batch's checksum and that the
-batches continue its log. It refuses a damaged run. The leader then checks its own bytes: if they are the cause, its replica
+batches continue its log. It refuses a corrupt run. The leader then checks its own bytes: if they are the cause, its replica
 stops; otherwise it sends the run again after a pause that doubles each time.
 
 If the follower does not have the place that a run continues, it rejects the run, and says where its own entries of that
@@ -120,7 +120,7 @@ marker lets it commit the entries that it inherited even when nobody publishes. 
 heartbeats, and take `min(commit, verified)`.
 
 The shell acknowledges a record as soon as the commit has passed it. If a topic's `min.insync.replicas` is above a majority,
-that answer waits for more replicas (`Leader.durable`); the commit does not.
+that acknowledgement waits for more replicas (`Leader.durable`); the commit does not.
 
 Reads
 =====

@@ -1,9 +1,9 @@
-"""LeaderElector: when to stand, whom to vote for, and counting the answers (§5.2; dissertation §6.4.2, §9.6).
+"""LeaderElector: when to stand, whom to vote for, and counting the votes (§5.2; dissertation §6.4.2, §9.6).
 
 Rules:
 
 1. A node gives one vote a term, and the vote is on disk before it leaves. It never votes for a log that is behind its
-   own (§5.4.1), as that was before rot may have cut it.
+   own (§5.4.1), as that was before corruption may have cut it.
 2. A node asks for votes only after it has won a round of pre-votes, or when the leader hands over to it. A pre-vote
    changes no state anywhere, so a node that cannot win raises no term.
 3. A pre-vote is refused while the leader is heard. *Evidence* that the leader's process is gone (a connection that was
@@ -137,7 +137,9 @@ class LeaderElector:
 
     @property
     def _reached(self) -> Position:
-        """How far this node's log had come. Only logs that came as far get its vote, also when rot has cut its own since."""
+        """The furthest position that this node's log has reached, even if corruption has truncated it since. It votes
+        only for logs as long.
+        """
         end, before = self._raft.end(), self._raft.quarantine
         return end if before is None else max(end, before)
 

@@ -41,16 +41,18 @@ class Follower:
         try:
             entries = entries_of(message.run, prev, together=prev == raft.tail.end())
         except InvalidBatch:
-            return self._reject(prev, message)  # naming `prev` itself says: the place is here, the run was damaged
+            # Naming `prev` itself means: the position exists, but the run was corrupt.
+            return self._reject(prev, message)
         self._take(prev, entries)
         self.verified = max(self.verified, message.run.end)
         self._commit(message.commit)
         self.owed = max(self.owed or 0, message.round)
 
     def next_entry(self, message: m.Append) -> Entry | None:
-        """What an everyday append adds to the log, to be written at once: batches of this term that just continue it.
+        """Return the entry of a common-case append, to be written immediately: batches of this term that simply
+        continue the log.
 
-        None if there is anything else about the append. Then `append` has to look at it, which alone rejects.
+        Return None in any other case. `append` must then handle the message; only it rejects.
         """
         raft, tail, run = self._raft, self._raft.tail, message.run
         if message.prev != tail.base or not tail.idle or len(run.chunks) != 1 or not raft.is_settled(message.term):
@@ -136,7 +138,7 @@ class Follower:
         return True
 
     def answer(self) -> None:
-        """Acknowledge everything that came in this turn, with one message."""
+        """Acknowledge everything received in this reactor turn with one message."""
         if self.owed is not None and self.leader is not None:
             raft = self._raft
             raft.say(self.leader, m.AppendReply(raft.ballot.term, min(raft.persisted_end, self.verified), self.owed))

@@ -1,4 +1,4 @@
-"""What must hold of one replica's Raft state, now and from one event to the next.
+"""Invariants of one replica's Raft state, and of its changes from one event to the next.
 
 The simulator checks them after every event; they are cheap enough for that. Invariants between replicas (one leader a
 term, leader completeness) are in `tests.simulator.invariants`.

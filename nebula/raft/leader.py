@@ -73,11 +73,11 @@ class Leader:
 
     @property
     def full(self) -> bool:
-        """Is there no room, not even for publishes that wait in line?"""
+        """Whether the limit of uncommitted bytes is exceeded, so that not even queued batches are accepted."""
         return self.uncommitted > MAX_UNCOMMITTED
 
     def reserve(self, reserved: bool) -> None:
-        """While `reserved`, nothing new is accepted, because earlier publishes wait in line for room."""
+        """While `reserved`, new batches are refused, because earlier ones are queued under back-pressure."""
         self.most = -1 if reserved else MAX_UNCOMMITTED
 
     # ── time ────────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -173,11 +173,13 @@ class Leader:
         if latest:
             progress.round = message.round
         if progress.probing and message.prev not in (progress.next, m.NO_PLACE):
-            # After one lost append the follower rejects all that were in flight behind it. The first rejection began a
-            # probe. If each of the others began another, and each answer a new stream, they would multiply.
+            # After one lost append, the follower rejects all later ones that were in flight. The first rejection
+            # started a probe. If each of the others started another, and each response a new stream, they would
+            # multiply.
             return
         place, tail = message.last_common, self.raft.tail
-        if place == message.prev and place >= tail.start():  # it refuses what arrived: was that damaged here already?
+        # The peer refused the run: check whether the local copy is corrupt.
+        if place == message.prev and place >= tail.start():
             tail.check(place, self.raft.settings.run_bytes)
             return progress.refused(place, self.raft.now)
         # Before our start: its log may agree with ours only where ours is gone, and `_feed` installs the start.
@@ -241,7 +243,7 @@ class Leader:
     def hand_over(self) -> None:
         """Ask the target of a transfer to stand, once it has everything and everything is committed.
 
-        Then no client that waits for a commit is left without an answer.
+        Then no client that waits for a commit is left without a response.
         """
         if self.target is not None and self.target in self.peers:
             end = self.raft.end()
@@ -286,7 +288,7 @@ class Leader:
 
 
 WINDOW = 4 << 20
-"""Bytes in flight to one follower; a follower further behind is fed from disk at the pace of its answers."""
+"""Bytes in flight to one follower; a follower further behind is fed from disk at the pace of its acknowledgements."""
 PROBE_BEATS = 3
 """Heartbeats between a probe and the next."""
 SLOWEST = 5
@@ -294,7 +296,7 @@ SLOWEST = 5
 
 
 class Progress:
-    """What a leader knows of one peer. As in etcd's tracker, it probes until the peer answers, and then streams."""
+    """A leader's view of one peer's log. As in etcd's tracker, it probes until the peer responds, and then streams."""
 
     __slots__ = (
         "asking", "compacted", "heard", "in_flight", "installing", "match", "moved", "next", "probing", "round", "stalled", "start",
@@ -311,7 +313,7 @@ class Progress:
         self.waiting = False
         """A probe was sent and is not answered yet."""
         self.asking = False
-        """The next probe has no entries. The last run was not answered, and nothing is read from disk again before an answer comes."""
+        """Whether the next probe is empty. The last run got no response, so nothing is read from disk until one arrives."""
         self.vain = 0
         """How many runs it refused and installs it did not answer, in a row. Each doubles the pause before the next."""
         self.installing = False
@@ -376,7 +378,7 @@ class Progress:
         return now - self.stalled[1] >= timeout
 
     def refused(self, place: Position, now: float) -> None:
-        """The peer has `place`, and the run behind it arrived damaged: try again after a pause."""
+        """The peer has `place`, and the run behind it arrived corrupt: try again after a pause."""
         self.probe(place)
         self.waiting, self.moved, self.vain = True, now, self.vain + 1
 

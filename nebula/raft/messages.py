@@ -1,6 +1,6 @@
-"""What Raft nodes say to each other. Every message carries its sender's term. Nobody changes a message.
+"""The messages between Raft nodes. Every message carries its sender's term, and is never modified.
 
-Those of which there are many are not `frozen`: Python needs three times as long to make such an object.
+The frequent ones are not `frozen`, because Python takes three times as long to create a frozen object.
 """
 
 from __future__ import annotations
@@ -74,7 +74,7 @@ class AppendReply:
 class AppendReject:
     """The sender's log lacks `prev`; the two logs may agree up to `last_common`.
 
-    If the two are equal, the sender does have that place, and the run behind it arrived damaged.
+    If the two are equal, the sender does have that place, and the run behind it arrived corrupt.
     """
 
     term: Term

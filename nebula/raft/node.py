@@ -2,7 +2,7 @@
 
 Rules that must not be broken: raft/ reads no clock, draws no randomness it was not given, calls nothing. Inputs are
 `step`, `tick`, `propose`, `change`, `transfer`, `persisted`, `ballot_persisted`, `installed`, `applied`; every effect is
-in the `Ready` that the drain asks for once per turn. No promise leaves before it is on disk.
+in the `Ready` that the drain asks for once per reactor turn. No promise leaves before it is on disk.
 
 Each role is an object that exists only while the node has it: `Follower`, `Campaign` (in the elector) while the node
 stands for election, `Leader`. This module has what the roles share: log, ballot, members, commit.
@@ -39,8 +39,9 @@ from nebula.records.compaction import is_filler, rest
 from nebula.records.entries import DATA, MARKER, VOTERS, Entry, Run, StartRecord
 
 LEAP = 1 << 24
-"""Terms by which a peer may be ahead: half a year of one election a second. A peer with a fault may name the last term that a batch has
-room for. A group that followed it there could never elect a leader again."""
+"""The maximum number of terms by which a peer may be ahead: half a year of one election per second. A faulty peer might
+send the largest term that a batch can hold, and a group that adopted it could never elect a leader again.
+"""
 
 
 class Overloaded(NebulaError):
@@ -67,7 +68,7 @@ class RaftSettings:
 
 @dataclass(slots=True)
 class Ready:
-    """What the drain carries out, in this order: send, ballot, reset, truncate, append; then sync and call back."""
+    """The effects that the drain carries out, in this order: send, ballot, reset, truncate, append; then sync and call back."""
 
     messages: list[tuple[Voter, RaftMessage]]
     """They may leave at once: none of them promises anything that is not on disk."""
@@ -377,7 +378,7 @@ class RaftNode:
         return out
 
     def ready(self, *, write: bool = True) -> Ready:
-        """Collect this turn's effects (see `Ready` for the order they are carried out in).
+        """Collect the pending effects (see `Ready` for the order they are carried out in).
 
         Without `write` the log is only cut, because its disk is full, and what is to be written stays pending.
         """
@@ -520,7 +521,7 @@ STEPS: dict[type, Callable[[RaftNode, Voter, Any], None]] = {
 
 
 class Membership:
-    """Who belongs to the group. A change takes effect when it is appended, and is undone when it is truncated.
+    """The group's voters and learners. A change takes effect when it is appended, and is undone when it is truncated.
 
     Dissertation §4.1: "each server adopts C_new as soon as it is added to its log". So nobody waits for a commit, and a
     truncation must find the configuration before.
@@ -582,7 +583,7 @@ class Membership:
 
 
 class LogView(Protocol):
-    """What Raft must know of a log; `storage.NebulaLog` fits by shape."""
+    """The log interface that Raft needs, implemented by `storage.NebulaLog`."""
 
     def start(self) -> Position: ...
     def end(self) -> Position: ...
@@ -596,7 +597,7 @@ class LogView(Protocol):
         """Whole batches from `place` on; at least one if there is any."""
 
     def report_corruption(self, what: str) -> NoReturn:
-        """Report that durable bytes of this log are damaged. Always raises, and that exception stops the replica."""
+        """Report that durable bytes of this log are corrupt. Always raises, and that exception stops the replica."""
 
     def configs(self) -> list[GroupMembers]:
         """The start record's membership, then every change in the log, oldest first."""
@@ -744,7 +745,7 @@ class Tail:
         return Run(tuple(chunks), end, size)
 
     def check(self, place: Position, max_bytes: int) -> None:
-        """Check the bytes that a peer refused as damaged, from `place` on. If they are damaged here too, `report_corruption` raises."""
+        """Check the bytes that a peer refused as corrupt, from `place` on. If they are corrupt here too, `report_corruption` raises."""
         try:
             entries_of(self.run(place, max_bytes), place)
         except InvalidBatch as bad:

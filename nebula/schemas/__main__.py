@@ -1,4 +1,4 @@
-"""The process in which a node has schemas parsed and values decoded. What strangers send may take any time and memory there, or crash.
+"""The process in which a node has schemas parsed and values decoded. Untrusted input may use any time and memory there, or crash it.
 
 A line of standard input is a task and its arguments as JSON. A line of standard output has its result, or a refusal's number and text.
 Its argument is an empty folder for temporary files.

@@ -1,8 +1,8 @@
 """RegistryCall: one request of Confluent's API, answered from a `SchemaStore`. A change is not made here: it is left in `records`.
 
-Rights are those on the subject's topic: `orders-key` and `orders-value` belong to `orders`, and any other subject to a topic of its own
-name. Reading needs DESCRIBE, registering WRITE, deleting DELETE, and configs and modes ALTER_CONFIGS. Who may read a schema may read
-those that it refers to.
+ACLs are those of the subject's topic: `orders-key` and `orders-value` belong to `orders`, and any other subject to a topic of
+its own name. Reading needs DESCRIBE, registering WRITE, deleting DELETE, and configs and modes ALTER_CONFIGS. A client that may
+read a schema may also read those that it refers to.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ MAX_REQUEST_BYTES, MAX_RECORD_BYTES, MAX_SUBJECT_LENGTH = 2 << 20, 1_000_000, 50
 MAX_TOTAL_SCHEMA_BYTES, MAX_SUBJECTS = 128 << 20, 50_000
 """Of all schemas, and subjects with those that have only a config: each node has them in memory."""
 MAX_LISTED_BYTES = 32 << 20
-"""Bytes of schemas in one answer, which is made in one turn."""
+"""The maximum bytes of schemas in one response, which is built without yielding to the reactor."""
 HIGHEST = (1 << 31) - 1
 ROUTES = {
     "GET schemas": "schemas", "GET schemas/types": "types", "GET schemas/ids/*": "by_id", "GET schemas/guids/*": "by_guid",
@@ -74,7 +74,7 @@ Parse = Callable[..., Awaitable[Any]]
 
 
 class TopicPermissions(Protocol):
-    """What the one who asks may do to a topic, or without one to the cluster."""
+    """The caller's permissions on a topic or, without a topic, on the cluster."""
 
     def may(self, operation: str, topic: str | None) -> bool: ...
     def denied(self, operation: str, topic: str | None) -> str:
@@ -82,7 +82,7 @@ class TopicPermissions(Protocol):
 
 
 class RegistryRequest(NamedTuple):
-    """What somebody asks, in a form that can travel between nodes."""
+    """A registry request, in a form that can be forwarded between nodes."""
 
     method: str
     path: Sequence[str]
@@ -119,7 +119,7 @@ class RegistryCall:
         self._name, self._arguments, self._named_context = request.route()
         self._context = self._named_context or DEFAULT
         self.records: list[SchemaRecord] = []
-        """What must be in the topic before the answer is given."""
+        """The records that must be in the topic before the response is sent."""
 
     async def answer(self) -> Any:
         """JSON; a string is sent as it is. :raises RegistryRefusal: with Confluent's code."""
@@ -190,7 +190,7 @@ class RegistryCall:
         """Where a version is looked for: a request that names no context also finds the subject in others."""
         return [subject] if self._named_context else self._store.namesakes(subject)
 
-    # ── rights ──────────────────────────────────────────────────────────────────────────────────────────────────────
+    # ── authorization ───────────────────────────────────────────────────────────────────────────────────────────────
 
     def _need(self, operation: str, subject: str) -> None:
         if not self._rights.may(operation, topic_of(subject)):
@@ -544,7 +544,7 @@ class RegistryCall:
     # ── deleting ────────────────────────────────────────────────────────────────────────────────────────────────────
 
     def _deletable(self, subject: str, versions: list[SchemaVersion]) -> None:
-        """What a version refers to must stay as long as its id finds it."""
+        """Check that the versions can be deleted. A referenced version must stay as long as its referrer can be looked up by ID."""
         self._writable(subject)
         going, permanent = {each[:2] for each in versions}, self._flag("permanent")
         found = [
@@ -708,7 +708,7 @@ class RegistryCall:
 
 
 def topic_of(subject: str) -> str | None:
-    """The topic whose rights hold for a subject; None for a whole context."""
+    """The topic whose ACLs apply to a subject; None for a whole context."""
     return re.sub(r"(?<=.)-(key|value)$", "", context_of(subject)[1]) or None
 
 

@@ -203,7 +203,7 @@ class AvroParser:
         self.named: dict[str, AvroType] = {}
         """By full name. A name may be defined again, if all definitions are alike."""
         self.flaws: list[str] = []
-        """What Java refuses and release 0.2.0 has stored. The parser ignores it."""
+        """Flaws that Java rejects but release 0.2.0 has stored. The parser ignores them."""
         self._types: list[AvroType] = []
 
     def parse(self, text: str) -> AvroType:

@@ -50,7 +50,7 @@ class SchemaVersion(NamedTuple):
     deleted: bool
     """Softly: its id still finds it."""
     content: dict[str, Any]
-    """What makes the schema: its `schema`, and `schemaType`, `references`, `metadata` and `ruleSet` where it has them."""
+    """The schema's defining fields: `schema`, and `schemaType`, `references`, `metadata` and `ruleSet` if present."""
     timestamp: int = 0
     """Of its record, in milliseconds; 0 if that is not known."""
 
@@ -70,7 +70,7 @@ class SchemaVersion(NamedTuple):
 
 
 def content_of(said: dict[str, Any]) -> dict[str, Any]:
-    """What a request or a record says of a schema. :raises ValueError: it is not of the right form."""
+    """Extract a schema's defining fields from a request or a record. :raises ValueError: they are malformed."""
     content = {name: said[name] for name in ("schemaType", "references", "metadata", "ruleSet") if said.get(name)}
     kind, references = content.get("schemaType", "AVRO"), content.get("references", [])
     if not isinstance(said.get("schema"), str) or not said["schema"].strip():

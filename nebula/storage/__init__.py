@@ -26,10 +26,10 @@ The journal
 The checkpoint and the mark
     The checkpoint is a place that was both committed and synced here. Recovery need not read what lies before it. The mark
     (`durability.py`) is where the last sync round is known to have ended. A batch that fails its checks before either of them has
-    rotted, because it was durable once. Behind both it may be a torn write, and recovery cuts the log there. A checksum alone
-    cannot tell rot from a torn write (durability rule 4).
+    been corrupted, because it was durable once. Behind both it may be a torn write, and recovery cuts the log there. A checksum alone
+    cannot tell corruption from a torn write (durability rule 4).
 
-What each crash leaves behind, and what the next start does with it
+What each crash leaves behind, and how the next start recovers
     *append*: any subset of the sectors since the last sync. The log is cut at the first batch that is not whole. A torn
     tail is not an entry, so no offset changes.
     *roll*: the full segment with a torn tail, and perhaps its successor. A successor that does not begin where the chain
@@ -43,22 +43,22 @@ What each crash leaves behind, and what the next start does with it
     *delete_before*: `start` is replaced first; segments wholly before it are leftovers.
     *compaction*: old segments, new ones, or some of both; `Compaction` in `log.py` goes through its steps.
     *checkpoint, start, cleaning, quarantine, fence*: the old file or the new one.
-    *the process alone*: bytes that are only in the page cache. After a failed fsync the kernel counts them as written, and a
+    *the process alone*: bytes that are only in the page cache. After a failed fsync the OS counts them as written, and a
     later fsync skips them. So everything behind the mark is written again, and synced, before Raft may count it as persisted.
     If that fails, so does the start.
     *new logs, made together*: start files that are torn, or not on disk yet. A log gets its mark only when its start file is
     durable. If there is no mark, a whole start file is written again, and a torn one means that the log is made anew.
 
 Bit rot
-    Every start finds rot in the checkpoint's last batch, and between the checkpoint and the mark. Elsewhere it is found by a read
-    that meets a broken chain, by the scrubber, or by ``open(verify=True)``. First the `quarantine` file records how far the log had
-    reached. Then the log is cut at the rot, and the leader sends the rest again. What was cut off is kept until then, in case
-    that all replicas are damaged (`cut_off_segments.py`). Raft neither campaigns nor votes until the log is back at that place. While
-    the node runs, the log is read in steps for this (`survey.py`). The only replica of a log is not cut, and is not opened
-    either. A damaged start file or ballot snapshot stops the start.
+    Every start finds corruption in the checkpoint's last batch, and between the checkpoint and the mark. Elsewhere it is found
+    by a read that meets a broken chain, by the scrubber, or by ``open(verify=True)``. First the `quarantine` file records how
+    far the log had reached. Then the log is cut at the corruption, and the leader sends the rest again. What was cut off is
+    kept until then, in case all replicas are corrupt (`cut_off_segments.py`). Raft neither campaigns nor votes until the log is
+    back at that place. While the node runs, the log is read in steps for this (`survey.py`). The only replica of a log is not
+    cut, and is not opened either. A corrupt start file or ballot snapshot stops the start.
 
 A full disk
-    If there is no room for a write, `append` takes back what it wrote and raises: the log ends where it ended before. If there is
+    If there is no space for a write, `append` takes back what it wrote and raises: the log ends where it ended before. If there is
     none for a checkpoint, an index or a mark, that is left out. Only moving a checkpoint or a mark back must not
     fail: then the error is raised, and the caller frees the node's ballast and tries again (`broker/disk/space.py`).
 
@@ -68,8 +68,8 @@ Off the hot path
     them first withdraws the background's jobs on the log's files (`background.py`).
 
 Caveats
-    Sealed segments (the full ones, which do not change) are not read at a start. Rot there is found by a reader, by the scrubber
-    (`scrub.py`), or with ``verify``. After a power cut the marks are up to a second old. Rot behind them looks like a torn tail
+    Sealed segments (the full ones, which do not change) are not read at a start. Corruption there is found by a reader, by the scrubber
+    (`scrub.py`), or with ``verify``. After a power cut the marks are up to a second old. Corruption behind them looks like a torn tail
     and is cut.
 
 All files are used through a `Disk`. Nothing here knows a clock, a thread or a real file.

@@ -7,7 +7,7 @@ every group's newest ballot, and later ballots are appended. So:
 * A bad later record was left by a crash. It was never synced, so nothing was promised by it. The next snapshot leaves it out, and
   is durable before the journal is used.
 
-Caveat: rot in a record that was appended since the last start looks like the second case, and the record is dropped.
+Caveat: corruption in a record that was appended since the last start looks like the second case, and the record is dropped.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ class BallotJournal:
 
     @classmethod
     def open(cls, disk: Disk, directory: str) -> BallotJournal:
-        """Read the journal, and begin it anew. :raises StartRefused: the snapshot in it is damaged."""
+        """Read the journal, and begin it anew. :raises StartRefused: the snapshot in it is corrupt."""
         journal = cls(disk, NodeLayout(directory).ballots)
         if disk.exists(journal._path):
             journal._load(disk.read_file(journal._path))

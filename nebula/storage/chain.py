@@ -51,7 +51,7 @@ UnsyncedRange = tuple[File, Segment, int]
 
 
 class ChainJournal(Protocol):
-    """What one log needs of the node's journal (`journal.py`)."""
+    """The interface of the node's journal (`journal.py`) to one log."""
 
     def track(self, files: SegmentFiles, base: Position) -> None:
         """Record that a frame has an entry for this segment."""
@@ -84,7 +84,7 @@ class Chain:
         :param outline: notes markers and membership changes.
         :param rows: the segments that are there. Without any, the first one begins at the log's start.
         :param active: the file and the index of the last one.
-        :param report_corruption: called when durable bytes are damaged.
+        :param report_corruption: called when durable bytes are corrupt.
         """
         self.files = files
         self._sealed = sealed
@@ -97,7 +97,7 @@ class Chain:
         self.appended = 0
         """How many bytes were appended since the log was opened."""
         self.cursors: dict[tuple[str, Position | Offset], tuple[Position, int, Position]] = {}
-        """What somebody has read up to -> (segment's base, index in the file, place in the log)."""
+        """Read cursors: the point that a reader has reached -> (segment's base, index in the file, position in the log)."""
         self.rows = rows
         """The segments, oldest first. Only this class changes them."""
         self.active = active or self._begin(outline.start.position)
@@ -510,8 +510,9 @@ class LogReader:
     def read_records_at(self, offset: Offset, max_bytes: int, below: Offset) -> list[Buffer]:
         """Whole batches, from the one that has `offset` on, up to the offset `below`. A read stops before a marker.
 
-        The first batch is checked for damage. Clients check the others, and ask again for the one that is damaged: then it is the first.
-        The only replica of a log gives out a damaged batch: so clients can say what is wrong, and go on behind it.
+        The first batch is checked for corruption. Clients check the others, and ask again for the one that is corrupt: then it
+        is the first. The only replica of a log gives out a corrupt batch: so clients can say what is wrong, and go on behind
+        it.
         """
         number = at = size = 0
         place = self._outline.start.position
@@ -532,7 +533,7 @@ class LogReader:
                         break
                 size, place = size + width, batch.end
         except DamagedLog:
-            # A lone replica goes on: there is no other to read what comes before the damage from.
+            # The only replica returns what it has read: no other replica could serve the records before the corruption.
             if not size or not self._outline.is_alone:
                 raise
         if not size:

@@ -59,7 +59,7 @@ class Checkpoint:
 
     @classmethod
     def decode(cls, data: bytes) -> Checkpoint:
-        """Decode the file's content. :raises DecodeError: it is damaged."""
+        """Decode the file's content. :raises DecodeError: it is corrupt."""
         body = checked_body(data, "a checkpoint")
         try:
             generation, position, terms, configs, rows, *listed = json.loads(body)
@@ -75,7 +75,7 @@ class Checkpoint:
             raise DecodeError(f"a checkpoint that does not decode: {bad}") from bad
 
     def whole(self, disk: Disk, layout: LogLayout) -> Checkpoint | None:
-        """This checkpoint with the rows of all segments; None if its list is lost or damaged."""
+        """This checkpoint with the rows of all segments; None if its list is lost or corrupt."""
         if self.listed is None:
             return self
         checksum, first, end = self.listed

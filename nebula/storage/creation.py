@@ -31,9 +31,9 @@ def log_exists(disk: Disk, path: str) -> bool:
 def is_half_made(disk: Disk, path: str, mark: tuple[int, Position] | None) -> bool:
     """Did a power cut interrupt the creation of this log? Then its start file is torn, and there are no records.
 
-    `mark` is the group's mark: (generation, place). If it is above the start, there are two cases. Either it belongs to this log, and
-    the start file has rotted, which an operator must decide about. Or it belongs to an earlier log in the same place: then there is a
-    quarantine file.
+    `mark` is the group's mark: (generation, place). If it is above the start, there are two cases. Either it belongs to this
+    log, and the start file has been corrupted, which an operator must decide about. Or it belongs to an earlier log in the same
+    place: then there is a quarantine file.
     """
     try:
         decode_start(disk.read_file(start_file(path)))

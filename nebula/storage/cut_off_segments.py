@@ -1,6 +1,6 @@
-"""CutOffSegments: what a repair has cut off a damaged log. It is kept until the log has come as far again.
+"""The segments that a repair has cut off a corrupt log. They are kept until the log has reached the same position again.
 
-As a rule nobody needs it, because the other replicas have the records. But if all of them are damaged, nobody can send what was cut
+They are normally not needed, because the other replicas have the records. But if all of them are corrupt, nobody can send what was cut
 (scenario 7). These files may then hold the only copies of whole records.
 
 They are in the directory `damaged`, below the log's own. It is a log itself: a copy of the start file, and segments under their names. So
@@ -28,12 +28,12 @@ class CutOffSegments:
         self._files = files
         self._kept = SegmentFiles(files.disk, LogLayout(files.layout.remains), files.generation)
         self._left: list[Position] | None = None
-        """What is kept, as `let_go` knows it; None until it looks."""
+        """The kept segments, as cached by `let_go`; None until it has listed them."""
 
     def keep(self, shortened: Position | None, removed: Iterable[Position]) -> None:
         """Keep the segment that is about to be shortened, if there is one, and those that are about to be removed.
 
-        :raises OSError: there is no room. Then nothing must be cut.
+        :raises OSError: there is no space. Then nothing must be cut.
         """
         disk, layout = self._disk, self._kept.layout
         disk.makedirs(layout.directory)

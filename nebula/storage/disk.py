@@ -60,7 +60,7 @@ class Disk(Protocol):
     def sync_files(self, paths: Sequence[str]) -> None:
         """Make the content of these files durable, and the deletion of those that are gone. Any thread may call this.
 
-        :raises OSError: also if a sync of any log's file has failed before, because the kernel reports that only once.
+        :raises OSError: also if a sync of any log's file has failed before, because the OS reports that only once.
         """
 
     def read_file(self, path: str) -> bytes: ...
@@ -81,7 +81,7 @@ FULL = frozenset({errno.ENOSPC, errno.EDQUOT}) | NONE_LEFT
 
 
 def is_full(error: BaseException) -> bool:
-    """Does this error only say that there is no room at the moment: on the disk, or for one more open file?"""
+    """Whether the error only means a temporary lack of disk space or file descriptors."""
     return isinstance(error, OSError) and error.errno in FULL
 
 

@@ -153,7 +153,7 @@ class SyncMarks:
             self._file.sync()
 
     def sync_soon(self, background: Background) -> None:
-        """Sync the file in the background, if anything was written and no sync is under way."""
+        """Sync the file in the background, if anything was written and no sync is in progress."""
         if not self._unsynced or self._syncing:
             return
         self._unsynced, self._syncing = False, True
@@ -187,7 +187,9 @@ class SyncMarks:
             self._unsynced = True
 
     def close(self) -> None:
-        """Make the marks durable, and close the file: logs without a new checkpoint have nothing else to tell rot from a torn tail."""
+        """Make the marks durable, and close the file: logs without a new checkpoint have nothing else to tell
+        corruption from a torn tail.
+        """
         with suppress(OSError):  # the disk has failed, and an old mark does no harm
             self.write_moved()
             self._file.sync()

@@ -1,11 +1,11 @@
-"""EndedTransactions: what a compaction pass knows of the transactions in its segments. All of them are over.
+"""Compaction of the transactions in a pass's segments, all of which have ended.
 
 1. The records of aborted transactions go.
 2. The end of a transaction stays as long as one of its records. After that it stays for `delete.retention.ms`, like a tombstone: a reader
    that has just got some of the records still finds out how it ended.
 3. Then it goes, unless a replica may read the log from a place where the transaction was open: it would wait for the end for ever.
-4. The end of an aborted transaction stays at least until readers are not told of that any more: they leave out all that its producer has
-   written up to there.
+4. The end of an aborted transaction stays at least as long as fetch responses list that transaction: readers skip all that its
+   producer has written up to there.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from nebula.records.compaction import dated
 
 
 class EndedTransactions:
-    """It is asked for the batches of a log in their order."""
+    """Decides which transactional batches to keep. It must be given a log's batches in order."""
 
     def __init__(
         self, aborted: Iterable[tuple[int, Offset, Offset]] = (), kept: Collection[int] = (), settled: Offset = 0
@@ -55,9 +55,9 @@ class EndedTransactions:
     def rewritten(
         self, batch: memoryview, header: Header, *, needed: bool, now_ms: int, delete_after_ms: int
     ) -> memoryview | bytes | None:
-        """What stands in the place of a batch that ends a transaction: itself, itself with the time when it may go, or nothing.
+        """Return the replacement of a transaction marker: itself, itself with a delete horizon, or None.
 
-        :param needed: it says in which epoch its producer goes on.
+        :param needed: the marker holds its producer's current epoch.
         """
         number = header.producer_id
         if needed or number in self._alive:

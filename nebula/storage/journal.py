@@ -8,7 +8,7 @@ synced segment, and reads and recovery know nothing of the journal. `journal_for
 Rules:
 
 1. A batch is acknowledged when it is in a synced frame, or synced in its segment. Large writes *bypass* the journal and have their segments
-   synced, and so do all writes while the ring has no room. Frames and bypasses share one queue of sync rounds, so no frame counts before
+   synced, and so do all writes while the ring is full. Frames and bypasses share one queue of sync rounds, so no frame counts before
    an earlier bypass. The name of a new segment is synced in the round of its first frame.
 2. A checkpoint notes the ring's head, syncs the segments, waits for the sync rounds in flight, and only then moves the ring's start.
    Compaction leaves a segment alone while a replay could write to it.
@@ -20,7 +20,7 @@ Rules:
 6. Before a log is truncated or repaired, its segments are synced and it gets a *fence*: a replay skips its earlier entries. A log that
    starts over, or is deleted and created again, has a new generation, so the old entries name files that are not its own.
 7. A failed sync is final (durability rule 3). The ring's start stays, so the next replay writes the bytes again. A segment's descriptor
-   is not closed before the segment is synced, because the kernel may forget a failed write-back of a file that nobody has open.
+   is not closed before the segment is synced, because Linux may forget a failed write-back of a file that nobody has open.
 8. The segment is written first, so a write that finds no disk space is taken back and never journaled. A replay without space fails, and
    keeps the journal.
 9. Batches of topics with write.caching are journaled too, only later. A frame takes all of a log's unsynced bytes, so a change of that
@@ -72,12 +72,12 @@ class JournalSettings:
 
     initial_bytes: int = 1 << 20
     bytes_per_log: int = 64 << 10
-    """The ring grows ahead of the load by this for each log: with many logs, a turn that finds it full has to sync many files."""
+    """The ring grows ahead of the load by this much per log: with many logs, a full ring forces many files to be synced."""
     max_bytes: int = 64 << 20
     """A frame takes at least one block, so half of this lasts for 8,192 turns."""
     bypass_bytes: int = 256 << 10
     bypass_bytes_per_log: int = 32 << 10
-    """From both sizes on, syncing the segments is cheaper than writing a turn's bytes twice."""
+    """Above both sizes, syncing the segments is cheaper than writing the bytes twice."""
     min_age_s: float = 1.0
     age_per_log_s: float = 0.1
     max_age_s: float = 30.0

@@ -7,7 +7,7 @@
         marks                                       how far each log is known to be synced; see `durability.py`
         journal                                     recent writes of all logs; see `journal.py`
         ballast                                     a few MiB that are given up when the disk is full
-        events, events.old                          what happened on the node, for people; may be deleted
+        events, events.old                          the node's event log; may be deleted
         w2/, w3/                                    the data directories of the machine's other workers, if it has any
         partitions/
             GROUP-NAME/                             a log: one replica of a partition (TOPIC-INDEX), or of the controller

@@ -14,7 +14,7 @@ Rules:
 
 1. `append` writes and never syncs. `truncate`, `reset` and `delete_before` are durable when they return.
 2. Appended entries count as persisted only after `synced`. Before that the checkpoint does not pass them.
-3. Damage is never hidden by cutting it off: it raises `DamagedLog` and leaves a quarantine file for the next start.
+3. Corruption is never hidden by cutting it off: it raises `DamagedLog` and leaves a quarantine file for the next start.
 4. A method that changes more than the last segment first settles the log's background jobs.
 
 The package's docstring says what each kind of crash leaves behind.
@@ -73,7 +73,9 @@ class NebulaLog(Outlined):
         self.quarantine = found.quarantine
         """How far the log had reached before it was cut at bit rot; None if nothing is missing."""
         self.returned = found.returned
-        """The quarantine has another reason than rot: an earlier replica, which was moved away, had come so far."""
+        """Whether the quarantine is due to an earlier replica that reached this position and was moved away, rather
+        than to corruption.
+        """
         self._remains = CutOffSegments(files)
         self.snapshots = Snapshots(files.disk, files.layout)
         self._jobs = LogJobs(background)
@@ -127,10 +129,10 @@ class NebulaLog(Outlined):
 
         :param verify: read every byte, and do not believe the checkpoint.
         :param background: does slow work elsewhere. Without it that is done in place.
-        :param mark: says how far the log was synced. Without it rot behind the checkpoint looks like a torn tail.
+        :param mark: says how far the log was synced. Without it corruption behind the checkpoint looks like a torn tail.
         :param level: says which releases must be able to read the files. Without it, only this one.
         :param journal: the node's journal, if it may hold this log's writes. It must have been replayed.
-        :raises DecodeError: the start file is damaged. Nothing is deleted because of that.
+        :raises DecodeError: the start file is corrupt. Nothing is deleted because of that.
         """
         layout = LogLayout(path)
         generation, start = decode_start(disk.read_file(layout.start))
@@ -150,7 +152,7 @@ class NebulaLog(Outlined):
         self.beginning.let_go()
         self._jobs.settle()
         if save:
-            with suppress(OSError, DamagedLog):  # the disk has failed or is damaged, and the next start will find out
+            with suppress(OSError, DamagedLog):  # the disk has failed or is corrupt; the next start will detect that
                 self.checkpoint()
         self._chain.close()
 
@@ -171,7 +173,7 @@ class NebulaLog(Outlined):
 
     @property
     def chain(self) -> Chain:
-        """For lanes, which write to the last segment themselves."""
+        """The chain, for the fast path, which writes to the last segment itself."""
         return self._chain
 
     def rows(self) -> list[Segment]:
@@ -232,11 +234,11 @@ class NebulaLog(Outlined):
         return self._reader.max_timestamp()
 
     def scrub(self, row: Segment) -> Generator[None, None, ScrubResult]:
-        """Job: check a sealed segment for rot (`scrub.scrub`)."""
+        """Job: check a sealed segment for corruption (`scrub.scrub`)."""
         return scrub(self._files.disk, self._files.segment(row.base), row)
 
     def report_corruption(self, what: str) -> NoReturn:
-        """Durable bytes are damaged. The next start will read the whole log, and its replica gives no vote before it is repaired.
+        """Durable bytes are corrupt. The next start will read the whole log, and its replica gives no vote before it is repaired.
 
         The only replica of a log cannot be repaired. So the next start reads no more of it than usual, and opens it if that is whole.
 
@@ -397,7 +399,7 @@ class Compaction:
     result of the last one. Everything in this module is short and runs on the reactor's thread. These are the steps of a pass, and what
     a crash leaves of them:
 
-    1. *Begin*: the `cleaning` file says, durably, that a pass is under way. If a crash follows, the next start believes neither the
+    1. *Begin*: the `cleaning` file says, durably, that a pass is in progress. If a crash follows, the next start believes neither the
        checkpoint's rows nor the indexes. It reads the whole log, and the chain of batches decides.
     2. *Map*: find the last offset of each key in the part that was not compacted yet, as far as memory allows (`MAP_BYTES`). Nothing
        is written.
@@ -405,7 +407,7 @@ class Compaction:
     4. *Take over*: the `.cleaned` file gets the name of the group's first segment. That name is durable before the group's other
        segments are removed. After a crash the first segment's file is the old one or the new one. Behind the old one the chain goes on
        with the group's other segments. Behind the new one it goes on with what followed the group, and the others are removed.
-    5. *End*: write a checkpoint with the present rows. Then the `cleaning` file says that no pass is under way, and how far the log is
+    5. *End*: write a checkpoint with the present rows. Then the `cleaning` file says that no pass is in progress, and how far the log is
        compacted.
 
     `nebula.records.compaction` has the rules for a batch. Segments are rewritten oldest first. So when a tombstone is removed, the older
@@ -512,7 +514,7 @@ class LogStart:
     offset behind that, and is where the log begins for consumers.
 
     The start record is durable before anything in front of it is deleted. It is written in the background (`write`, then
-    `begin`), or in place (`move`). If the log is cut meanwhile, the old record is written again: nobody was told of the new one.
+    `begin`), or in place (`move`). If the log is cut meanwhile, the old record is written again: the new one was never reported.
     """
 
     def __init__(

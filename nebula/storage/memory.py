@@ -24,7 +24,7 @@ class MemoryLog(Outlined):
     """A log that keeps its entries in a list. Its memory grows with the log, so a broker cannot use it."""
 
     quarantine: Position | None = None
-    """Memory does not rot."""
+    """Always None: an in-memory log cannot be corrupted."""
     compacted: Offset = 0
     """Nothing compacts it."""
 
@@ -44,7 +44,7 @@ class MemoryLog(Outlined):
         """Nothing to close."""
 
     def report_corruption(self, what: str) -> NoReturn:
-        """Memory does not rot, so the caller has a bug. :raises InvariantBroken: always."""
+        """An in-memory log cannot be corrupted, so the caller has a bug. :raises InvariantBroken: always."""
         raise InvariantBroken(what)
 
     # ── Raft's view ─────────────────────────────────────────────────────────────────────────────────────────────────

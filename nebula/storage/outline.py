@@ -1,4 +1,4 @@
-"""What a log knows without its records: its start, its terms and its memberships. `NebulaLog` and `MemoryLog` have one each."""
+"""A log's metadata: its start, terms and memberships. `NebulaLog` and `MemoryLog` each have one."""
 
 from __future__ import annotations
 

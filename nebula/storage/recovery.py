@@ -10,7 +10,7 @@ Rules:
    nothing: they may be only in the page cache, which also keeps them after a failed fsync. So everything behind the mark is written
    again, in place, and synced, and so are the names of segments that begin there.
 4. A cut is durable before anything can be appended behind it.
-5. The log of a group with one voter is not cut for bit rot. What lies behind the rot may be whole, and nobody else has all of it.
+5. The log of a group with one voter is not cut for bit rot. What lies behind the corruption may be whole, and nobody else has all of it.
 6. What is cut off any other log for bit rot is kept beside it until the log has come as far again (`cut_off_segments.py`).
 """
 
@@ -74,13 +74,13 @@ class Recovery:
         """Up to here the log was certainly durable once."""
         self._had = had
         self._has_remains = False
-        """Was something cut off damage, and kept?"""
+        """Whether data was cut off because of corruption, and kept."""
         self._surveyed = False
-        """The log was read whole after rot was found, and the checkpoint describes what is left (`survey.py`)."""
+        """The log was read whole after corruption was found, and the checkpoint describes what is left (`survey.py`)."""
         self._was_replicated = False
         """The log was quarantined for corruption, which happens only while its group has other voters."""
         self.returned = False
-        """Nothing rotted. The replica was moved away, and is made anew (`creation.py`)."""
+        """Whether the replica was moved away and is being recreated (`creation.py`), rather than corrupt."""
         self._claimed: Checkpoint | None = None
         """The checkpoint, as long as the chain has not reached it."""
         self.segments: list[Segment] = []
@@ -342,7 +342,7 @@ class Recovery:
             self._disk.sync_dir(self._layout.directory)
 
     def _keep(self, removed: list[Position]) -> None:
-        """Keep what is cut off damage, for the case that no other replica can send it."""
+        """Keep the data that is cut off because of corruption, in case no other replica can send it."""
         last, file = self.segments[-1] if self.segments else None, self.active.file if self.active is not None else None
         shortened = (
             last is not None

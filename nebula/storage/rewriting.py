@@ -52,7 +52,7 @@ class CompactionPlan:
         return self.files.disk.open(self.files.segment(segment.base))
 
     def begin(self) -> RewritingSteps:
-        """Job: record in the `cleaning` file that a pass is under way."""
+        """Job: record in the `cleaning` file that a pass is in progress."""
         cleaning = Cleaning(self.files.generation, self.clean, running=True)
         self.files.disk.replace_file(self.files.layout.cleaning, cleaning.encode())
         yield
@@ -190,7 +190,7 @@ def _rewrite_one(plan: CompactionPlan, keys: KeyMap, segment: Segment, writer: S
 
 
 def _kept(plan: CompactionPlan, keys: KeyMap, header: Header, data: memoryview, settled: Offset) -> Buffer | None:
-    """What stands in the place of a batch: `data` itself if nothing changes, None if nothing is left of it."""
+    """Return a batch's replacement: `data` itself if nothing changes, None if nothing remains."""
     ended, needed, below = plan.ended, header.base_offset in plan.needed, keys.end.offset
     if header.is_control:
         if header.base_offset >= below or not ends_transaction(header):
@@ -214,7 +214,7 @@ def _kept(plan: CompactionPlan, keys: KeyMap, header: Header, data: memoryview, 
 
 
 def _batches(file: File, segment: Segment) -> Generator[tuple[FoundBatch, memoryview], None, None]:
-    """Every batch of a segment with its bytes, after a check. :raises DamagedLog: a batch is damaged."""
+    """Every batch of a segment with its bytes, after a check. :raises DamagedLog: a batch is corrupt."""
     end = segment.base
     for batch in walk(file, 0, segment.base, segment.size):
         data = file.pread(batch.header.size, batch.at)
@@ -252,7 +252,7 @@ class SegmentWriter:
         self._add(batch, data)
 
     def begin_writing(self, plan: CompactionPlan, old: Segment) -> RewritingSteps:
-        """What comes next is not as in the old segment: write what was the same, unless that is done."""
+        """The output is about to differ from the old segment: copy the identical prefix, unless that is already done."""
         if not self._is_same:
             return
         self._is_same = False
@@ -318,7 +318,7 @@ FEW = 50_000
 IN_BUCKET = 64
 """Rows that a bucket has on average when the map is full. All of them are looked through for a key."""
 FILL = [bytes(DIGEST - 1 - length) + bytes([length]) for length in range(DIGEST)]
-"""What makes a short key as long as a digest. It ends in the key's length, so that no other short key becomes the same."""
+"""Padding that extends a short key to the length of a digest. It ends with the key's length, so padded keys never collide."""
 OFFSET = Struct(">Q")
 
 

@@ -33,7 +33,7 @@ def scrub(disk: Disk, path: str, segment: Segment) -> Generator[None, None, Scru
             block = file.pread(min(STEP_BYTES, segment.size - at), at)
             size, offset, _newest, _last, count, *_ = follow(block, end.offset, end.term, 0)
             at, end, batches = at + size, Position(end.term, offset), batches + count
-            if not size:  # a control batch, a transaction, another term, a batch longer than the block, or damage
+            if not size:  # a control batch, a transaction, another term, a batch longer than the block, or corruption
                 before = at
                 for batch in walk(file, at, end, segment.size, check=True):
                     at, end, batches = at + batch.header.size, batch.end, batches + 1

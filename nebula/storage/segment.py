@@ -28,7 +28,7 @@ FIRST_BLOCK = 8 << 10
 
 
 class DamagedLog(NebulaError):
-    """Durable bytes of a log are damaged. The partition stops, and its next start finds out how much is left."""
+    """Durable bytes of a log are corrupt. The partition stops, and its next start finds out how much is left."""
 
     code = "NEB-1303"
 
@@ -146,7 +146,7 @@ def rebuild(file: File, segment: Segment) -> SparseIndex:
 
 
 def transaction_end(file: File, batch: FoundBatch) -> TransactionEnd | None:
-    """What a batch says that ends a transaction; None for any other. :raises DamagedLog: it cannot be read."""
+    """Decode a transaction marker; None for any other batch. :raises DamagedLog: it cannot be read."""
     if not ends_transaction(batch.header):
         return None
     try:
@@ -256,7 +256,7 @@ class SparseIndex:
 
     @classmethod
     def decode(cls, data: bytes, base: Position, size: int, last: LastBatch) -> SparseIndex | None:
-        """Decode the index of a segment. None if it is damaged, or belongs to other bytes than these."""
+        """Decode the index of a segment. None if it is corrupt, or belongs to other bytes than these."""
         if len(data) < _HEAD.size + _MARK.size or (len(data) - _HEAD.size) % _MARK.size:
             return None
         magic, crc, covers, *ends = _HEAD.unpack_from(data)

@@ -12,10 +12,10 @@ from nebula.model import START, DecodeError, Position
 from nebula.records.entries import StartRecord, checked_body, checksummed
 from nebula.storage.layout import SegmentFiles
 
-# The start file: the start record, and the generation that tells this log's segments from those before a reset.
-#
-# A reset replaces this file once. From that moment segments of an older generation do not count, even if they are removed later. A
-# damaged start file stops the partition. Nothing is ever deleted because of it (durability rule 10, scenario 18).
+# The start file: the start record, and the generation that tells this log's segments from those before a reset.  A
+# reset replaces this file once. From that moment segments of an older generation do not count, even if they are removed
+# later. A corrupt start file stops the partition. Nothing is ever deleted because of it (durability rule 10, scenario
+# 18).
 
 _HEAD = struct.Struct(">4sII")
 """Magic, CRC-32C of what follows it, generation."""
@@ -28,7 +28,7 @@ def encode_start(generation: int, start: StartRecord) -> bytes:
 
 
 def decode_start(data: bytes) -> tuple[int, StartRecord]:
-    """The generation and the start record. :raises DecodeError: the file is damaged."""
+    """The generation and the start record. :raises DecodeError: the file is corrupt."""
     if len(data) < _HEAD.size:
         raise DecodeError("a start file cut short")
     magic, crc, generation = _HEAD.unpack_from(data)
@@ -42,7 +42,7 @@ def decode_start(data: bytes) -> tuple[int, StartRecord]:
 SURVEYED = "surveyed"
 """The log was read whole after bit rot was found, and the checkpoint describes what is left (`survey.py`)."""
 RETURNED = "returned"
-"""Nothing rotted. The replica was moved away, and is made anew (`creation.py`)."""
+"""The note for a replica that was moved away and is being recreated (`creation.py`), rather than corrupt."""
 
 
 def encode_quarantine(place: Position, note: str = "") -> bytes:
@@ -51,7 +51,7 @@ def encode_quarantine(place: Position, note: str = "") -> bytes:
 
 
 def decode_quarantine(data: bytes) -> tuple[Position, str]:
-    """The place and the note. :raises DecodeError: the file is damaged."""
+    """The place and the note. :raises DecodeError: the file is corrupt."""
     try:
         term, offset, *note = json.loads(data)
         return Position(term, offset), note[0] if note else ""
@@ -59,14 +59,13 @@ def decode_quarantine(data: bytes) -> tuple[Position, str]:
         raise DecodeError(f"a quarantine file that does not decode: {torn}") from torn
 
 
-# The cleaning file: how far a log is compacted, and whether a compaction pass is under way.
-#
-# After a crash during a pass, a start believes neither the checkpoint's rows nor the indexes: their segments may have been replaced.
+# The cleaning file: how far a log is compacted, and whether a compaction pass is in progress.  After a crash during a
+# pass, a start believes neither the checkpoint's rows nor the indexes: their segments may have been replaced.
 
 
 @dataclass(frozen=True, slots=True)
 class Cleaning:
-    """What the `cleaning` file says of a log."""
+    """The contents of a log's `cleaning` file."""
 
     generation: int
     clean: Position = START
@@ -80,15 +79,15 @@ class Cleaning:
 
     @classmethod
     def decode(cls, data: bytes) -> Cleaning:
-        """Decode the file's content. :raises DecodeError: it is damaged."""
+        """Decode the file's content. :raises DecodeError: it is corrupt."""
         generation, clean, running = json.loads(checked_body(data, "a cleaning file"))
         return cls(generation, Position(*clean), running)
 
 
 def read_cleaning(files: SegmentFiles) -> Cleaning:
-    """What the file says about this generation of the log.
+    """Read the compaction state of this generation of the log.
 
-    If it is damaged, nothing counts as compacted, and a pass may have been under way.
+    If it is corrupt, nothing counts as compacted, and a pass may have been in progress.
     """
     if not files.disk.exists(files.layout.cleaning):
         return Cleaning(files.generation)

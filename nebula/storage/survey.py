@@ -1,8 +1,9 @@
-"""Surveying a damaged log: reading it whole and cutting it at the rot, in steps and on another thread, so that it can be opened quickly.
+"""Surveying a corrupt log: reading it whole and cutting it at the corruption, in steps and on another thread, so that
+it can be opened quickly.
 
 A start does this in place, because nothing else waits then. When a replica is repaired while its node runs, opening its log must not
 read gigabytes on the reactor's thread. So the survey leaves a checkpoint of what is whole, and a note in `quarantine` that the
-checkpoint may be believed. After a crash at any moment the next start finds a damaged log or a surveyed one. The note holds for one
+checkpoint may be believed. After a crash at any moment the next start finds a corrupt log or a surveyed one. The note holds for one
 opening.
 """
 
@@ -22,7 +23,7 @@ def survey(disk: Disk, path: str, mark: tuple[int, Position] | None) -> Generato
     """Job: survey the log in `path`, which nobody has open. `mark` is its mark: (generation, place).
 
     :raises DamagedLog: there is no other replica to fetch the rest from. Nothing was cut.
-    :raises DecodeError: the start file is damaged. Nothing was cut.
+    :raises DecodeError: the start file is corrupt. Nothing was cut.
     """
     layout = LogLayout(path)
     generation, start = decode_start(disk.read_file(layout.start))
@@ -38,7 +39,7 @@ def survey(disk: Disk, path: str, mark: tuple[int, Position] | None) -> Generato
     outline, rows = found.outline(), tuple(found.segments)
     checkpoint = Checkpoint(generation, found.end, outline.terms.upto(found.end), tuple(outline.configs), rows)
     disk.replace_file(layout.checkpoint, checkpoint.encode())
-    # A compaction pass that was under way is over, because the checkpoint has the present rows.
+    # A compaction pass that was in progress is over, because the checkpoint has the present rows.
     clean = min(read_cleaning(files).clean, found.end)
     disk.replace_file(layout.cleaning, Cleaning(generation, clean).encode())
     if found.quarantine is not None:

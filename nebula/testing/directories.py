@@ -33,7 +33,7 @@ def new_directory() -> str:
 
 
 def owner_of(directory: str) -> tuple[int, ...]:
-    """What a process of the cluster inherits, so that the directory stays while it runs."""
+    """The descriptors that a cluster's process inherits, so that the directory is kept while it runs."""
     return (_owners[directory],) if directory in _owners else ()
 
 

@@ -1,7 +1,7 @@
 """Starts nodes as forks of a process that has imported the server already. That saves most of what a start costs: the imports.
 
-A program with threads must not fork. So the server of forks is a process of its own, with one thread, and does what it is told by its
-owner. When the owner ends, however it ends, its nodes end too.
+A program with threads must not fork. So the server of forks is a process of its own, with one thread, which follows its
+owner's commands. When the owner ends, however it ends, its nodes end too.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ NEEDED = (
     "twisted.scripts.twistd", "nebula.tap", "nebula.broker.node", "nebula.broker.process.epoll", "nebula.broker.process.logs",
     "nebula.broker.process.supervisor", "nebula.cli.first_start", "nebula.broker.http.server",
 )  # fmt: skip
-"""What a node imports, some of it only while it starts."""
+"""The modules that a node imports, some of them only during startup."""
 READ_AT_IMPORT = ("NEBULA_NATIVE", "NEBULA_KERNEL", "PYTHONPATH")
 """Variables that a fork cannot obey any more."""
 POLL_S = 0.01
@@ -49,7 +49,7 @@ class ForkedProcess:
         self._lock = Lock()
         """The server tells a process's end once: then the system may give its number to another one."""
         self._handle = os.pidfd_open(pid) if HAS_PIDFD else None
-        """It means this process and no later one with the same number."""
+        """A pidfd, which refers to this process even if its ID is reused."""
 
     def poll(self) -> int | None:
         """The exit code, or None while it runs."""
@@ -105,7 +105,7 @@ class ForkServer:
         return ForkedProcess(self, self._ask(order))
 
     def exit_code(self, pid: int) -> int | None:
-        """How a process has ended, to be asked until it is told; None while it runs."""
+        """Poll for a process's exit code; None while it runs."""
         return self._ask(pid)
 
     def close(self) -> None:

@@ -133,7 +133,7 @@ class ProcessCluster:
         forked: bool | None = None,
     ) -> None:
         """`settings` are passed to every node as NEBULA_ variables, for example {"GROUP_INITIAL_DELAY": "0"}. With a `password` clients
-        have to log in, and the first user is `admin`. A `secured` cluster has a secret: `trusted` is what its clients trust.
+        must authenticate, and the first user is `admin`. A `secured` cluster has a secret: `trusted` is what its clients trust.
 
         `forked` nodes are forks of a process that has imported the server. They start in a fraction of the time, and end with this
         process. They are not started by `command`, so one that a subclass or a `wrapper` changes is run all the same. Only Linux
@@ -206,7 +206,7 @@ class ProcessCluster:
         return [sys.executable, "-c", "from twisted.scripts.twistd import run; run()", *self.arguments(name)]
 
     def arguments(self, name: str) -> list[str]:
-        """What `twistd` gets for a node."""
+        """The `twistd` arguments of a node."""
         peers = ",".join(f"{n}:{text_of((self.address(n), self.port(n)))}" for n in self.names if n != name)
         argv = ["-n", "nebula", "--id", name, "--port", str(self.port(name)), "--data-dir", self.data_dir(name)]
         return argv + (["--peers", peers] if peers else []) + self.flags.get(name, [])
@@ -223,7 +223,7 @@ class ProcessCluster:
         return self._forked and usual and seen
 
     def _first(self, name: str) -> fork_server.FunctionCalls:
-        """What the process of a forked node does before anything else."""
+        """The calls that a forked node's process makes before anything else."""
         return ()
 
     def spawn(self, name: str) -> None:

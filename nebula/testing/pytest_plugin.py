@@ -1,4 +1,4 @@
-"""What pytest gets from Nebula: the fixture `nebula`. It is registered when Nebula is installed, and costs nothing until it is used."""
+"""Nebula's pytest plugin, with the fixture `nebula`. It is registered when Nebula is installed, and costs nothing until it is used."""
 
 from __future__ import annotations
 

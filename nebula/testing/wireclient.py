@@ -52,17 +52,17 @@ class WireClient:
         self.close()
 
     def call(self, api_key: int, version: int, body: dict[str, Any]) -> dict[str, Any]:
-        """Send a request and wait for its answer. :raises OSError: the connection broke or timed out."""
+        """Send a request and wait for its response. :raises OSError: the connection broke or timed out."""
         self.send(api_key, version, body)
         return self.answer(api_key, version)
 
     def send(self, api_key: int, version: int, body: dict[str, Any]) -> None:
-        """Send a request, and do not wait for its answer. A JoinGroup may be answered only after another client's request."""
+        """Send a request without waiting for its response. A JoinGroup's response may come only after another client's request."""
         self._serial += 1
         self._socket.sendall(b"".join(wire.encode_request(api_key, version, self._serial, "nebula-testing", body)))
 
     def answer(self, api_key: int, version: int) -> dict[str, Any]:
-        """The answer to the request that was sent last. :raises OSError: the connection broke or timed out."""
+        """Read the response to the request that was sent last. :raises OSError: the connection broke or timed out."""
         size = struct.unpack(">i", self._exactly(4))[0]
         serial, answer = wire.decode_response(api_key, version, memoryview(self._exactly(size)))
         if serial != self._serial:
@@ -90,7 +90,7 @@ class WireClient:
         time_ms: int | None = None,
         **batch: int,
     ) -> dict[str, Any]:
-        """Publish one batch with acks=all, and return the partition's row of the answer. `time_ms` is now unless it is given: older
+        """Publish one batch with acks=all, and return the partition's row of the response. `time_ms` is now unless it is given: older
         records would soon be deleted."""
         time_ms = int(time.time() * 1000) if time_ms is None else time_ms
         built = build_batch([(key, value, (), time_ms) for key, value in records], **batch)
@@ -99,12 +99,12 @@ class WireClient:
         return dict(answer["responses"][0]["partition_responses"][0])
 
     def offset_at(self, topic: str, partition: int, time: int) -> int:
-        """ListOffsets: -2 asks for a partition's first offset, and -1 for the one behind its last. The answer is -1 for any error."""
+        """ListOffsets: -2 asks for a partition's first offset, and -1 for its end offset. Returns -1 for any error."""
         topics = [{"name": topic, "partitions": [{"partition_index": partition, "timestamp": time}]}]
         return int(self.call(2, 5, {"replica_id": -1, "topics": topics})["topics"][0]["partitions"][0]["offset"])
 
     def fetch(self, topic: str, partition: int, offset: int, max_wait_ms: int = 100) -> dict[str, Any]:
-        """Fetch from one partition, and return its row of the answer. `values` is added: (offset, value) of each record."""
+        """Fetch from one partition, and return its row of the response. `values` is added: (offset, value) of each record."""
         part = {"partition": partition, "fetch_offset": offset, "partition_max_bytes": 1 << 20}
         body = {
             "max_wait_ms": max_wait_ms,

@@ -1,9 +1,9 @@
-"""AssignedReplicas: which replicas this node holds, as the controller's state says; runs unchanged in the simulator.
+"""Keeps this node's replicas in line with the controller's state. Runs unchanged in the simulator.
 
-A node that starts applies old commands again. One of them may make a replica that has left it since, and whose files are
-deleted: made again, empty, it would be one of the first voters, could lead alone or with others like it, and take records
-that nobody will ever see. So until a node has caught up it makes no replica. Those whose files are here are opened meanwhile, whatever
-the commands say.
+A starting node replays old commands. One of them may create a replica that has since been moved away and deleted.
+Recreated empty, it would be one of the initial voters, could become leader alone or with others like it, and accept
+records that no one will ever see. So a node creates no replica until it has caught up. Meanwhile it opens those whose
+files exist, whatever the commands say.
 """
 
 from __future__ import annotations
@@ -62,9 +62,9 @@ class AssignedReplicas:
         self._state = ClusterState()
         self._to_open: deque[GroupID] = deque()
         self._current = False
-        """All that was decided before this node's start is applied."""
+        """Whether all commands committed before this node's start are applied."""
         self._missing: set[GroupID] = set()
-        """To be made then, if they are still to be here."""
+        """Replicas to create after catching up, if they still belong here."""
         self._me = me
         self._replicas = replicas
         self._opened = opened
@@ -101,10 +101,10 @@ class AssignedReplicas:
             self._configure_all(iter(list(state.topics.topics)))
 
     def restored(self, state: ClusterState) -> None:
-        """`state` came from a snapshot: open what it has; what it knew and has not, was deleted.
+        """Handle a state from a snapshot: open its replicas, and delete those of groups that it no longer has.
 
-        Groups from `next_group` on are left alone: they were made by commands behind the snapshot, and are here because
-        those were committed and will be applied again.
+        Groups from `next_group` on are left alone: they were created by committed commands after the snapshot, which
+        will be applied again.
         """
         self._state = state
         self.wanted.restored()
@@ -119,7 +119,7 @@ class AssignedReplicas:
         self._open_soon(info.group for info in topic.partitions[first:end] if self._me in info.hosts)
 
     def caught_up(self) -> None:
-        """All that was decided before this node's start is applied: what is not here now was never made."""
+        """Create the missing replicas, now that all commands committed before this node's start are applied."""
         self._current = True
         self._open_missing()
 
@@ -141,7 +141,7 @@ class AssignedReplicas:
         self._open_soon(group for group in groups if group in self._replicas.groups)
 
     def open_again(self, group: GroupID) -> None:
-        """A replica that was given up is repaired: open it, if it is still to be here."""
+        """Reopen a repaired replica, if it still belongs here."""
         self._open_soon([group])
 
     def _open_soon(self, groups: Iterable[GroupID]) -> None:
@@ -168,7 +168,7 @@ class AssignedReplicas:
             self._later(self._open_some, bool(new))
 
     def _is_new(self, group: GroupID) -> bool:
-        """Is there nothing of this replica yet? After a start most are open or at least on the disk, and nothing waits for those."""
+        """Whether the replica must be created. After a start, most are open or at least on disk, and nothing waits for those."""
         place = self._state.topics.by_group.get(group)
         if place is None or group in self._replicas.groups or not self._current:
             return False
@@ -178,11 +178,11 @@ class AssignedReplicas:
         """Open one replica. The log of a first voter begins with all of them, whoever is registered now; any other's with none."""
         place = self._state.topics.by_group.get(group)
         if place is None:
-            return None  # deleted before its turn came
+            return None  # deleted while queued
         topic, tp = self._state.topics.topics[place[0]], TopicPartition(*place)
         info = topic.partitions[tp.partition]
         if self._me not in info.hosts:
-            return None  # moved away before its turn came
+            return None  # moved away while queued
         if group not in self._replicas.groups and (not self._current or self._is_awaited(group, tp)):
             self._missing.add(group)
             return None
@@ -195,7 +195,7 @@ class AssignedReplicas:
         return replica, info.replicas[0] == self._me
 
     def _is_awaited(self, group: GroupID, tp: TopicPartition) -> bool:
-        """Are there files, which `Replicas.reopen` will come to?"""
+        """Whether the replica has files that `Replicas.reopen` has yet to open."""
         return self._replicas.opening and self._replicas.on_disk(group, str(tp))
 
     def _configure_all(self, names: Iterator[str]) -> None:
@@ -225,7 +225,7 @@ class AssignedReplicas:
         if len(names) == 2:
             goals[CONTROLLER] = tuple(nodes[n] for n in names)
         elif current - set(nodes) - set(state.former):
-            goals[CONTROLLER] = ()  # births are registered one by one: nobody leaves before everybody is known
+            goals[CONTROLLER] = ()  # founders register one by one: remove no voter until all are known
         return goals
 
 
@@ -254,7 +254,7 @@ class WantedVoters:
 
     def __init__(self) -> None:
         self.unsettled: set[GroupID] = set()
-        """Groups of which the controller waits to hear that they have come to their goal."""
+        """Groups for which the controller awaits a report that they have reached their goal."""
         self._goals: dict[GroupID, tuple[Voter, ...]] = {}
         self._changed: set[GroupID] | None = None
         """Groups to look up again; None: all of them."""
@@ -279,7 +279,7 @@ class WantedVoters:
             self._changed.update(info.group for info in topic.partitions[new:])
 
     def restored(self) -> None:
-        """Everything may be another one."""
+        """Mark all groups for recomputation, after the state was replaced."""
         self._changed = None
 
     def of(self, state: ClusterState) -> dict[GroupID, tuple[Voter, ...]]:

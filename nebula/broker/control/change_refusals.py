@@ -1,7 +1,7 @@
-"""Refusals of the controller, and of those who look before they ask it, as exceptions.
+"""Exceptions for changes that the controller, or a check before it, refuses.
 
-The controller's state machine answers a command that it refuses with a word for programs and a text for people; `judged` makes an
-exception of them.
+The controller's state machine reports a refused command with an error kind and a message; `judged` turns these into an
+exception.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ class ClusterChangeRefused(NebulaError):
 
 
 class NotCaughtUp(ClusterChangeRefused):
-    """This node does not know enough of the cluster yet to judge."""
+    """This node has not caught up enough to validate the change."""
 
 
 class TopicNameTaken(ClusterChangeRefused):
@@ -68,7 +68,7 @@ class UnknownNode(ClusterChangeRefused):
 
 
 class ConfigRefused(ClusterChangeRefused):
-    """Configs cannot be changed as asked: no such broker, a name twice, or one that is not to be changed there."""
+    """The config change is invalid: an unknown broker, a duplicate name, or a config that cannot be set there."""
 
     code = "NEB-1108"
 
@@ -107,7 +107,7 @@ KINDS: dict[str, type[NebulaError]] = {
     "UnknownTopic": UnknownTopic,
     "UnknownUser": ClusterChangeRefused,
 }
-"""The state machine's words."""
+"""The exception class for each of the state machine's error kinds."""
 
 
 def judged(outcome: Any) -> Any:

@@ -1,8 +1,8 @@
-"""ClusterFormation: how an empty node comes to belong to a cluster: it founds one with others, or joins the one that it meets.
+"""Cluster formation: an empty node either founds a cluster with others or joins an existing one.
 
-Membership rule 1: a cluster's id is created only when *all* peers named at a first start answer that they are empty, and name the same
-members. The member whose name sorts first creates the record; the others take it up when they find their own incarnation in it. A node that
-meets an existing cluster joins it as a learner. A foreign cluster is refused.
+Membership rule 1: a cluster ID is created only when *all* peers named at a first start report that they are empty, and
+name the same members. The member whose name sorts first creates the founding record; the others adopt it when they find
+their own incarnation in it. A node that meets an existing cluster joins it as a learner. A foreign cluster is refused.
 """
 
 from __future__ import annotations
@@ -68,13 +68,13 @@ class FormationStep(Enum):
 
 
 class FormationDecision(NamedTuple):
-    """A step, and what belongs to it."""
+    """A formation step with its arguments."""
 
     step: FormationStep
     cluster: str = ""
     """The id of the cluster that is there already."""
     voters: tuple[Voter, ...] = ()
-    """The voters of the controller's group at the cluster's birth. A node that joins later is not among them."""
+    """The controller's voters when the cluster was founded. A node that joins later is not among them."""
     founded: Level = 0
     """The level of a cluster that this node founds with others: all of them know it."""
     why: str = ""
@@ -114,7 +114,7 @@ def decide_formation(me: Voter, members: frozenset[NodeName], hellos: Hellos) ->
 
 
 class ClusterFormation:
-    """An empty node on its way into a cluster."""
+    """Leads an empty node into a cluster."""
 
     log = Logger()
 

@@ -1,6 +1,6 @@
-"""ClusterLevel: which levels the cluster's nodes know, and how one of them is finalized (`nebula.levels` explains both).
+"""Reports the levels that the cluster's nodes support, and finalizes one (see `nebula.levels`).
 
-Only this node's connections are asked: a node that cannot be reached may run anything, so nothing is finalized without it.
+Only connected nodes are known. An unreachable node could run any release, so nothing is finalized without it.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""ClusterListener: what the other parts of a node hear of the cluster's topics and users."""
+"""Notifications to a node's other components about the cluster's topics and users."""
 
 from __future__ import annotations
 
@@ -7,13 +7,13 @@ class ClusterListener:
     """Each method does nothing unless it is overridden. `ClusterView.listen` registers a listener."""
 
     def topic_changed(self, name: str) -> None:
-        """Another node leads one of the topic's partitions, others vote in it, or a replica of it was opened or closed here."""
+        """Called when a partition's leader or voters change, or a local replica of the topic is opened or closed."""
 
     def topic_deleted(self, name: str, topic_id: str) -> None:
-        """The topic with this id is gone. A node that starts or lags behind hears it late: another one may have the name since."""
+        """Called when a topic is deleted. A starting or lagging node learns this late, so another topic may have the name by then."""
 
     def credentials_changed(self) -> None:
-        """A password or a token is another one, or is gone."""
+        """Called when a password or token is changed or removed."""
 
     def restored(self) -> None:
         """The cluster's state was replaced as a whole: anything may have changed. Deleted topics were reported before."""

@@ -50,10 +50,11 @@ APPLY_BYTES = 1 << 13
 """Bytes of the controller's log applied per reactor turn: about thirty commands, or one large one."""
 
 SEGMENT_BYTES = 1 << 20
-"""Of group 0's log: small, so that what a snapshot covers can be deleted soon."""
+"""The segment size of group 0's log: small, so that what a snapshot covers can be deleted soon."""
 SNAPSHOT_BYTES = 1 << 20
-"""Applied since the last snapshot before the next: some thousand commands; the log is three segments at most, nearly.
-A snapshot that is larger than this is its own measure, so that writing them costs no more than writing the log."""
+"""Bytes applied between snapshots: a few thousand commands, which keeps the log at about three segments. If the
+snapshot is larger, its size is used instead, so that writing snapshots costs no more than writing the log.
+"""
 PARTS_A_TURN = 2
 """Parts of a snapshot that are encoded at a time. A small one has only one."""
 
@@ -105,7 +106,7 @@ class Controller:
         self._asked: dict[Deferred[Any], NodeName] = {}
         """Pending requests that were forwarded to a leader, with that node's name."""
         self._late: set[Deferred[Any]] = set()
-        """Those of them whose node was the leader no more at the last look."""
+        """The pending requests whose node was no longer the leader at the last tick."""
         self._on_applied = on_applied
         self._on_restored = on_restored
         self.propagation: Propagation | None = None
@@ -120,7 +121,7 @@ class Controller:
 
     @property
     def knows_all(self) -> bool:
-        """Does this node lead, and has it applied all that was decided?"""
+        """Whether this node is the leader and has applied all committed commands."""
         return self.replica.serving and self.applied >= self.replica.high_watermark
 
     def submit(self, command: Command) -> Deferred[Result]:
@@ -161,7 +162,7 @@ class Controller:
         return answer
 
     def tick(self) -> None:
-        """Now and then: a node that was asked as the leader, and has had time to say that another leads now, hangs."""
+        """Periodically detect forwarded requests whose node hangs: it is no longer the leader, and has had time to say so."""
         for answer, name in list(self._asked.items()):
             if self.leader is None or self.leader == name:
                 self._late.discard(answer)
@@ -172,9 +173,9 @@ class Controller:
                 answer.errback(ControllerUnreachable(f"{name} was the controller and did not answer; try again"))
 
     def submit_here(self, encoded: bytes) -> Deferred[Result]:
-        """As the leader: append the command; the result comes when it is applied.
+        """As the leader, append a command. The result fires when it is applied.
 
-        Only what can be read: another command would stop the state machine of every node, for good.
+        Only decodable commands are accepted: any other would permanently stop the state machine of every node.
         """
         result: Deferred[Result] = Deferred()
         batch = build_batch([(None, encoded, (), 0)])
@@ -220,9 +221,9 @@ class Controller:
     # ── reading ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
     def read_point(self) -> Deferred[Offset]:
-        """Fires with an offset such that a state which has applied up to it knows all that was decided before the call.
+        """Fire with an offset that covers all commands committed before this call.
 
-        :raises ControllerUnreachable, PeerGone: (as failure) nobody can tell now.
+        :raises ControllerUnreachable, PeerGone: (as failure) the leader cannot be asked now.
         """
         if self.replica.leads:
             return self.read_point_here()
@@ -240,9 +241,10 @@ class Controller:
     # ── snapshots ───────────────────────────────────────────────────────────────────────────────────────────────────
 
     def compact(self, at_least: int = SNAPSHOT_BYTES) -> bool:
-        """For a quiet moment: make the state the log's start if the log has grown by enough. True if it was done.
+        """Snapshot the state and trim the log, if the log has grown enough. Return True when done. Call this at a quiet
+        moment.
 
-        A state with thousands of topics takes several calls, between which commands are applied as ever.
+        A state with thousands of topics takes several calls, between which commands are applied as usual.
         """
         if self._encoding is None:
             place = self.replica.applied
@@ -296,7 +298,7 @@ class Controller:
         at = 0
         while at < len(chunk):
             header = read_header(chunk, at)
-            if not crc_ok(chunk, at):  # this node alone would see another cluster than all others do
+            if not crc_ok(chunk, at):  # otherwise this node's state would diverge from all others
                 self.replica.log.report_corruption(f"the batch at offset {header.base_offset} has a wrong checksum")
             if not header.is_control and header.end_offset > self.applied:
                 for record in read_records(chunk, at):

@@ -1,7 +1,7 @@
-"""TopicCreation: what a new topic, or a topic that grows, is to look like; and topics that are created when a client first uses them.
+"""Plans new topics and partitions, and creates topics automatically on first use.
 
-A plan is made from what this node knows and decided by the controller's log: two nodes may plan the same topic at the same time,
-and one of them is refused.
+A plan is based on this node's view and decided by the controller's log. If two nodes plan the same topic concurrently,
+one is refused.
 """
 
 from __future__ import annotations
@@ -36,9 +36,11 @@ from nebula.schemas.store import SCHEMAS_TOPIC
 from nebula.worker_names import machine_of
 
 MAX_CREATING = 100
-"""Topics being created on first use, at a time. A client that asks for more of them asks again."""
+"""The maximum number of concurrent automatic topic creations. A client that needs more asks again."""
 MAX_PARTITIONS = 10_000
-"""Most partitions of one topic and of one request, as in Kafka: each is a Raft group with files of its own on every replica."""
+"""The maximum number of partitions per topic and per request, as in Kafka: each is a Raft group with files of its own
+on every replica.
+"""
 KAFKAS_OWN = "__cluster_metadata"
 """Kafka keeps its metadata under this name; tools take it for that."""
 COORDINATED_CONFIGS = {"cleanup.policy": "compact"}
@@ -113,7 +115,7 @@ class TopicCreation:
     def create(self, command: CreateTopic | AddPartitions | Reassign) -> Deferred[Any]:
         """Submit a plan; fires when it is applied.
 
-        :raises ClusterChangeRefused: (as failure) what the plan was made from has changed meanwhile: somebody was first.
+        :raises ClusterChangeRefused: (as failure) a concurrent change has invalidated the plan.
         :raises TooManyPartitions: (as failure) the cluster would have more than it may.
         """
         new = 0 if isinstance(command, Reassign) else len(command.partitions)
@@ -134,7 +136,7 @@ class TopicCreation:
         return self._view.submit(command).addBoth(over).addCallback(judged)
 
     def first_use(self, name: str) -> Deferred[NebulaError | None]:
-        """Like `ensure`, for a client that uses `name`: only where topics are created so, and not too many at a time."""
+        """Like `ensure`, for a client's first use of `name`: only if automatic creation is enabled and below its limit."""
         if not self._settings.auto_create or len(self.creating) >= MAX_CREATING:
             return succeed(None)
         return self.ensure(name)

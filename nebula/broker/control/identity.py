@@ -18,10 +18,10 @@ from nebula.storage.layout import NodeLayout
 from nebula.worker_names import worker_of
 
 NEWER = " (used by a newer release of Nebula)"
-"""Behind the node's name from the third level on. Earlier releases compare names, and refuse to start with the reason."""
+"""Appended to the stored node name from level 3 on. Earlier releases compare names, and so refuse to start and show this reason."""
 
 WORKER_IDS = 1000
-"""From a worker's node id to that of the machine's next one. Numbers at the end of names are lower."""
+"""The step between the node IDs of a machine's consecutive workers. Numbers at the end of names are lower."""
 
 
 class Identity:
@@ -37,9 +37,9 @@ class Identity:
         self.voters: tuple[Voter, ...] = ()
         """Group 0's voters at birth; empty on a node that joined later."""
         self.run = uuid.uuid4().hex
-        """Of this process: two that run with copies of one directory differ in it."""
+        """The ID of this process, which distinguishes two that run on copies of one directory."""
         self.secured = False
-        """Does the node speak only to those that have its secret?"""
+        """Whether the node communicates only with peers that have its secret."""
         self.auth_required = False
         """Whether clients must authenticate, unless a setting overrides it. In a cluster that was first open, this must
         be requested.
@@ -112,7 +112,7 @@ class Identity:
 
     @property
     def born_open(self) -> bool:
-        """Does it belong to a cluster whose nodes may have no secret yet?"""
+        """Whether the node belongs to a cluster whose nodes may have no secret yet."""
         return bool(self.cluster) and not self.secured
 
     def secure(self) -> None:
@@ -134,7 +134,7 @@ class Identity:
             self.save()
 
     def adopt(self, cluster: str, voters: tuple[Voter, ...], founded: Level = 0) -> None:
-        """Take up a birth record, or (with no voters) membership of an existing cluster."""
+        """Adopt a founding record or, with no voters, the membership of an existing cluster."""
         self.cluster, self.voters, self.founded = cluster, voters, founded
         self.level = max(self.level, founded)
         self.save()

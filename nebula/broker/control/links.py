@@ -1,6 +1,6 @@
-"""Links and Addresses: what the parts of a node must know of its links to the other nodes, and of where it is reached itself.
+"""The interfaces of a node's peer links and of its own addresses.
 
-`nebula.broker.network` has both: `peers.Peers` and `listeners.Listeners`.
+`nebula.broker.network` implements them as `peers.Peers` and `listeners.Listeners`.
 """
 
 from __future__ import annotations
@@ -23,25 +23,25 @@ class Links(Protocol):
         """The hello of each connected node."""
 
     def connected(self, voter: Voter) -> bool:
-        """Is this node connected to the one with this disk?"""
+        """Whether the voter's node is connected and has the voter's disk."""
 
     def up(self, name: NodeName) -> bool:
-        """Is this node connected to the one of this name?"""
+        """Whether the named node is connected."""
 
     def steady(self, name: NodeName, seconds: float) -> bool:
-        """Has it been connected for so long?"""
+        """Whether the node has been connected continuously for `seconds`."""
 
     def silence(self, name: NodeName) -> float | None:
-        """Seconds since it was last heard; None if it never was."""
+        """Seconds since the last message from the node; None if there was none."""
 
     def ended(self, name: NodeName) -> bool:
-        """Has its process ended, as far as can be seen from here?"""
+        """Whether the node's process appears to have exited."""
 
     def call(self, name: NodeName, method: str, params: Any) -> Deferred[Any]:
         """Call another node. Fires with its response, or fails with a NebulaError."""
 
     def greet_again(self) -> None:
-        """Say hello on all connections: what this node says of itself has changed."""
+        """Resend the hello on all connections, because its content has changed."""
 
 
 class Addresses(Protocol):
@@ -53,7 +53,7 @@ class Addresses(Protocol):
     def raft_address(self) -> tuple[str, int]: ...
     @property
     def client_addresses(self) -> tuple[tuple[str, int], ...] | None:
-        """One for each listener; None until all of them listen."""
+        """The advertised address of each listener; None until all are bound."""
 
     @property
     def listening_at(self) -> list[str]: ...

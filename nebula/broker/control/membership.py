@@ -39,10 +39,11 @@ from nebula.levels import THIRD, Level
 from nebula.model import TERMS, GroupID, NebulaError, NodeName, Offset, Position, Term, Voter
 
 CROWD_PAUSE_S = 0.2
-"""Seconds between two lots of new replicas while many groups are awake: about as long as new ones take to fall asleep."""
+"""Seconds between batches of new replicas while many groups are awake: about the time that new ones take to become dormant."""
 UNLED, LED_WITHIN_S = 100, 5.0
-"""No more replicas are made while more than so many groups are awake without a leader, for so many seconds at most. On a machine with
-little time their elections would hold each other up, and be begun again and again."""
+"""Replica creation pauses while more than `UNLED` awake groups have no leader, for at most `LED_WITHIN_S` seconds. On
+an overloaded machine their elections would delay each other and keep restarting.
+"""
 REOPENED_A_TURN = 50
 """The maximum number of replicas opened per reactor turn at startup. On a busy machine, where each takes 10 ms,
 `TURN_S` applies first.
@@ -50,9 +51,9 @@ REOPENED_A_TURN = 50
 HEARD_A_TURN = 500
 """The number of another node's leaderships recorded per reactor turn."""
 LOOK, LOOK_STARTING = 1.0, 0.05
-"""Seconds between the looks at everything that is done now and then; and the same until this node is ready."""
+"""Seconds between periodic ticks, normally and until this node is ready."""
 LOOK_MOVING = 0.1
-"""Seconds between looks while groups change members or leaders: each step waits for the one before, and takes a few round trips."""
+"""Seconds between ticks while groups change members or leaders. Each step waits for the previous one and takes a few round trips."""
 
 
 class ClusterMembership(ReplicaListener):
@@ -73,8 +74,9 @@ class ClusterMembership(ReplicaListener):
         caught_up: Callable[[], None],
         look_within: Callable[[float], None],
     ) -> None:
-        """`serve` registers what other nodes may ask. `joined` hears of the cluster that this node, which was empty, belongs to now.
-        `caught_up` is called when the node is ready. `look_within` is called with the seconds within which the next `look` is needed."""
+        """`serve` registers peer calls. `joined` is called when this formerly empty node has a cluster, and `caught_up`
+        when it is ready. `look_within` is called with the seconds within which the next tick is needed.
+        """
         self._identity = identity
         self._host = host
         self._links = links
@@ -159,7 +161,7 @@ class ClusterMembership(ReplicaListener):
         self._opened_some(files, opened)
 
     def _reopen(self, files: Iterator[GroupID]) -> None:
-        """Open the next replicas whose files are here. In between the node does what else there is, and says that it lives."""
+        """Open the next batch of replicas that have files. Between batches, the node does other work and sends heartbeats."""
         if self._stopped:
             return
         replicas = self._host.replicas
@@ -170,8 +172,9 @@ class ClusterMembership(ReplicaListener):
         self._opened_some(files, opened)
 
     def _opened_some(self, files: Iterator[GroupID], opened: list[GroupID]) -> None:
-        """Replicas were opened: they need no election where another node says that it leads. Go on with the next, if there are any; else
-        the others may ask this node about sleeping groups."""
+        """After opening some replicas, spare them an election where another node is known to lead. Then continue with
+        the next batch or, if none is left, let peers ask this node about dormant groups.
+        """
         for group in opened:
             name, term = self.view.leader(group)
             if name is not None:
@@ -186,7 +189,7 @@ class ClusterMembership(ReplicaListener):
         return next((name for name, hello in sorted(self._links.hellos().items()) if hello["cluster"]), None)
 
     def become_current(self) -> None:
-        """All that was decided before this start is applied: what is missing here is made now."""
+        """Create the missing replicas, now that all commands committed before this start are applied."""
         self.assignment.caught_up()
         self.view.become_current()
 
@@ -210,7 +213,7 @@ class ClusterMembership(ReplicaListener):
         self._removal.due = True
 
     def _level_changed(self) -> None:
-        """Files have the form of the finalized level, which may be another one now."""
+        """Switch file formats to the finalized level, which may have changed."""
         self._host.level.now = self.view.state.level
         self._identity.reach(self.view.state.level)
 
@@ -233,7 +236,7 @@ class ClusterMembership(ReplicaListener):
             self._clock.callLater(0, call)
 
     def _open_more(self, call: Callable[[], None], until: float) -> None:
-        """Make the next lot of replicas when those before it are led, at the latest at `until`."""
+        """Create the next batch of replicas once the previous ones have leaders, or at `until` at the latest."""
         unled = sum(replica.leader is None for replica in self._host.replicas.active.values())
         if unled > UNLED and self._clock.seconds() < until:
             self._clock.callLater(CROWD_PAUSE_S, self._open_more, call, until)
@@ -249,7 +252,7 @@ class ClusterMembership(ReplicaListener):
             self._leads(replica)
 
     def _led_elsewhere(self, rows: list[tuple[GroupID, Term, NodeName]]) -> None:
-        """Another node says what it leads. One that was just met may name thousands."""
+        """Record another node's leaderships. A newly connected node may announce thousands."""
         rows, rest = rows[:HEARD_A_TURN], rows[HEARD_A_TURN:]
         if rest:
             self._clock.callLater(0, self._led_elsewhere, rest)
@@ -269,7 +272,7 @@ class ClusterMembership(ReplicaListener):
 
     @property
     def pause(self) -> float:
-        """Seconds until the next look."""
+        """Seconds until the next tick."""
         if not self.view.caught_up:
             return LOOK_STARTING
         return LOOK_MOVING if self.mover.moving or self.mover.handing else LOOK
@@ -333,7 +336,7 @@ def everybody(state: ClusterState) -> frozenset[Voter]:
 
 
 AT_ONCE = 100
-"""Leaderships given away in one look: each is an election."""
+"""Leaderships transferred per tick. Each is an election."""
 
 
 class FullDiskHandover:
@@ -357,7 +360,7 @@ class FullDiskHandover:
         return full != before
 
     def has_room(self, voter: Voter) -> bool:
-        """Is this node there, and does it take records?"""
+        """Whether the voter's node is connected and has disk space."""
         hello = self._links.hellos().get(voter.node)
         return hello is not None and hello["incarnation"] == voter.incarnation and not hello.get("full", False)
 
@@ -389,7 +392,7 @@ class LeaderAnnouncements:
             self._tell(name, news)
 
     def tell_all(self, name: NodeName) -> None:
-        """Tell a node that was just met everything: it may have missed some."""
+        """Announce all leaderships to a newly connected node, which may have missed some."""
         self._replicas.visit(partial(self._tell, name))
 
     def _tell(self, name: NodeName, replicas: Iterable[Replica]) -> None:
@@ -401,11 +404,13 @@ class LeaderAnnouncements:
 
 EVERY_S = 1.0
 ASKED_AT_ONCE = 100
-"""Groups that others are asked about in one look; the rest has its turn when these are led."""
+"""Groups queried per tick. The rest follow once these have leaders."""
 
 
 def lost_partner(state: ClusterState, me: Voter, replica: Replica) -> tuple[Voter, list[NodeName]] | None:
-    """The other voter of two, if its disk is gone and this replica may go on without it; and who is to be asked before."""
+    """If the other of two voters has lost its disk and this replica may continue alone, return that voter and the nodes
+    to ask first.
+    """
     members = replica.members
     if replica.leads or len(members.voters) != 2 or not members.may_stand:
         return None
@@ -421,7 +426,7 @@ def lost_partner(state: ClusterState, me: Voter, replica: Replica) -> tuple[Vote
 
 
 def votes(replicas: Replicas, group: GroupID, since: list[int]) -> bool:
-    """May this node's replica vote by members that came after those of `since`? One that is not open may."""
+    """Whether this node's replica may be a voter in a membership later than `since`. True if it is not open."""
     replica = replicas.groups.get(group)
     if replica is None:
         return True
@@ -430,18 +435,20 @@ def votes(replicas: Replicas, group: GroupID, since: list[int]) -> bool:
 
 
 class LoneReplicas:
-    """The one replica that is left of two, when the other one's disk is gone for good.
+    """Lets the surviving replica of two continue alone when the other's disk is permanently lost.
 
-    Two voters decide only together, so whoever is left is never elected by itself. But each of them has all that they ever
-    committed: the one that is left can go on alone, once these are certain.
+    Two voters decide only together, so the survivor can never be elected. But each has everything that they committed,
+    so the survivor can continue alone once the following are certain.
 
-    1. The other will not come back: the controller knows its node with a new disk.
-    2. Nobody else votes. While a partition moves, the lost one may have made a voter of a third node without this replica's
-       help; so every other node that may hold files of it is asked whether by its own log it votes, and since when.
-    3. The lost one had not gone on alone itself, as it does at the end of a move to it. That cannot be known. Where the
-       partition is to stay here alone, because the move was given up say, its owner has decided that this replica is what is left.
+    1. The other will not return: the controller knows its node with a new disk.
+    2. There is no third voter. During a reassignment, the lost replica may have promoted a third node without this
+       one's help. So every other node that may hold files is asked whether its own log makes it a voter, and since
+       when.
+    3. The lost replica had not continued alone itself, as it does at the end of a reassignment to it. That cannot be
+       known. If the partition is to stay here alone, for example because the reassignment was cancelled, its owner has
+       chosen this replica.
 
-    Looked after when all that the controller had decided before this node's start is applied.
+    This runs only after all commands committed before this node's start are applied.
     """
 
     log = Logger()
@@ -458,7 +465,7 @@ class LoneReplicas:
         serve("votes", partial(votes, self._replicas), (int, (int, int)))
 
     def tick(self, now: float, state: ClusterState) -> None:
-        """Once in `EVERY_S`, however often it is called. Dormant groups are looked at too."""
+        """Check at most once per `EVERY_S`, including dormant groups."""
         if now < self._next:
             return
         self._next = now + EVERY_S
@@ -488,9 +495,9 @@ class LoneReplicas:
 
 
 class Registration:
-    """The cluster's state says who this node is and how it is reached; then the node catches up, and is ready.
+    """Registers this node and its addresses in the cluster state, then catches up until it is ready.
 
-    Looked after regularly, for it may be needed again: addresses change, and nodes are unregistered.
+    It is checked regularly, because registration may be needed again: addresses change, and nodes are unregistered.
     """
 
     def __init__(
@@ -514,7 +521,7 @@ class Registration:
         self._forgotten = False
         """Whether a peer reports that this node was unregistered while it was down. The local log may not show that yet."""
         self._asking = False
-        """Something is on its way to the controller."""
+        """Whether a request to the controller is in flight."""
         self._read_point: Offset | None = None
         """How far the controller's log was committed, as its leader said after this start."""
 
@@ -532,7 +539,7 @@ class Registration:
             controller.submit(wanted).addCallback(self._registered).addBoth(self._answered)
 
     def _wanted(self) -> RegisterNode | None:
-        """How this node is to be known; None as long as it does not listen everywhere."""
+        """The desired registration of this node; None until all its listeners are bound."""
         me, at = self._view.me, self._addresses
         if at.client_addresses is None:
             return None
@@ -585,22 +592,22 @@ class Registration:
 
 
 def _says(known: NodeInfo, wanted: RegisterNode) -> bool:
-    """Is the node registered as it wants to be?"""
+    """Whether the node's registration matches the desired one."""
     return (known.incarnation, known.host, known.port, known.client_addresses, known.raft, known.rack) == (
         wanted.incarnation, wanted.host, wanted.port, wanted.clients, wanted.raft, wanted.rack,
     )  # fmt: skip
 
 
 class ReplicaRemoval:
-    """Replicas that are not this node's any more: closed and their files deleted, once the controller's leader says so too.
+    """Closes and deletes replicas that no longer belong to this node, once the controller's leader confirms that.
 
-    A node that starts applies old commands again. At one of them a replica may have left it that came back later; deleted
-    then, a voter would have forgotten what it acknowledged. So the leader is asked, whose state knows all that was decided.
+    A starting node replays old commands. One of them may remove a replica that later came back; deleting it then would
+    make a voter forget what it acknowledged. So the leader, whose state is complete, is asked.
 
-    Whoever leads a group keeps it, whatever the controller says: a node that knew an old goal only may have moved the group back
-    here, and this may be the only replica. As its leader, this node first moves it to where it belongs.
+    A node keeps a group that it leads, whatever the controller says: a node with an outdated goal may have moved the
+    group back here, and this may be the only replica. As its leader, this node first moves it to where it belongs.
 
-    Looked after once a second; does nothing until `due` is set.
+    Checked once a second; does nothing until `due` is set.
     """
 
     def __init__(self, replicas: Replicas, ask: CallPeer) -> None:
@@ -608,12 +615,13 @@ class ReplicaRemoval:
         self._replicas = replicas
         self._ask = ask
         self.due = True
-        """Something may have left: at a start, and whenever a reassignment to other nodes has ended."""
+        """Whether a replica may have left: set at startup, and whenever a reassignment to other nodes ends."""
         self._asking = False
 
     def applied(self, command: Command) -> None:
-        """The controller has decided `command`. Each new partition is reported as settled, too: to look at all replicas for each of
-        thousands takes long."""
+        """Schedule a check if `command` moved a replica away. New partitions are also reported as settled, and checking
+        all replicas for each of thousands would be slow.
+        """
         if isinstance(command, FinishReassign) and self._replicas.me.node not in command.goal:
             self.due = True
 
@@ -641,6 +649,6 @@ class ReplicaRemoval:
         self._replicas.delete(*(group for group in gone if not self._leads(controller.state, group)))
 
     def _leads(self, state: ClusterState, group: GroupID) -> bool:
-        """Is this node the leader of a partition that there still is?"""
+        """Whether this node leads the group, and its partition still exists."""
         replica = self._replicas.groups.get(group)
         return replica is not None and replica.leads and group in state.topics.by_group

@@ -1,4 +1,4 @@
-"""The producer ids that a node gives out: from a block of its own, which the controller's log says nobody else has."""
+"""Allocates producer IDs from a block that the controller's log has reserved for this node."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ from typing import Any
 from twisted.internet.defer import Deferred
 
 BLOCK = 1000
-"""Ids taken from the controller at a time (as Kafka's). What is left of it at a stop is never used: there are 2^63."""
+"""The block size, as in Kafka. The rest of a block is discarded at shutdown; there are 2^63 IDs."""
 
 
 class ProducerIds:
-    """One node's. However many ask at once, one block is on its way at a time: a flood costs the log a command per thousand."""
+    """One node's allocator. Only one block request is in flight at a time, so a flood costs one command per thousand IDs."""
 
     def __init__(self, allocate: Callable[[int], Deferred[Any]]) -> None:
         """`allocate` asks for so many ids and fires with the first in ``{"first": ...}``."""
@@ -21,10 +21,10 @@ class ProducerIds:
         self._next = self._end = 0
         self._asked = False
         self._waiting: deque[Deferred[int]] = deque()
-        """As many as there are requests for an id that are not answered: their connections bound them."""
+        """The pending requests for an ID, bounded by the limits of their connections."""
 
     def take(self) -> Deferred[int]:
-        """An id that nobody had; fails with what kept the controller from giving a block."""
+        """Fire with an unused ID, or fail with the controller's error."""
         waiter: Deferred[int] = Deferred()
         self._waiting.append(waiter)
         self._give()

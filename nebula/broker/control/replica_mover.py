@@ -19,24 +19,28 @@ from nebula.broker.replicas.rounds import Rounds
 from nebula.model import START, GroupID, NebulaError, Position, Voter
 
 CATCHING_UP = 8
-"""Replicas that this node feeds anew at a time: each may have a window of 4 MiB in flight, and what waits in the links
-is bounded too. The others have their turn when these have caught up."""
+"""The number of new replicas that this node feeds concurrently. Each may have a 4 MiB window in flight, and the links'
+queues are bounded too. The others wait until these have caught up.
+"""
 HANDED_BACK = 20
-"""Leaderships given back in one look: each is an election, and one that returns may be preferred by thousands of groups."""
+"""Leaderships returned to preferred leaders per tick. Each is an election, and a returning node may be preferred by
+thousands of groups.
+"""
 SILENT = 0.7
-"""Election timeouts without a word from the second voter of two until it is a learner again. After one the leader steps down,
-and then neither is elected without the other; before half of one it may be a crowded node's heartbeat that is awaited."""
+"""Election timeouts of silence after which the second of two voters is demoted to learner. After a full one, the leader
+steps down and neither can be elected alone; before half of one, a busy node's heartbeat may just be late.
+"""
 PRESENT = 0.5
 """Election timeouts within which a learner was heard before it becomes a voter. This is less than `SILENT`, so that a silent node does not
 go back and forth between the two."""
 REST_S = 0.9
-"""Between two looks at groups that do not move: each second, and not with each of the quicker looks at those that do."""
+"""Seconds between checks of groups that are not moving, so that the faster ticks for moving groups skip them."""
 BACK_FOR_S = 2.0
-"""How long a preferred leader must have been ready at every look: it is really back, and not passing by."""
+"""How long a preferred leader must have been ready at every tick, to show that it is back for good."""
 
 
 class ReplicaMover:
-    """Looked after once a second, and as often as something moves."""
+    """Reassigns groups and restores preferred leaders. Ticked once a second, and more often while groups move."""
 
     log = Logger()
 
@@ -52,20 +56,21 @@ class ReplicaMover:
         self._reached = reached
         """Called with a group and its goal when its members are those and that is committed, if it was moved or asked."""
         self._steady = steady
-        """Has it been there for so long that clients come to it at once? Who just failed to connect there waits (librdkafka:
-        up to 10 s), and so would the partitions that it is given back."""
+        """Whether a node has been up long enough for clients to connect immediately. A client that just failed to
+        connect backs off (librdkafka: up to 10 s), and the returned partitions would wait as long.
+        """
         self._ready_since: dict[GroupID, float] = {}
         """Since when a group's preferred leader, who does not lead it, has been ready to."""
         self._changed: dict[GroupID, Position] = {}
         """Where this leader's last change of a group's members ends."""
         self._feeding: set[GroupID] = set()
         self._busy: set[GroupID] = set()
-        """Groups led here that are not at their goal, as of the last look."""
+        """Groups led here that are not at their goal, as of the last tick."""
         self._rounds = Rounds(replicas.groups)
         self._rest_at = float("-inf")
-        """When more groups than those on their way are looked at again."""
+        """The time of the next check of groups that are not moving."""
         self.handing = 0
-        """Leaderships given back to preferred leaders in the last look."""
+        """Leaderships given back to preferred leaders in the last tick."""
 
     def tick(
         self,
@@ -105,7 +110,7 @@ class ReplicaMover:
 
     @property
     def moving(self) -> int:
-        """Groups led here that are not at their goal, as of the last look."""
+        """Groups led here that are not at their goal, as of the last tick."""
         return len(self._busy)
 
     def _forget(self) -> None:
@@ -148,8 +153,11 @@ class ReplicaMover:
         return True
 
     def _take_back(self, replica: Replica) -> bool:
-        """Where one replica became two, on its way to another node say, each is needed for everything. If the new one falls
-        silent, this leader can still decide alone that it is a learner again. True if that was to be done."""
+        """Demote a silent second voter to learner, and return whether that was necessary.
+
+        When one replica has become two, as during a reassignment, both are needed for every decision. The leader can
+        still make this one alone.
+        """
         members, me = replica.members, self._replicas.me
         other = next((v for v in members.voters if v != me), None)
         if len(members.voters) != 2 or other is None or not replica.leads or members.voters_before != (me,):
@@ -193,7 +201,7 @@ class ReplicaMover:
     def _change(self, replica: Replica, voters: set[Voter], learners: set[Voter]) -> None:
         try:
             self._changed[replica.group] = replica.members.change(voters, learners)
-        except NebulaError as refused:  # one change at a time: the next look tries again
+        except NebulaError as refused:  # one change at a time: the next tick retries
             self.log.debug("{name}: membership change refused: {why}", name=replica.name, why=refused)
 
     def _may_hand_back(self) -> bool:

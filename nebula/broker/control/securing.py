@@ -45,7 +45,7 @@ def beyond_loopback(settings: NodeSettings) -> str:
 
 
 def open_to(settings: NodeSettings, identity: Identity) -> str:
-    """An address on which everybody may do everything; empty if there is none."""
+    """The address on which the node is reachable from other machines without security; empty if there is none."""
     return "" if identity.secured else beyond_loopback(settings)
 
 
@@ -182,7 +182,7 @@ def _ask_one(token: JoinToken, me: NodeName, peer: NodeName, address: tuple[str,
 
 
 def _check(shown: bytes, token: JoinToken, peer: NodeName) -> None:
-    """Is it a certificate of `peer`, in the cluster that the token is for? :raises NotJoined: it is not."""
+    """Verify that the certificate belongs to `peer` in the token's cluster. :raises NotJoined: it does not."""
     certificate = x509.load_der_x509_certificate(shown)
     key = ec.EllipticCurvePublicKey.from_encoded_point(ec.SECP256R1(), token.public_key)
     try:

@@ -32,10 +32,11 @@ from nebula.levels import Level
 from nebula.model import GroupID, NebulaError, NodeName, Offset, Term, Voter
 
 CURRENT_S = 1.0
-"""How long a call waits for the controller to say what it has decided: a heartbeat round, and as a rule less than a hundredth."""
+"""How long a request waits for the controller's read point. That takes a heartbeat round, usually under 10 ms."""
 CHANGE_S, AGAIN_S = 5.0, 0.05
-"""How long a call that changes something may wait for that, and between two questions: longer than an election, and less than clients
-wait."""
+"""How long a mutating request may wait for the read point (longer than an election, shorter than client timeouts), and
+the retry interval.
+"""
 ABREAST_S = 0.25
 """How long a metadata response waits for changes that other nodes have already applied. A heartbeat delivers them."""
 PATIENCE_S = 1.0
@@ -76,7 +77,7 @@ class ClusterView(ReplicaListener):
 
     @property
     def formed(self) -> bool:
-        """Does this node belong to a cluster?"""
+        """Whether this node belongs to a cluster."""
         return self.controller is not None
 
     @property
@@ -85,7 +86,7 @@ class ClusterView(ReplicaListener):
         return self.controller.state if self.controller is not None else self._unformed
 
     def finalized(self, level: Level) -> bool:
-        """Do all nodes of the cluster know what belongs to this level (`nebula.levels`), and use it?"""
+        """Whether the cluster has finalized this level (`nebula.levels`), so that all nodes support and use it."""
         return self.state.level >= level
 
     def topic(self, name: str | None, topic_id: bytes | None = None) -> Topic | None:
@@ -112,11 +113,11 @@ class ClusterView(ReplicaListener):
 
     @property
     def controller_id(self) -> int:
-        """The node's that leads the controller's log."""
+        """The ID of the node that leads the controller's log."""
         return self.node_id(self.leader(CONTROLLER)[0])
 
     def still_meant(self, name: str, row: Committed) -> bool:
-        """Is the topic the one whose offset was committed? One made again under its name begins anew, for every group."""
+        """Whether a committed offset belongs to the current topic of this name. A recreated topic starts over for every group."""
         topic = self.topic(name)
         return topic is None or not any(row.topic_id) or row.topic_id.hex() == topic.topic_id
 
@@ -166,7 +167,7 @@ class ClusterView(ReplicaListener):
             listener.topic_deleted(name, topic_id)
 
     def _is_deleted(self, group: GroupID) -> bool:
-        """Did the group belong to a topic that is gone? Numbers of groups only grow, so a higher one may still come."""
+        """Whether the group belonged to a deleted topic. Group IDs only grow, so a higher one may still be created."""
         return CONTROLLER < group < self.state.next_group and group not in self.state.topics.by_group
 
     def _changed(self, name: str) -> None:
@@ -174,7 +175,7 @@ class ClusterView(ReplicaListener):
             listener.topic_changed(name)
 
     def advanced(self) -> None:
-        """More of the controller's log was applied, replicas were opened, or somebody else leads: answers may wait for that."""
+        """Recheck waiting responses after more commands were applied, replicas were opened, or a leader changed."""
         self._waits.changed()
 
     def become_current(self) -> None:
@@ -202,7 +203,7 @@ class ClusterView(ReplicaListener):
     # ── who is there ────────────────────────────────────────────────────────────────────────────────────────────────
 
     def tick(self) -> None:
-        """Once a second: who is there?"""
+        """Update which nodes are unreachable. Called once a second."""
         self.absence.tick(self.state.nodes)
 
     def is_there(self, name: NodeName) -> bool:
@@ -216,7 +217,7 @@ class ClusterView(ReplicaListener):
         return {self.me.node: self.me.incarnation} | others
 
     def full_disks(self) -> set[NodeName]:
-        """The nodes whose replicas get nothing new, for want of room."""
+        """The nodes whose disks are full."""
         others = {name for name, hello in self._links.hellos().items() if hello.get("full", False)}
         return others | {self.me.node} if self._replicas.disk_full else others
 
@@ -251,7 +252,7 @@ class ClusterView(ReplicaListener):
         return self._links.connected(leader) if leader is not None else self._links.up(name)
 
     def met(self, peer: Voter) -> None:
-        """A node said hello. If it has another disk than before, it leads nothing of what it said."""
+        """Handle a node's hello. If its disk has changed, forget its announced leaderships."""
         if self._disks.get(peer.node, peer.incarnation) != peer.incarnation:
             for group in [group for group, hint in self._hints.items() if hint[1] == peer.node]:
                 del self._hints[group]
@@ -259,7 +260,7 @@ class ClusterView(ReplicaListener):
         self._disks[peer.node] = peer.incarnation
 
     def unled_lately(self, group: GroupID) -> bool:
-        """No leader can be reached, but one may soon: a group that stays without is not worth waiting for."""
+        """Whether the group has only recently lost its leader. A group that stays leaderless is not worth waiting for."""
         if self.live_leader(group)[0] is not None:
             return False
         now = self._reactor.seconds()
@@ -304,11 +305,11 @@ class ClusterView(ReplicaListener):
         return peer_check.wait().addCallback(heard)
 
     def wait_for_controller(self, patient: bool = False) -> Deferred[None]:
-        """Fires once this node has applied all that the controller had decided before the call; it never fails.
+        """Fire once this node has applied all commands committed before this call. Never fails.
 
-        Where there is no controller to ask it fires at once, or asks again if `patient`: a change needs one anyway. If the controller
-        does not answer it fires all the same, after `CURRENT_S` or `CHANGE_S`. If it has answered, this node knows that it lacks
-        something, and waits `CHANGE_S` for it.
+        Without a controller, it fires immediately, or retries if `patient`, since a change needs one anyway. If the
+        controller does not respond, it fires after `CURRENT_S` or `CHANGE_S`. If the controller has responded, this
+        node knows that it is behind, and waits up to `CHANGE_S`.
         """
         controller, decided = self.controller, list[Offset]()
         if controller is None:
@@ -352,7 +353,7 @@ class UnreachableNodes:
         self._clock = clock
         self._there = there
         self._since: dict[NodeName, float] = {}
-        """At most the nodes that are registered."""
+        """When each unreachable registered node was first missed."""
 
     def tick(self, registered: Iterable[NodeName]) -> None:
         """Update the set of registered nodes that are unreachable."""
@@ -360,22 +361,22 @@ class UnreachableNodes:
         self._since = {name: self._since.get(name, now) for name in registered if not self._there(name)}
 
     def __contains__(self, name: NodeName) -> bool:
-        """Has it been away for long, and is it still? One that is back leads at once, and must be listed then: a leader that no
-        client can find keeps kafka-python's producer from sending anything to anybody, for good."""
+        """Whether the node has been unreachable for long, and still is. A node that is back may lead immediately and
+        must be listed: an unlisted leader permanently stops kafka-python's producer from sending anything.
+        """
         return name in self._since and self._clock() - self._since[name] >= UNREACHABLE_S and not self._there(name)
 
 
-# Waiting, for a short and bounded time, until something about the cluster holds: a topic is here, leaders are known.
-#
-# Clients ask for metadata the moment a leader dies or a topic was created. Answered at once they would hear nothing useful,
-# and ask again only after a back-off that is longer than the election (librdkafka: 0.1 to 1 s).
+# Short, bounded waits for a condition of the cluster, such as a topic existing or leaders being known. Clients request
+# metadata the moment a leader fails or a topic is created. An immediate response would be useless, and they would retry
+# only after a backoff that is longer than the election (librdkafka: 0.1 to 1 s).
 
 NOTICE_S = 0.05
-"""How long to wait for a peer's sign of life. One that lives answers in a millisecond or two."""
+"""How long to wait for a peer's liveness response. A live one responds in a millisecond or two."""
 DECISION_S = 0.25
-"""How long to wait for the controller's sign of life: without it nobody knows which topics were made or grew just now."""
+"""How long to wait for the controller's response, without which recently created or grown topics are unknown."""
 MAX_WAITS = 1000
-"""More are answered at once: each is looked at whenever a leader changes."""
+"""The maximum number of waits; further ones fire immediately. Each is checked whenever a leader changes."""
 
 
 class PeerCheck:
@@ -396,7 +397,7 @@ class PeerCheck:
         self.decided: Offset = 0
         """The furthest end of the controller's log that a peer has answered with."""
         self._asked = WaitList[None]()
-        """They wait for the next round."""
+        """The callers waiting for the next round."""
         self._going = False
 
     def wait(self) -> Deferred[None]:

@@ -1,6 +1,6 @@
-"""Files on a real disk: opened within a limit of descriptors, written while there is room, and made durable in rounds.
+"""Files on a real disk: opened within a limit of descriptors, written while there is space, and made durable in rounds.
 
-`nebula.storage` says what is in the files and asks for a `Disk`; this wing is that disk. The rule that matters here: a sync that
+`nebula.storage` says what is in the files and asks for a `Disk`; this package implements it. The rule that matters here: a sync that
 failed once is final. Nothing is acknowledged after it.
 
 - `data_directory`: a node's directory, its lock, and the threads that work on it.

@@ -4,7 +4,7 @@ Rules:
 
 1. At most one round is in flight. What is requested meanwhile is one next round, however many requests that is.
 2. `done` is called on the reactor's thread, in the order of the requests, and may run before `request` returns.
-3. After one failed fdatasync nothing is synced again and every request fails (durability rule 3): the kernel may have
+3. After one failed fdatasync nothing is synced again and every request fails (durability rule 3): Linux may have
    dropped the dirty pages, and a second fdatasync that "succeeds" proves nothing.
 4. A file may be closed as soon as it was requested: the round syncs a duplicate of its descriptor. Where there are no more
    descriptors for that, the file is synced in place, at once: slower, and as durable.
@@ -332,8 +332,8 @@ class _Task:
 class FileWorker:
     """The thread for files that nobody waits for: checkpoints, indexes, start records.
 
-    One thread, so that what is given first is done first, and so that this work never takes more than one of the disk's
-    lanes from the sync rounds.
+    One thread, so that what is given first is done first, and so that this work never competes with the sync rounds by
+    more than one I/O request.
 
     A `nebula.storage.background.Background`; started by the first work, ended by `stop`.
     """

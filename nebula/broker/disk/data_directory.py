@@ -54,7 +54,7 @@ def _make_durably(path: str, system: System) -> None:
 
 
 class DataDirectory:
-    """It is locked from the moment it is made until `release`."""
+    """A node's data directory, locked from construction until `release`."""
 
     def __init__(
         self,
@@ -100,7 +100,7 @@ class DataDirectory:
         self._lock.sign()
 
     def samples(self) -> Iterator[Sample]:
-        """What metrics say of the disk."""
+        """The disk's metrics."""
         yield "nebula_disk_full", (), int(self.space.full)
         yield "nebula_disk_free_bytes", (), self.disk.free(self.path)
         yield "nebula_disk_size_bytes", (), self.disk.size(self.path)

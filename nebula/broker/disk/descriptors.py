@@ -3,9 +3,9 @@
 Five thousand partitions on three nodes are five thousand active segments on each, most of them idle. Rules:
 
 1. A file is closed only by name and by force of need: at the cap, when another is to be opened. The one that was not used
-   for longest goes, nearly: who was used since the last look is passed over once.
+   for longest goes, nearly: one that was used since the last scan is passed over once.
 2. A file with unsynced writes, even journaled ones, is passed over too. If all candidates have such writes, one is synced in place and
-   then closed: the kernel may forget a failed write-back of a file that nobody has open.
+   then closed: Linux may forget a failed write-back of a file that nobody has open.
 3. A sync round has a duplicate of its own of each descriptor (`commit.py`), so closing takes nothing away from it.
 4. A closed file is opened again by its path, and only if it is the same file: its device and inode are remembered.
 5. All of this happens on the reactor's thread. Files that other threads use are not kept here.

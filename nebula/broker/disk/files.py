@@ -164,7 +164,7 @@ class RealFile:
 
 
 def _rest(buffers: Sequence[Buffer], done: int) -> list[Buffer]:
-    """What a short write of `done` bytes left of `buffers`."""
+    """The buffers that remain after a short write of `done` bytes."""
     for index, buffer in enumerate(buffers):
         if done < len(buffer):
             return [memoryview(buffer)[done:], *buffers[index + 1 :]]
@@ -386,7 +386,7 @@ class RealDisk:
 
 
 class DirectoryLock:
-    """The lock is held until `release`, or until the process ends: then the kernel drops it."""
+    """A lock on a directory, held until `release` or until the process exits."""
 
     def __init__(self, path: str, fd: int, files: FileCalls) -> None:
         self.path = path

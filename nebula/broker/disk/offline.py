@@ -132,7 +132,7 @@ class PartitionFiles:
     def open(cls, directory: str, journal: JournalContents | None = None) -> PartitionFiles:
         """Open a partition's directory. `journal` is its node's, if that was read already.
 
-        :raises NotALog: `directory` is not a partition's, or its start file is damaged.
+        :raises NotALog: `directory` is not a partition's, or its start file is corrupt.
         """
         directory = os.path.abspath(directory)
         try:
@@ -151,7 +151,7 @@ class PartitionFiles:
         return cls(directory, generation, start, bases, _durable(layout, generation), quarantined, journaled)
 
     def cut_off(self) -> PartitionFiles | None:
-        """What a repair has cut off this log, if it is not over."""
+        """The segments that an unfinished repair has cut off this log, if any."""
         kept = LogLayout(self.directory).remains
         return PartitionFiles.open(kept) if os.path.exists(start_file(kept)) else None
 
@@ -195,7 +195,7 @@ class PartitionFiles:
         return self.bases[later[-1] if later else 0 :]
 
     def _judge(self, base: Position, following: Position | None, at: int) -> bool:
-        """Note damage if this segment's chain of batches ends too early, at the byte `at`. Does it?"""
+        """Record corruption if this segment's chain of batches ends too early, at the byte `at`. Return whether it does."""
         goal = following if following is not None else self.durable
         if goal is None or self.end >= goal:
             return False
@@ -207,7 +207,7 @@ class PartitionFiles:
 
 
 def _behind(file: ReadOnlyFile, at: int) -> tuple[int, Position] | None:
-    """Where the chain goes on behind the damaged batch at `at`, if that batch still says how long it is."""
+    """Find where the chain continues after the corrupt batch at `at`, if that batch's length is intact."""
     try:
         at += read_header(file.pread(HEADER_SIZE, at)).size
         header = read_header(file.pread(HEADER_SIZE, at))

@@ -1,9 +1,9 @@
-"""What a full disk costs: publishes are refused until there is room, and everything else goes on.
+"""Handling of a full disk: writes are refused until there is space, and everything else continues.
 
-A ballast lies on the disk. The first write that finds no room gives it up, so that what is small and must not fail
-(ballots, start records, checkpoints, the controller's log) still finds some; from then on no other log is written to.
-What Raft had already decided stays in memory: a leader takes nothing new, and a follower is sent no more than its window
-(scenario 10).
+A ballast file reserves space. The first write that finds the disk full releases it, so that small writes that must not
+fail (ballots, start records, checkpoints, the controller's log) still succeed; from then on no other log is written.
+Entries that Raft had already accepted stay in memory: a leader accepts nothing new, and a follower is sent no more than
+its window (scenario 10).
 """
 
 from __future__ import annotations
@@ -61,10 +61,10 @@ class Space:
         self.full = False
         """No log is written to but the controller's."""
         self.shut = False
-        """There is no room, whatever is free: in clusters for coding a disk may be full on purpose."""
+        """Treat the disk as full regardless of free space. Development clusters use this to simulate a full disk."""
 
     def hold(self) -> bool:
-        """Put the ballast on the disk, unless it is there. False if there is no room for it."""
+        """Put the ballast on the disk, unless it is there. False if there is no space for it."""
         if self._held:
             return True
         try:
@@ -78,9 +78,9 @@ class Space:
         return True
 
     def begin(self) -> None:
-        """Before a start. What an earlier run left of the ballast's place is enough.
+        """Reserve the ballast at startup. Whatever space an earlier run left of it is enough.
 
-        :raises StartRefused: there is no room for anything.
+        :raises StartRefused: there is no disk space at all.
         """
         if self.hold():
             return
@@ -121,7 +121,7 @@ class Space:
             self._disk.unlink(self._path)
 
     def ran_out(self, error: BaseException | None = None) -> None:
-        """A write found no room. `error` says for what, if it is known."""
+        """Handle a write that ran out of disk space or file descriptors. `error` says which, if known."""
         if has_none_left(error):
             self._no_files()
             return
@@ -144,7 +144,7 @@ class Space:
             )
 
     def tick(self) -> bool:
-        """Called about once a second; True when there is room again."""
+        """Called about once a second. Return True when disk space is available again."""
         if not self.full:
             self.hold()
             return False

@@ -66,10 +66,11 @@ def syncfs(fd: int) -> SyncFileSystem | None:
 
 
 def syncfs_from_now(path: str) -> SyncFileSystem | None:
-    """The call for rounds of any descriptors on the file system of `path`, by one that is open from now on.
+    """Return a syncfs function for the file system of `path`, which uses a descriptor that stays open from now on.
 
-    A file may join a round that was opened after another's write had failed, and after somebody else on this machine had
-    been told of that: by its descriptor all would be well. For a file on another file system it raises OSError (EXDEV).
+    A file in a round may have been opened after another file's write failed, and after that error was reported to
+    another process; its own descriptor would then show no error. For a file on another file system, the function raises
+    OSError (EXDEV).
     """
     first = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     plain, device = syncfs(first), os.fstat(first).st_dev

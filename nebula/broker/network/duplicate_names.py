@@ -1,12 +1,13 @@
-"""Duplicate names: two processes that run under one node's name. Only one of them is listened to, and the other one ends.
+"""Detects two processes that run under one node name. Only one is accepted, and the other exits.
 
-Somebody has started a copy of a node's directory, or has forgotten to change `--id`. Raft cannot tell the two apart: each could vote, and
-what one acknowledges the other does not have (scenario 50). So every process draws a number, its *run*, and says it in its hello.
+The cause is a copied data directory or an unchanged `--id`. Raft cannot distinguish the two: each could vote, and one
+lacks what the other acknowledged (scenario 50). So every process draws a random ID, its *run*, and sends it in its
+hello.
 
-1. A node listens to one run of each name. It stays with that run for as long as it hears it.
-2. A process whose hello was refused for that reason, again and again for `PATIENCE_S`, ends with NEB-1210.
+1. A node accepts one run of each name, and keeps to it for as long as it receives messages from it.
+2. A process whose hellos are refused for that reason for `PATIENCE_S` exits with NEB-1210.
 
-A node that was killed and started again is not refused: the connections of its earlier run are closed or silent.
+A node that was killed and restarted is not refused: the connections of its earlier run are closed or silent.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ seconds, and its twin must not take its place then."""
 PATIENCE_S = 10.0
 """Seconds of refusals before a process ends: an earlier run may take a while to stop."""
 PAUSE_S = 3.0
-"""Refusals that are further apart have nothing to do with each other: who is refused dials again twice a second."""
+"""Refusals further apart than this are unrelated: a refused process reconnects twice a second."""
 
 
 class GreetedConnection(Protocol):
@@ -61,7 +62,7 @@ class DuplicateNames:
         self._over = False
 
     def heard(self, twin: str, by: NodeName) -> None:
-        """`by` listens to the twin of this process, which is at the address `twin`."""
+        """Record that the peer `by` has accepted this process's duplicate, which is at the address `twin`."""
         now = self._clock.seconds()
         if now - self._last > PAUSE_S:
             self._first = now

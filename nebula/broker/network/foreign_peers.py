@@ -17,7 +17,7 @@ from nebula.broker.replicas.environment import Hello
 from nebula.model import NodeName, StartRefused
 
 START_S = 10.0
-"""Seconds for which a node counts as just started; peers that run answer within milliseconds."""
+"""Seconds for which a node counts as newly started. Running peers respond within milliseconds."""
 MAX_REPORTED_PEERS = 1000
 """The number of foreign peers remembered as already logged. Anyone can connect under any name."""
 
@@ -40,7 +40,7 @@ class ForeignPeers:
         """The contacts whose addresses turned out to belong to a foreign peer."""
 
     def met(self, hello: Hello, mine: str, dialled: NodeName | None) -> None:
-        """A node of another cluster: it came here, or it answers where `dialled` should be."""
+        """Handle a node of another cluster, which connected to this one or responded at the address of `dialled`."""
         who = hello["node"], hello["cluster"]
         if who not in self._told and len(self._told) < MAX_REPORTED_PEERS:
             self._told.add(who)

@@ -36,7 +36,7 @@ SETTINGS = GossipSettings(calm_interval=1.0)
 RESOLVED_FOR = 30.0
 """Seconds for which a resolved address is used: a changed DNS entry is found soon, without a lookup per ping."""
 MAX_NAMES = 1024
-"""Host names remembered; members may advertise names, and a bound holds whatever they say."""
+"""The maximum number of cached host names, which bounds memory whatever members advertise."""
 
 
 def gossip_cluster(
@@ -63,8 +63,8 @@ class GossipProtocol(DatagramProtocol):
 
     :param on_event: called with (name, "alive" | "suspect" | "dead" | "left" | "updated").
     :param seconds: a clock that is never set; the one `cluster` was made with.
-    :param seal: what closes and opens the datagrams of a secured cluster.
-    :param trust: says how far the cluster is on its way there.
+    :param seal: encrypts and decrypts the datagrams of a secured cluster.
+    :param trust: provides the cluster's security stage.
     """
 
     log = Logger()
@@ -91,16 +91,16 @@ class GossipProtocol(DatagramProtocol):
         self._port: Any = None
         self._stopped = False
         self.apart: set[tuple[str, int]] = set()
-        """Addresses that nothing is sent to: in clusters for coding links may be cut on purpose."""
+        """Addresses to which nothing is sent, because a development cluster simulates a cut link."""
         self._host = ""
         """Where it listens."""
         self._resolved: dict[str, tuple[str, float]] = {}
         """Host name → (address, or "" while it is looked up or if it is unknown; when to look again)."""
 
     def listen(self, host: str, port: int) -> None:
-        """Begin at this address.
+        """Start listening at this address.
 
-        :raises StartRefused: it cannot be had.
+        :raises StartRefused: the address cannot be bound.
         """
         self._host = host
         try:
@@ -116,12 +116,12 @@ class GossipProtocol(DatagramProtocol):
             ) from error
 
     def close(self) -> Deferred[None]:
-        """Say good-bye and close the port; fires when it is closed."""
+        """Announce the departure and close the port. Fires when it is closed."""
         self.stop()
         return maybeDeferred(self._port.stopListening)
 
     def raft_address(self, name: NodeName) -> tuple[str, int] | None:
-        """Where the Raft of a member listens; None if gossip does not know it."""
+        """A member's Raft address; None if gossip does not know it."""
         known = self.cluster.members().get(name)
         if known is None:
             return None
@@ -134,7 +134,7 @@ class GossipProtocol(DatagramProtocol):
             self._tick()
 
     def stop(self) -> None:
-        """Say good-bye and be silent."""
+        """Announce the departure and stop gossiping."""
         if self._stopped:
             return
         self._cancel()
@@ -143,7 +143,7 @@ class GossipProtocol(DatagramProtocol):
         self._stopped = True
 
     def flush(self) -> None:
-        """Send what the cluster wants to say and tell what it found: after any call to `cluster` from outside."""
+        """Send pending datagrams and report pending events. Call this after any outside call to `cluster`."""
         if self._rests and not self.cluster.is_calm:
             self._wait(0.0)
         for data, (host, port) in self.cluster.outgoing():

@@ -15,7 +15,7 @@ from zope.interface import implementer
 
 @implementer(IResolutionReceiver)
 class _Addresses:
-    """Those that a name has, the system's favourite first."""
+    """Collects a name's addresses, in the system's order of preference."""
 
     def __init__(self, name: str) -> None:
         self.found: Deferred[list[str]] = Deferred()
@@ -23,7 +23,7 @@ class _Addresses:
         self._hosts: list[str] = []
 
     def resolutionBegan(self, resolutionInProgress: Any) -> None:
-        """Nothing is done with it: a lookup that takes long is waited for."""
+        """Ignore the resolution handle: slow lookups are never cancelled."""
 
     def addressResolved(self, address: Any) -> None:
         if address.host not in self._hosts:
@@ -44,9 +44,10 @@ def look_up(reactor: Any, name: str) -> Deferred[list[str]]:
 
 
 class NamedConnection(ClientFactory):
-    """A connection to a name: its addresses are tried one after the other. To the `factory` it is the connector.
+    """Connects to a host name by trying its addresses in order, and acts as the connector for `factory`.
 
-    The factory takes a refusal for a sign that the node's process has ended. So it hears of one only if no address is silent.
+    The factory treats a refused connection as evidence that the node's process has exited, so a refusal is reported
+    only if no address was silent.
     """
 
     noisy = False

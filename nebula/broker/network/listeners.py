@@ -43,7 +43,7 @@ from nebula.ports import Ports
 BACKLOG = 512
 """The listen backlog, large enough for a whole fleet of clients that reconnects at once."""
 MAX_LISTENERS = 16
-"""Of one node for clients: every one is an address that each node registers and remembers."""
+"""The maximum number of client listeners per node. Every node stores the address of each."""
 RAFT_KINDS = ("tcp", "tcp6", "systemd")
 """The links between nodes are dialled as plain TCP."""
 UDP = re.compile(r"udp:(\d{1,5})(?::interface=(.+))?")
@@ -68,10 +68,10 @@ class _Tcp:
 
 
 class Listener:
-    """One endpoint string, understood."""
+    """A listener, parsed from an endpoint string."""
 
     def __init__(self, text: str, flag: str, host: str, reactor: Any, kinds: tuple[str, ...] = ()) -> None:
-        """:raises StartRefused: it is no endpoint string, or names what is not there."""
+        """:raises StartRefused: the endpoint string is invalid, or names something that does not exist."""
         self.text = text
         self.flag = flag
         self._reactor = reactor
@@ -80,7 +80,7 @@ class Listener:
         self.tls: ClientTrust | OwnCertificates | None = None
         """The source of this listener's certificates; None without TLS."""
         self.takes_plain: Callable[[Any], bool] | None = None
-        """Which connections may do without TLS nevertheless."""
+        """Decides which connections may use plaintext although the listener has TLS."""
         kind = self.kind = text.partition(":")[0]
         if kinds and kind not in kinds:
             raise StartRefused(f"NEB-1206 {flag}: {text!r} is of kind {kind!r}; here are {', '.join(kinds)}")
@@ -100,15 +100,15 @@ class Listener:
             ) from error
 
     def secure(self, trust: ClientTrust, plain_too: bool) -> None:
-        """Speak TLS, and on the same port without it if `plain_too`. A listener with a certificate of its own keeps that."""
+        """Enable TLS and, with `plain_too`, also accept plaintext on the port. A listener with its own certificate keeps it."""
         if not self.is_encrypted:
             self.tls = trust
             self.takes_plain = (lambda _transport: True) if plain_too else None
 
     def listen(self, factory: Any) -> Deferred[Any]:
-        """Begin; the outcome may come later.
+        """Start listening, possibly asynchronously.
 
-        :raises StartRefused: (as failure) the address cannot be had.
+        :raises StartRefused: (as failure) the address cannot be bound.
         """
 
         def bound(port: Any) -> Any:
@@ -128,9 +128,9 @@ class Listener:
         return tls if self.takes_plain is None else TLSOrPlain(tls, factory, self.takes_plain, self._reactor)
 
     def listen_now(self, factory: Any) -> Any:
-        """The same for kinds that answer at once, as all of Twisted's do.
+        """Like `listen`, for endpoint kinds that bind synchronously, as all of Twisted's do.
 
-        :raises StartRefused: the address cannot be had.
+        :raises StartRefused: the address cannot be bound.
         """
         outcome: list[Any] = []
         self.listen(factory).addBoth(outcome.append)
@@ -173,7 +173,7 @@ def _reason(error: Any) -> str:
 
 
 class _Through(Factory):
-    """Connections of one listener, which they remember."""
+    """A factory that marks each connection with its listener."""
 
     noisy = False
 
@@ -193,7 +193,7 @@ class Listeners:
     log = Logger()
 
     def __init__(self, settings: NodeSettings, reactor: Any) -> None:
-        """:raises StartRefused: a setting makes no sense. Nothing listens yet."""
+        """:raises StartRefused: a setting is invalid. Nothing is listening yet."""
         s = settings
         self.advertised = [parse_address(text) for text in s.advertise]
         ports, interface = Ports.of(s.port), f"interface={quoteStringArgument(s.host)}"
@@ -213,36 +213,37 @@ class Listeners:
     def secure(
         self, secrets: Sequence[Secret], host: str, client_ca: str = "", plain_too: bool = False, kept: str = ""
     ) -> None:
-        """Let the listeners for clients show certificates of the cluster, if they have none of their own.
+        """Serve the cluster's certificates on client listeners that have none of their own.
 
-        :param plain_too: take clients without TLS as well. :param kept: as `ClientTrust` has it."""
+        :param plain_too: also accept plaintext clients. :param kept: see `ClientTrust`.
+        """
         names = [name for name in (host, *(at[0] for at in self.advertised)) if name not in UNSPECIFIED]
         self.trust = ClientTrust(secrets, names, client_ca=client_ca, kept=kept)
         for each in self.clients:
             each.secure(self.trust, plain_too)
 
     def use(self, secrets: Sequence[Secret]) -> None:
-        """Show certificates by the first of these secrets from now on."""
+        """Serve certificates derived from the first of these secrets from now on."""
         if self.trust is not None:
             self.trust.use(secrets)
 
     @property
     def own_certificates(self) -> list[OwnCertificates]:
-        """Those that the operator gave to the listeners for clients."""
+        """The certificates that the operator configured for client listeners."""
         return [each.tls for each in self.clients if isinstance(each.tls, OwnCertificates)]
 
     def tick(self) -> None:
-        """Show new certificates, if files with some were replaced. Called about once a second."""
+        """Reload certificate files that were replaced. Called about once a second."""
         for each in self.own_certificates:
             each.tick()
         if self.trust is not None:
             self.trust.tick()
 
     def open(self, server: Any, raft: Any, failed: Callable[[StartRefused], None]) -> None:
-        """Listen everywhere.
+        """Open all listeners.
 
-        :param failed: hears of an endpoint that is refused later than at once, as some kinds of plug-ins may be.
-        :raises StartRefused: an address cannot be had; whatever already listened is closed again.
+        :param failed: called if an endpoint fails asynchronously, as some plug-ins may.
+        :raises StartRefused: an address cannot be bound; the listeners already opened are closed again.
         """
         refused: list[StartRefused] = []
         report: Callable[[StartRefused], None] = refused.append
@@ -263,16 +264,16 @@ class Listeners:
         self._warn()
 
     def close(self) -> list[Any]:
-        """Stop listening everywhere, Raft too; what may be waited for."""
+        """Close all listeners, including Raft's. Returns the results to wait for."""
         return [outcome for each in (*self.clients, self.raft) for outcome in stop_listening(each)]
 
     def close_clients(self) -> list[Any]:
-        """Accept no client any more."""
+        """Stop accepting client connections."""
         return [outcome for each in self.clients for outcome in stop_listening(each)]
 
     @property
     def raft_address(self) -> tuple[str, int]:
-        """Where peers reach it; an unspecified host is for them to fill in."""
+        """The Raft address for peers, which fill in an unspecified host themselves."""
         return self.raft.address or (self.gossip[0], Ports.of(self.gossip[1]).raft)
 
     @property
@@ -316,15 +317,15 @@ class Listeners:
 
 
 def stop_listening(listener: Listener) -> list[Any]:
-    """Close it if it is open; what may be waited for."""
+    """Close a listener if it is open. Returns the results to wait for."""
     port, listener.port = listener.port, None
     return [port.stopListening()] if port is not None else []
 
 
 def http_listener(settings: NodeSettings, reactor: Any) -> Listener | None:
-    """Where health and metrics are served; None if nowhere.
+    """The HTTP listener; None if it is disabled.
 
-    :raises StartRefused: the setting makes no sense.
+    :raises StartRefused: the setting is invalid.
     """
     text = settings.listen_http or f"tcp:{Ports.of(settings.port).http}"
     return None if text == "off" else Listener(text, "--listen-http", "127.0.0.1", reactor)
@@ -366,14 +367,14 @@ ARGUMENTS = {
     ),
     "tls": ("path", "port", "backlog", "interface", "passwordFile"),
 }  # fmt: skip
-"""Of each kind, in the order in which they may stand without their names."""
+"""The arguments of each endpoint kind, in positional order."""
 PART = re.compile(r"((?:[^\\:]|\\.)*):", re.DOTALL)
-"""A backslash takes the meaning from the letter behind it."""
+"""One colon-separated part of an endpoint string. A backslash escapes the next character."""
 NAMED = re.compile(r"(\w+)=(.*)", re.DOTALL)
 
 
 class TlsEndpoint(NamedTuple):
-    """One endpoint string of kind `ssl` or `tls`, understood."""
+    """A parsed endpoint string of kind `ssl` or `tls`."""
 
     tcp: str
     """The endpoint string of the port alone."""

@@ -1,7 +1,7 @@
-"""PeerCalls: what the nodes of a cluster may ask each other. Each part that answers a call registers it; `node.py` has them all.
+"""The table of calls between nodes. Each component registers the calls that it serves; `node.py` assembles them.
 
-A call has a name and parameters, which travel as JSON. With its name is registered what its parameters look like, so that a peer that sends
-others hears what is wrong, and the functions behind the calls need not look.
+A call has a name and JSON parameters. Their schema is registered with the name, so a malformed call gets a clear error,
+and handlers need no checks of their own.
 """
 
 from __future__ import annotations
@@ -20,11 +20,11 @@ list of fixed length, or None for no parameters.
 
 
 class UnknownCall(NebulaError):
-    """A peer asks what this node does not answer: it is of another version, or this node belongs to no cluster yet."""
+    """A peer made a call that this node does not serve: it runs another version, or this node has not joined a cluster yet."""
 
 
 def checker(form: ParameterForm) -> Callable[[Any], bool]:
-    """A function that says whether a value that came as JSON looks like `form`. A peer that comes back may send thousands of rows."""
+    """Compile `form` into a function that validates a JSON value. A returning peer may send thousands of rows."""
     if isinstance(form, list):
         each = checker(form[0])
         return lambda value: isinstance(value, list) and all(map(each, value))
@@ -59,16 +59,16 @@ class PeerCalls:
         self._answers: dict[str, tuple[Callable[..., Any], ParameterForm, Callable[[Any], bool]]] = {}
 
     def serve(self, method: str, answer: Callable[..., Any], form: ParameterForm = object) -> None:
-        """Let `answer` answer the call `method`, now or with a Deferred.
+        """Register `answer` as the handler of the call `method`. It may return a Deferred.
 
         Parameters of the form (a, b) are passed as two arguments, those of the form None not at all, others as one.
         """
         self._answers[method] = answer, form, checker(form)
 
     def answer(self, method: str, params: Any) -> Deferred[Any]:
-        """Answer a peer's call. The text of a failure goes back to the peer.
+        """Handle a peer's call. The message of a failure is sent back to the peer.
 
-        :raises UnknownCall: (as failure) nothing here answers it. :raises DecodeError: its parameters do not fit.
+        :raises UnknownCall: (as failure) it has no handler. :raises DecodeError: its parameters are malformed.
         """
         return maybeDeferred(self._answer, method, params)
 

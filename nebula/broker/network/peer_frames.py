@@ -24,7 +24,7 @@ INVITATION: dict[str, type | tuple[type, ...]] = {"id": str, "secret": str, "nod
 """The fields of the join token, which a new node sends instead of a hello."""
 ANSWER: dict[str, type | tuple[type, ...]] = {"id": int}
 LENGTH = struct.Struct(">I")
-"""Before each frame, and before each Raft message in one."""
+"""The length prefix of each frame, and of each Raft message in a frame."""
 PORTS = range(1, 1 << 16)
 NOTHING: tuple[Any, GroupID, Level, list[Buffer], int] = None, -1, 0, [], 0
 
@@ -36,7 +36,7 @@ class MessageEncoder:
         self._latest = NOTHING
 
     def encode(self, group: GroupID, message: Any, level: Level) -> tuple[list[Buffer], int]:
-        """A message with its length before it, and how many bytes that are. It is for a node that knows this level."""
+        """Encode a message with its length prefix for a node that supports `level`. Returns the chunks and their size."""
         latest, of, known, chunks, size = self._latest
         if latest is not message or of != group or known != level:
             chunks = codec.encode(group, message, level)
@@ -52,7 +52,7 @@ class MessageEncoder:
 
 
 def body_of(frame: memoryview, fields: dict[str, type | tuple[type, ...]]) -> dict[str, Any]:
-    """The JSON of a frame. :raises DecodeError: it is none, or no object with these fields."""
+    """Parse a frame's JSON. :raises DecodeError: it is invalid, or is not an object with these fields."""
     try:
         body = json.loads(bytes(frame[1:]))
     except (ValueError, RecursionError) as error:

@@ -47,10 +47,11 @@ from nebula.raft.messages import Append, Install
 
 BEAT = LENGTH.pack(1) + b"B"
 MAX_NAMELESS = 32
-"""Connections to the Raft port that have not said hello, or whose node the cluster does not know; for more, the oldest goes. A peer says it
-at once, and whoever does not must not take the descriptors that logs and clients need."""
+"""The maximum number of Raft connections that have sent no hello or come from an unknown node; the oldest is evicted. A
+real peer sends its hello immediately, and others must not use up the descriptors that logs and clients need.
+"""
 MAX_GUESTS = 32
-"""Nodes that are dialled though the cluster does not know them yet: those that join. For more, one that cannot be reached goes."""
+"""The maximum number of joining nodes that are dialled before the cluster knows them. Beyond it, an unreachable one is evicted."""
 
 
 class RaftServer(Factory):
@@ -85,7 +86,7 @@ def raft_factory(peers: Peers, step: StepReplica) -> Any:
 
 
 class Peers:
-    """All links of a node. Fits the drain's `Links`."""
+    """All of a node's links to its peers. Implements the drain's `Links`."""
 
     log = Logger()
 
@@ -104,11 +105,13 @@ class Peers:
         on_dead: Callable[[NodeName], None],
         invited: Callable[[dict[str, Any]], dict[str, Any]] = lambda _token: {"error": "this node invites nobody"},
     ) -> None:
-        """`trust`: how the nodes of a secured cluster know each other. Those of an open one believe everybody.
+        """`trust` authenticates the nodes of a secured cluster. In an open cluster, every peer is accepted.
 
-        `on_refused` hears that a peer listens to another process of this node's name: where that is, and the peer's name.
-        `on_met` hears of hellos, and `on_dead` that a peer's process has ended. `is_member`: is a node of this name meant to be dialled
-        for ever? `invited` answers a new node that has a token."""
+        `on_refused` is called when a peer has accepted another process with this node's name, with that process's
+        address and the peer's name. `on_met` is called for hellos, and `on_dead` when a peer's process has exited.
+        `is_member` returns whether a node should be redialled indefinitely. `invited` responds to a new node that has a
+        token.
+        """
         self.reactor = reactor
         self.hello = numbered(hello)
         self.on_call = on_call
@@ -123,24 +126,25 @@ class Peers:
         self.accepted: dict[PeerProtocol, None] = {}
         """The connections that others made, the oldest first."""
         self.heard: dict[NodeName, float] = {}
-        """When a frame of each node last came, in monotonic seconds."""
+        """When the last frame from each node arrived, in monotonic seconds."""
         self.addresses: dict[NodeName, tuple[str, int]] = {}
         self._elsewhere: dict[NodeName, tuple[str, int]] = {}
-        """Where nodes that are connected are said to be as well: tried when they cannot be reached any more."""
+        """Alternative addresses reported for connected nodes, to be tried when they become unreachable."""
         self._links: dict[NodeName, tuple[PeerLink, PeerLink]] = {}
         self.sending: list[PeerLink] = []
         """Links with messages to send at the end of this reactor turn."""
         self._encoder = MessageEncoder()
         self.fast_path: FastPath | None = None
         self.apart: frozenset[NodeName] = frozenset()
-        """Nodes that this one has no connections with: in clusters for coding links may be cut on purpose."""
+        """Nodes with which this one keeps no connections, because a development cluster simulates a cut link."""
 
     def address_of(self, name: NodeName) -> tuple[str, int]:
         return self.addresses[name]
 
     def know(self, name: NodeName, host: str, port: int) -> None:
-        """`name` is said to listen for Raft at host and port; dial it if we do not yet. Anybody may say so: a node that is connected
-        does not move by that."""
+        """Record a reported Raft address of `name`, and dial it if necessary. The report is unverified, so it does not
+        move a connected node.
+        """
         if name == self.hello()["node"]:
             return
         if self.up(name) and (host, port) != self.addresses[name]:
@@ -156,12 +160,12 @@ class Peers:
                 link.dial()
 
     def introduce(self, name: NodeName, host: str, port: int) -> None:
-        """The cluster knows `name`, and where it listens for Raft. What the node itself has said since counts more."""
+        """Record the registered Raft address of `name`. An address that the node itself has sent since takes precedence."""
         if name not in self._links and host not in UNSPECIFIED:
             self.know(name, host, port)
 
     def try_elsewhere(self, name: NodeName) -> None:
-        """`name` cannot be reached where it was. If it was said to be elsewhere, the two addresses take turns."""
+        """Switch to the alternative address of the unreachable node `name`, if it has one."""
         if name in self._elsewhere:
             self.addresses[name], self._elsewhere[name] = self._elsewhere[name], self.addresses[name]
 
@@ -173,7 +177,7 @@ class Peers:
         self._elsewhere.pop(name, None)
 
     def accepts(self, hello: Hello, dialled: NodeName | None) -> bool:
-        """Is it of this cluster, or of none yet? `dialled` is the name under which it was looked for."""
+        """Whether the peer belongs to this cluster or to none yet. `dialled` is the node name that was expected."""
         mine = self.hello()["cluster"]
         if mine and hello["cluster"] and hello["cluster"] != mine:
             self.on_foreign_peer(hello, mine, dialled)
@@ -188,11 +192,11 @@ class Peers:
         return find_twin(hello, self._connections(), self.seconds() - self.heard.get(name, float("-inf")))
 
     def newest(self, hello: Hello) -> Hello:
-        """The last word of the process that has just said `hello`."""
+        """The latest hello of the process that has just sent `hello`."""
         return newest(hello, self._connections())
 
     def met(self, hello: Hello, dialled: bool = False) -> None:
-        """A hello came, on whichever connection: it is the newest word on that peer. `dialled`: the node was found where we looked."""
+        """Record a peer's latest hello, from any connection. `dialled`: the node was found at the dialled address."""
         name, address = hello["node"], (hello["host"], hello.get("raft", Ports.of(hello["port"]).raft))
         if dialled:
             self.addresses[name] = address
@@ -204,7 +208,7 @@ class Peers:
         self.on_met(hello)
 
     def judge_again(self) -> None:
-        """Close the connections of nodes that are not believed any more."""
+        """Close the connections of nodes that are no longer trusted."""
         for protocol in self._connections():
             protocol.judge_again()
 
@@ -231,18 +235,18 @@ class Peers:
         return links is not None and links[0].protocol_now is not None
 
     def ended(self, name: NodeName) -> bool:
-        """Is it known that the process of `name` does not run? Its machine refuses connections. A network that fails is silent."""
+        """Whether the process of `name` is known to have exited: its machine refuses connections. A failed network would be silent."""
         return name in self._links and self._links[name][0].refused and not self.up(name)
 
     def stage_of(self, name: NodeName) -> SecurityStage:
-        """How far a node is on the way to a secured cluster: OPEN if it has not proved that it has the secret."""
+        """A node's security stage; OPEN if it has not proved that it has the secret."""
         link = self._links[name][0] if self.up(name) else None
         if link is None or link.protocol_now is None or link.remote is None or not link.protocol_now.is_encrypted:
             return SecurityStage.OPEN
         return SecurityStage(min(link.remote.get("secured", SecurityStage.CLOSED), SecurityStage.CLOSED))
 
     def steady(self, name: NodeName, seconds: float) -> bool:
-        """Has the control link to `name` been up for so long without a break?"""
+        """Whether the control link to `name` has been up continuously for `seconds`."""
         return self.up(name) and self.reactor.seconds() - self._links[name][0].up_at >= seconds
 
     def silence(self, name: NodeName) -> float | None:
@@ -250,14 +254,14 @@ class Peers:
         return self.seconds() - self.heard[name] if name in self.heard else None
 
     def greet_again(self) -> None:
-        """Our identity changed: tell everybody."""
+        """Resend the hello to all peers, because this node's identity has changed."""
         for links in self._links.values():
             for link in links:
                 if link.protocol_now is not None:
                     link.protocol_now.send_json(b"H", self.hello())
 
     def connected(self, voter: Voter) -> bool:
-        """Is the control link to this node up, and is it the one with this disk?"""
+        """Whether the control link to the voter's node is up, and that node has the voter's disk."""
         if not self.up(voter.node):
             return False
         hello = self._links[voter.node][0].remote
@@ -283,12 +287,13 @@ class Peers:
         return link.protocol_now
 
     def knows(self, protocol: PeerProtocol) -> bool:
-        """Has the other end said hello, as a node that the cluster knows?"""
+        """Whether the connection's peer has sent a hello and is a cluster member."""
         return protocol.remote is not None and self.is_member(protocol.remote["node"])
 
     def beat(self) -> None:
-        """Tell every peer that this node lives, once for all groups: the dormant ones send nothing of their own. Where Raft has
-        spoken since the last call, that has said it."""
+        """Send each peer one node-level heartbeat for all groups, since dormant groups send none. Links that carried
+        Raft messages since the last call are skipped.
+        """
         for control, _bulk in self._links.values():
             if control.protocol_now is not None and not control.spoke:
                 control.protocol_now.send([BEAT])
@@ -331,15 +336,13 @@ class Peers:
             protocol.transport.abortConnection()
 
 
-# Hellos in the order in which they were said.
-#
-# A node says hello on each connection, and again when something about it changes. Connections may overtake each other. So the hello
-# that was said last counts, not the one that comes last. Otherwise an empty node could miss that its cluster has been created, and wait
-# for ever.
+# Ordering of hellos. A node sends a hello on each connection, and again when something about it changes. Connections
+# may overtake each other, so the hello that was sent last wins, not the one that arrives last. Otherwise an empty node
+# could miss that its cluster has been created, and wait forever.
 
 
 def numbered(hello: Callable[[], Hello]) -> Callable[[], Hello]:
-    """The same, with a number that grows each time."""
+    """Wrap `hello` so that each result has an increasing sequence number."""
     said = count(1)
 
     def say() -> Hello:
@@ -349,7 +352,7 @@ def numbered(hello: Callable[[], Hello]) -> Callable[[], Hello]:
 
 
 def newest(hello: Hello, connections: Iterable[GreetedConnection]) -> Hello:
-    """The last word of the process that has just said `hello`: this one, or a later one that came by another of the connections."""
+    """The latest hello of the process that has just sent `hello`: this one, or a later one from another connection."""
     known = [
         other
         for each in connections
@@ -361,7 +364,7 @@ def newest(hello: Hello, connections: Iterable[GreetedConnection]) -> Hello:
 
 
 def _number(hello: Hello) -> int:
-    """Earlier versions say none."""
+    """A hello's sequence number; 0 for earlier versions, which send none."""
     said = hello.get("said", 0)
     return said if isinstance(said, int) else 0
 
@@ -369,26 +372,26 @@ def _number(hello: Hello) -> int:
 MAX_FRAME = 256 << 20
 """A group-0 install may carry a snapshot; everything else is a few MiB."""
 UNACKNOWLEDGED_MS = 10_000
-"""How long a peer's system may leave our bytes unacknowledged: heartbeats flow always, so a host that is gone shows."""
+"""The TCP user timeout of peer links. Heartbeats flow constantly, so this detects a vanished host."""
 MAX_HELLO = 256 << 10
-"""Bytes of a frame before the hello, and of the hello: the names of a thousand nodes."""
+"""The maximum frame size up to and including the hello: enough for the names of a thousand nodes."""
 AT_ONCE = 16 << 20
 """Bytes that may be allocated for a peer's frame before it arrives: enough for one burst of appends to many partitions,
 without copying.
 """
 HELLO_S = 10.0
-"""Seconds that whoever connects has for the handshake of TLS and the hello."""
+"""Seconds allowed for an incoming connection's TLS handshake and hello."""
 
 
 StepReplica = Callable[[Voter, GroupID, Any], None]
-"""Takes a message of Raft: from whom, and for which group."""
+"""Receives a Raft message, with its sender and group."""
 RAFT = 0x52
 """The type of a frame with messages of Raft."""
 
 
 @implementer(IHandshakeListener)
 class PeerProtocol(FramedProtocol):
-    """One connection between two nodes. Over TLS neither side says or believes anything before it knows the other."""
+    """One connection between two nodes. With TLS, nothing is sent or accepted until both sides are authenticated."""
 
     max_frame = MAX_HELLO
     log = Logger()
@@ -404,7 +407,7 @@ class PeerProtocol(FramedProtocol):
         self.level = FIRST
         """The highest level that the other side knows (`nebula.levels`)."""
         self._sender: Voter | None = None
-        """The same as Raft's messages need it."""
+        """The peer's identity in the form that Raft messages need."""
         self.open = False
         self._deadline: Any = None
 
@@ -422,7 +425,7 @@ class PeerProtocol(FramedProtocol):
         return isinstance(self.transport, TLSProtocol)
 
     def handshakeCompleted(self) -> None:
-        """TLS: the other side's certificate is by our authority. Before this there was nobody to speak to."""
+        """Send the hello, now that TLS has verified the peer's certificate against the cluster's authority."""
         self._greet()
 
     def _greet(self) -> None:
@@ -479,7 +482,7 @@ class PeerProtocol(FramedProtocol):
             raise DecodeError("its hello names no port that there is")
         if not self.is_believed(hello["node"]):
             raise DecodeError(f"it calls itself {hello['node']!r}, and its certificate names another node")
-        if hello["host"] in UNSPECIFIED:  # it listens everywhere: it is where it speaks from
+        if hello["host"] in UNSPECIFIED:  # wildcard address: use the connection's source address
             hello["host"] = plain_if_address(self.transport.getPeer().host)
         if not self.peers.accepts(hello, self.link.name if self.link is not None else None):
             if self.link is None:
@@ -506,8 +509,9 @@ class PeerProtocol(FramedProtocol):
         self.peers.met(hello, self.link is not None)
 
     def _is_another(self, link: PeerLink, hello: Hello) -> None:
-        """Addresses have changed, or `--peers` has mixed them up: another node is where we looked for `link.name`. Both are met again
-        under their own names."""
+        """Handle finding another node at the address of `link.name`, after an address change or a mix-up in `--peers`.
+        Both are reconnected under their own names.
+        """
         text = "{node} answers at {peer}, where {name} was looked for"
         self.warnings.warn(self.log, "another", text, node=hello["node"], peer=self._peer(), name=link.name)
         self.transport.loseConnection()
@@ -515,7 +519,7 @@ class PeerProtocol(FramedProtocol):
         self.peers.met(hello)
 
     def _is_refused(self, hello: Hello) -> bool:
-        """Is the link cut, or one of the two ends a second process under the name of a node that is there? (`duplicate_names.py`)"""
+        """Whether the link is cut, or either end is a duplicate of a running node (`duplicate_names.py`)."""
         peers = self.peers
         if hello["node"] in peers.apart:
             return True
@@ -532,14 +536,14 @@ class PeerProtocol(FramedProtocol):
         return True
 
     def is_believed(self, node: NodeName) -> bool:
-        """Has the other side proved to be `node`? It need not in an open cluster, and in one that is being secured."""
+        """Whether the peer has proved to be `node`. No proof is needed in an open cluster, or in one that is being secured."""
         trust = self.peers.trust
         if trust is None or not self.is_encrypted:
             return trust is None or trust.stage < SecurityStage.CLOSED
         return trust.believes(self.transport.getHandle(), node)
 
     def judge_again(self) -> None:
-        """Secrets have changed: is the other side still believed?"""
+        """Close the connection if the peer is no longer trusted after a change of secrets."""
         if self.remote is not None and not self.is_believed(self.remote["node"]):
             self.log.info("{node} has no secret that counts: its connection is closed", node=self.remote["node"])
             self.transport.abortConnection()
@@ -580,17 +584,17 @@ class PeerProtocol(FramedProtocol):
 
 
 MAX_CALLS = 1000
-"""Calls in flight to one peer; more means it does not answer, and waiting longer helps nobody."""
+"""The maximum number of in-flight calls to one peer. More means that it is not responding, and waiting is pointless."""
 CALL_BYTES = 16 << 20
 """The maximum bytes of in-flight calls to one peer. Forwarded writes travel as calls, and heartbeats share the queue. A
 single larger call is allowed.
 """
 CALL_S = 10.0
-"""Seconds a call waits: several elections. A peer that hangs keeps its connections open, and would be waited for for ever."""
+"""The timeout of a call: the length of several elections. A hung peer keeps its connections open, so calls would wait forever."""
 MISTAKEN_S = 1.0
 """Seconds before a node is looked for again after another one answered in its place."""
 GUEST_TRIES = 60
-"""Dials in vain, half a minute of them, after which such a node is forgotten."""
+"""The number of failed dials, half a minute's worth, after which a non-member is forgotten."""
 BULK_LIMIT = 64 << 20
 """Bytes queued on one link before messages are dropped; Raft sends them again."""
 
@@ -616,7 +620,7 @@ class PeerLink(ClientFactory):
         self.outbox: list[Buffer] = []
         self.size, self.spoke = 0, False
         self._calls: dict[int, tuple[Deferred[Any], int]] = {}
-        """Those in flight, and their bytes."""
+        """The in-flight calls, with their sizes."""
         self._asked = 0
         """Bytes of all of them."""
         self._serial = 0
@@ -629,13 +633,13 @@ class PeerLink(ClientFactory):
         self.up_at = 0.0
         """When the last connection was greeted, in the reactor's seconds."""
         self._greeted = False
-        """Did the present connection, or the last one, get as far as a hello?"""
+        """Whether the current or last connection received a hello."""
         self.refused = False  # its machine did not refuse the last dial
         self.stopped = False
         self._plain = False
-        """Is the next connection to be one without TLS? Only in a cluster that is being secured, where some nodes have no secret yet."""
+        """Whether the next connection uses plaintext. Only while a cluster is being secured, when some nodes have no secret yet."""
         self._refused_tls = False
-        """The node says that it has a secret, and there was no trust."""
+        """Whether TLS has failed although the node claims to have a secret."""
 
     def dial(self) -> None:
         self._retry = None
@@ -680,13 +684,13 @@ class PeerLink(ClientFactory):
             self._delay = min(self._delay * 1.6, 0.5)
 
     def hurry(self) -> None:
-        """The node has spoken: if it is to be dialled again, it need not be waited for."""
+        """Redial immediately if a retry is pending, because the node has shown that it is alive."""
         if self._retry is not None:
             self._retry.cancel()
             self.dial()
 
     def wrong_node(self) -> None:
-        """Another node has the address: dial again after a while, and elsewhere if there was word of that."""
+        """Handle another node at the address: redial after a delay, at the alternative address if there is one."""
         self._delay = MISTAKEN_S
         self.peers.try_elsewhere(self.name)
 
@@ -728,7 +732,7 @@ class PeerLink(ClientFactory):
             self.spoke = True
 
     def call(self, method: str, params: Any) -> Deferred[Any]:
-        """Ask the peer; fails with PeerGone when it is not there, goes away, or does not answer what it was asked already."""
+        """Call the peer. Fails with PeerGone if it is not connected, disconnects, or has too many unanswered calls."""
         waiter: Deferred[Any] = Deferred()
         if self.protocol_now is None:
             waiter.errback(PeerGone(f"{self.name} is not connected"))

@@ -26,7 +26,7 @@ class TLSProtocol(TLSMemoryBIOProtocol):
 
     @property
     def is_writable(self) -> bool:
-        """Has all that was written left?"""
+        """Whether everything written has been sent."""
         return bool(self.transport.is_writable and not self._appSendBuffer)
 
     def endpoint(self) -> Endpoint | None:

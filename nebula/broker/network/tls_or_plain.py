@@ -1,4 +1,4 @@
-"""TLSOrPlain: a port on which some may speak without TLS. The first byte of a connection says whether it does."""
+"""A port that accepts both TLS and some plaintext connections, distinguished by their first byte."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ HANDSHAKE = b"\x16"
 FIRST_S = 10.0
 """Seconds within which the first byte comes."""
 MAX_SILENT_CONNECTIONS = 128
-"""Connections that have not said anything; for one more, the oldest goes."""
+"""The maximum number of connections that have sent nothing; the oldest is evicted."""
 
 
 class Undecided(Protocol):
@@ -59,7 +59,7 @@ class TLSOrPlain(Factory):
     noisy = False
 
     def __init__(self, tls: TLSFactory, plain: Any, takes_plain: Callable[[Any], bool], reactor: Any) -> None:
-        """:param takes_plain: may this connection (a transport) go on without TLS?"""
+        """:param takes_plain: returns whether a connection, given as its transport, may use plaintext."""
         self._tls = tls
         self._plain = plain
         self._takes_plain = takes_plain
@@ -82,7 +82,7 @@ class TLSOrPlain(Factory):
         return protocol
 
     def fitting(self, data: bytes, transport: Any, address: Any) -> Any:
-        """A protocol for whoever begins like this; None if it is not taken."""
+        """Build the protocol for a connection that begins with `data`; None if it is refused."""
         if data[:1] != HANDSHAKE and self._takes_plain(transport):
             return self._plain.buildProtocol(address)
         return self._tls.buildProtocol(address)

@@ -39,10 +39,10 @@ from nebula.platforms import TCP_KEEPIDLE
 from nebula.wire.frames import BLOCK, FrameReader
 
 HIGH_WATER = 4 << 20
-"""Bytes queued at which `send_blocked` is called: some ms of a fast link, many answers of a slow one."""
+"""The queued bytes at which `send_blocked` is called: a few milliseconds of a fast link, or many responses on a slow one."""
 
 RECEIVES = 4
-"""recv calls per readiness of a socket: drains a burst, and lets the other connections have their turn."""
+"""recv calls per readiness event: enough to drain a burst without starving other connections."""
 
 WRITE_LIMIT = 1 << 20
 """Bytes after which one connection lets the others write."""
@@ -58,7 +58,7 @@ _BLOCKS = threading.local()
 
 
 def _block() -> bytearray:
-    """Where all connections of this thread, which is a reactor's, receive: a block each would cost 64 MB a thousand."""
+    """The receive buffer shared by all connections of this reactor thread. One each would cost 64 MB per thousand."""
     if not hasattr(_BLOCKS, "block"):
         _BLOCKS.block = bytearray(BLOCK)
     block: bytearray = _BLOCKS.block
@@ -72,9 +72,11 @@ class FramedProtocol(Protocol):
     warnings = LimitedWarnings()
     """Shared by all connections, because they share one log."""
     max_frame: int = 1 << 20
-    """Longest frame taken; a longer one ends the connection before anything is allocated."""
+    """The maximum frame size. A larger one closes the connection before anything is allocated."""
     max_pending: int = 512 << 20
-    """Most bytes queued: several largest answers. Beyond, the peer is taken for dead and the connection aborted."""
+    """The maximum queued bytes, several times the largest response. Beyond it, the peer is presumed dead and the
+    connection is aborted.
+    """
     high_water: int = HIGH_WATER
     """Bytes queued at which `send_blocked` is called. `send_resumed` is called at a quarter of it."""
     pending_bytes: int = 0
@@ -96,23 +98,23 @@ class FramedProtocol(Protocol):
         raise NotImplementedError
 
     def frame_error(self, error: DecodeError) -> None:
-        """The peer sent what cannot be understood, so nothing behind it can be either."""
+        """Abort the connection after an undecodable frame, since nothing after it can be decoded either."""
         text = "{peer} sent what cannot be understood, its connection is closed: {error}"
         self.warnings.warn(self.log, type(self).__name__, text, peer=self._peer(), error=error)
         self._abort()
 
     def admit(self, size: int) -> bool:
-        """May a frame of `size` bytes get memory? If not, `pause`, and call `_frames.begin` before `resume`."""
+        """Whether a frame of `size` bytes may be allocated. If not, `pause`, and call `_frames.begin` before `resume`."""
         return True
 
     def send_blocked(self) -> None:
-        """More than `high_water` is queued: the peer reads slower than we answer."""
+        """Called when more than `high_water` is queued, because the peer reads too slowly."""
 
     def send_resumed(self) -> None:
         """Little is queued again."""
 
     def send(self, chunks: Sequence[Buffer]) -> None:
-        """Send byte buffers one behind the other, at once as far as the socket takes them."""
+        """Send the buffers in order, immediately as far as the socket accepts them."""
         if self._writer is not None:
             self._writer.send(chunks)
 
@@ -184,7 +186,7 @@ class FramedProtocol(Protocol):
         self._abort()
 
     def _guarded(self, call: Callable[..., object], *args: object) -> None:
-        """An exception ends this connection alone, as the reactor has it for what it reads."""
+        """Call a function so that an exception closes only this connection, as the reactor does for reads."""
         try:
             if self._writer is not None:
                 call(*args)
@@ -228,7 +230,7 @@ class FramedProtocol(Protocol):
             self.frame_received(frame)
 
     def _lost(self) -> None:
-        """The transport is gone: drop the way out, and with it every later send and frame."""
+        """Drop the writer after the transport has closed, so that later sends and frames are ignored."""
         self._writer = None
         self.pending_bytes = 0
 
@@ -263,7 +265,7 @@ class FramedProtocol(Protocol):
 
 @implementer(IPushProducer)
 class _StockWriter:
-    """The way out over a transport that is not ours. It copies, and queues here while that transport is full.
+    """The writer for a standard Twisted transport. It copies, and queues here while that transport is full.
 
     It is registered as the transport's producer only while it is full: TLS closes only once no producer is left.
     """
@@ -354,7 +356,7 @@ class GatherTransport(tcp.Connection):
         return None
 
     def send(self, chunks: Sequence[Buffer]) -> None:
-        """Write through when nothing is queued, queue behind it otherwise."""
+        """Write directly if nothing is queued; otherwise append to the queue."""
         if not self.connected or self._aborting or self._writeDisconnected:
             return
         queue, size, sent = self._chunks_made, sum(map(len, chunks)), 0
@@ -371,7 +373,7 @@ class GatherTransport(tcp.Connection):
 
     @property
     def is_writable(self) -> bool:
-        """May something be sent that is not in the queue? Nothing waits there, and the connection is not at its end."""
+        """Whether data may bypass the queue: the queue is empty, and the connection is not closing."""
         return bool(self.connected and not (self._chunks_made or self._aborting or self._writeDisconnected))
 
     def _queue(self, chunks: Sequence[Buffer], size: int, sent: int) -> None:
@@ -460,7 +462,7 @@ class GatherTransport(tcp.Connection):
         super().abortConnection()  # type: ignore[no-untyped-call]
 
     def connectionLost(self, reason: Failure) -> None:
-        """The end: the buffers in the queue are let go."""
+        """Release the queued buffers when the connection closes."""
         self._chunks.clear()
         self._queued = 0
         if self._framed is not None:
@@ -470,7 +472,7 @@ class GatherTransport(tcp.Connection):
 
 
 def tune_socket(sock: socket.socket) -> None:
-    """Answers leave at once, and by the congestion control that suits a data centre where the system allows."""
+    """Disable Nagle's algorithm and, where the system allows, select a congestion control that suits a data center."""
     for option, value in ((socket.TCP_NODELAY, 1), (getattr(socket, "TCP_CONGESTION", None), CONGESTION)):
         try:
             if option is not None:
@@ -480,11 +482,11 @@ def tune_socket(sock: socket.socket) -> None:
 
 
 KEEPALIVE = ((TCP_KEEPIDLE, 60), (socket.TCP_KEEPINTVL, 15), (socket.TCP_KEEPCNT, 4))
-"""A peer that says nothing is asked after a minute whether it is still there, and taken for gone a minute later."""
+"""TCP keepalive options: probe a silent peer after a minute, and drop it a minute later."""
 
 
 class GatherServer(GatherTransport, tcp.Server):
-    """An accepted connection. Clients that vanish behind a NAT never say good-bye, so the system asks after them."""
+    """An accepted connection. It uses TCP keepalive, because clients that vanish behind a NAT never close."""
 
     def __init__(self, sock: Any, protocol: Any, client: Any, server: Any, sessionno: Any, reactor: Any) -> None:
         super().__init__(sock, protocol, client, server, sessionno, reactor)  # type: ignore[no-untyped-call]

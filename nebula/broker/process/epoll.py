@@ -1,4 +1,4 @@
-"""An EPollReactor with a lean poll and a hook at the end of each turn. Linux only; `process/reactor.py` installs it."""
+"""An EPollReactor with a lean poll and a hook at the end of each iteration. Linux only; `process/reactor.py` installs it."""
 
 from __future__ import annotations
 
@@ -17,11 +17,11 @@ from nebula.broker.process.turns import TurnEndHooks
 
 MAX_WAIT_S = 3600.0
 EVENTS = 256
-"""Most events of one turn, so that thousands of clients do not make it a long one. epoll tells the others next."""
+"""The maximum events per iteration, so that thousands of clients do not stall the loop. epoll reports the rest next time."""
 
 
 class WorkingWait(Protocol):
-    """What stands in the place of epoll's poll, and works meanwhile: a node's `FastPath`."""
+    """A replacement for epoll's poll that does work while it waits: a node's `FastPath`."""
 
     stopped: bool
 
@@ -30,7 +30,7 @@ class WorkingWait(Protocol):
 
 
 class TurnReactor(TurnEndHooks, EPollReactor):
-    """EPollReactor whose `at_turn_end` callables run once everything that was readable in this turn has been read."""
+    """EPollReactor whose `at_turn_end` callables run once everything that was readable in this iteration has been read."""
 
     def __init__(self) -> None:
         self.fast_path: WorkingWait | None = None
@@ -45,12 +45,12 @@ class TurnReactor(TurnEndHooks, EPollReactor):
         self.fast_path = fast_path
 
     def doPoll(self, timeout: float | None) -> None:
-        """One turn. Plain reads skip Twisted's log context and dispatch, which cost more than the reads themselves."""
+        """Run one iteration. Plain reads skip Twisted's log context and dispatch, which cost more than the reads themselves."""
         selectables = self._selectables
         for fd, event in self._poll(timeout):
             selectable = selectables.get(fd)
             if selectable is None:
-                continue  # closed by an event earlier in this turn
+                continue  # closed by an earlier event of this iteration
             if event == EPOLLIN:
                 self._read(selectable)
             else:

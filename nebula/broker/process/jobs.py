@@ -27,7 +27,7 @@ REST_S = 0.001
 
 
 class ThreadedReactor(Protocol):
-    """What a `Worker` needs of the reactor."""
+    """The reactor interface that a `Worker` needs."""
 
     def callFromThread(self, call: Callable[[], object], /) -> None: ...
 

@@ -34,7 +34,7 @@ MAX_MESSAGE = 8192
 """Characters; a message that quotes something endless is cut."""
 CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028\u2029]")
 NOISE = re.compile(r"\S+( \(\w+\))? starting on \d+|(Starting|Stopping) factory .*|\(\w+ Port \d+ Closed\)", re.S)
-"""What Twisted says of each port. The node says where it listens in a line of its own."""
+"""Twisted's log messages about each port, which are dropped: the node logs its own line for its listeners."""
 CODE = re.compile(r"\b(NEB-\d{4})\b")
 
 LogEvent = dict[str, Any]
@@ -43,7 +43,7 @@ LINE = "whole_line"
 
 
 def observer(form: str, node: str, stream: TextIO) -> ILogObserver:
-    """What writes events to `stream`, from level info on. `form` is one of FORMATS."""
+    """Create an observer that writes events to `stream`, from level info on. `form` is one of FORMATS."""
     as_text = form == "text" or (form == "auto" and stream.isatty())
     line = text_line if as_text else json_line
 

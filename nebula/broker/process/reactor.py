@@ -23,9 +23,10 @@ GC_THRESHOLDS = (10_000, 0, 500)
 some 10 ms. All objects of 20,000 partitions would take a second, and are nearly never looked through: see `loosen`."""
 
 SWITCH_S = 0.0001
-"""How long a thread that only computes keeps Python from the others. A publish needs Python several times: the reactor wakes, a sync
-round ends, its result comes back. With Python's default of 5 ms, the p99 beside a compaction was 2.1 ms. With this value it was 1.1 ms,
-and with half of it no less."""
+"""The interpreter's switch interval: how long a CPU-bound thread holds the GIL. A produce request needs it several times: the
+reactor wakes, a sync round ends, its result comes back. With Python's default of 5 ms, the p99 beside a compaction was 2.1 ms.
+With this value it was 1.1 ms, and with half of it no less.
+"""
 
 
 def new_reactor() -> Any:

@@ -1,8 +1,9 @@
-"""StallProfiler: notes each turn of the reactor that takes more than 50 ms of its thread's processor time, and what it did.
+"""Detects event-loop stalls: reactor turns that take more than 50 ms of their thread's CPU time, and what they were
+doing.
 
-Turns themselves pay nothing for it. The system interrupts the process after each 10 ms of processor time, and so never while it idles.
-The handler then asks the reactor for a call, which comes in its next turn. If the handler runs again before that, the turn still goes on,
-and the stack says with what. Time in which other processes had the processor does not count.
+This adds no cost to normal iterations. The OS interrupts the process after each 10 ms of CPU time, and so never while
+it is idle. The handler schedules a call for the next iteration. If the handler runs again before that call, the
+iteration is still running, and the stack shows where. Time spent in other processes does not count.
 """
 
 from __future__ import annotations
@@ -21,18 +22,18 @@ from nebula.broker.process.counters import Sample
 
 LONG_S = 0.05
 STEP_S = 0.01
-"""Processor time between two interruptions. Up to so much of a turn has passed before the first."""
+"""CPU time between interrupts. A stall may have lasted this long before the first one."""
 LATELY_S = 600.0
 LOGGED = 20
 """Lines in the log within LATELY_S."""
 NAMED = 4
-"""Functions that name a turn."""
+"""The number of functions that describe a stall."""
 Stack = tuple[str, ...]
 """Nebula's functions that run, the outermost first."""
 
 
 class LongTurn(NamedTuple):
-    """One turn that took too long."""
+    """One event-loop stall."""
 
     at: float
     """By the clock that nobody sets."""
@@ -52,7 +53,7 @@ def stack_of(frame: FrameType | None) -> Stack:
 
 
 def doing(stacks: list[Stack]) -> str:
-    """What a turn did: the innermost functions that most of its stacks share."""
+    """Describe a stall by the innermost functions that most of its stack samples share."""
     seen = Counter(stack[:depth] for stack in stacks for depth in range(1, len(stack) + 1))
     most = max((path for path, count in seen.items() if 2 * count > len(stacks)), key=len, default=())
     return " > ".join(most[-NAMED:]) or "many small things"

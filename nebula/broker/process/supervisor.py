@@ -18,7 +18,7 @@ WATCHDOG_S = 30
 STOP_S = 60
 """Handing over leadership takes half a second, closing ten thousand partitions some seconds."""
 PAUSE_S = 0.1
-"""Before a state is sent again that found no room. Linux keeps eleven that are not read yet (net.unix.max_dgram_qlen)."""
+"""The pause before resending a state when the socket's queue is full. Linux queues eleven unread ones (net.unix.max_dgram_qlen)."""
 
 
 class Supervisor:
@@ -35,7 +35,7 @@ class Supervisor:
         """Half of what is allowed, as sd_watchdog_enabled(3) advises; 0 if nobody watches."""
         self._timer: Timer | None = None
         self._unsent: list[str] = []
-        """States that wait for room, in their order."""
+        """The states waiting to be sent, in order."""
         self._again: Timer | None = None
 
     @staticmethod

@@ -1,10 +1,11 @@
-"""Turns of the reactor: what is done once at the end of each, and how long answers share them.
+"""Reactor turns (event-loop iterations): hooks at the end of each, and time slicing for long responses.
 
-Work is done once per turn, not once per message (hot path rule 1): what was read in a turn becomes one write, one sync round and one burst
-of replies.
+Work is done once per iteration, not once per message (hot path rule 1): everything read in one iteration becomes one
+write, one sync round and one burst of responses.
 
-Long answers stand in one line (`Turns`), and one of them has a slice in each turn. If each had a slice in every turn, a hundred clients
-that come back at once would hold the reactor a hundred slices long. A job of the node's own runs once at a time, and needs only `pause`.
+Long responses share one queue (`Turns`), and one of them gets a slice per iteration. If each got a slice in every
+iteration, a hundred reconnecting clients would block the reactor for a hundred slices. The node's own jobs run one at a
+time, and need only `pause`.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ T = TypeVar("T")
 MAX_PASSES = 8
 """How often hooks registered by hooks still run in the same turn: drain -> responses -> flush takes three."""
 AT_ONCE = 64
-"""Waiting requests that are answered in one turn, a quarter of a millisecond each. One record may wake thousands."""
+"""Waiting requests completed per reactor turn, at about 0.25 ms each. One record may wake thousands."""
 
 
 class TurnEndHooks:
@@ -141,7 +142,7 @@ class Pace:
     """The pace of one long answer: `spend` what was done, and `rest` when `spend` says so."""
 
     SLICE = 2000
-    """Units of work in one turn of the reactor; a unit is about a microsecond, so two or three milliseconds."""
+    """Units of work per reactor turn. A unit is about a microsecond, so a slice takes two or three milliseconds."""
 
     def __init__(self, turns: Turns) -> None:
         self._turns = turns
@@ -149,7 +150,7 @@ class Pace:
 
     @property
     def left(self) -> int:
-        """Units that may still be done in this turn."""
+        """The units of work that remain in this slice."""
         return self._left
 
     def spend(self, units: int) -> bool:

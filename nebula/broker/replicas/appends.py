@@ -1,4 +1,4 @@
-"""What a replica keeps of its appends: who waits for a place in the log, the producers that may repeat them, and their number."""
+"""A replica's bookkeeping of appends: callers waiting for a commit, the state of producers that may retry, and traffic counters."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ class CommitWaiters:
 
     def __init__(self) -> None:
         self.row: deque[tuple[Position, CommitCallback, Offset]] = deque()
-        """In order of positions. Nearly every publish waits for the log's newest end, and so joins at the back."""
+        """Sorted by position. Nearly every write waits for the log's newest end, and so is added at the back."""
 
     def __len__(self) -> int:
         return len(self.row)
@@ -82,7 +82,7 @@ class CommitWaiters:
             done(value, make_error())
 
     def fail(self, make_error: Callable[[], Exception] = NotLeading) -> None:
-        """Fail all calls: leadership is lost, and this node cannot say whether their batches will be committed."""
+        """Fail all waiters: leadership is lost, and this node cannot know whether their batches will be committed."""
         row, self.row = self.row, deque()
         for _, done, value in row:
             done(value, make_error())
@@ -121,7 +121,7 @@ class LogStartAgreement:
     """The replicas of a group agree where their logs begin, and calls wait until a majority has got there.
 
     The furthest start that any replica has on disk is the goal of all (`RaftNode.start_goal`). A leader says its own start with its
-    heartbeats, a follower with its answers. So a start that a majority has survives the loss of any minority: a new leader hears of it
+    heartbeats, a follower with its responses. So a start that a majority has survives the loss of any minority: a new leader hears of it
     from the majority that confirms its leadership.
     """
 
@@ -156,7 +156,7 @@ class LogStartAgreement:
                     done.callback(agreed)
 
     def fail(self) -> None:
-        """Fail all calls: leadership is lost, and the next leader knows where the log begins."""
+        """Fail all waiters: leadership is lost, and the next leader decides where the log begins."""
         waits, self._waits = self._waits, []
         for _, done in waits:
             if not done.called:
@@ -169,15 +169,16 @@ MARKS = 8
 
 
 class ReplicaProducers:
-    """A replica's memory of its producers. It grows with it, is rebuilt when the log is cut, and is saved for the next start.
+    """A replica's producer state. It follows the log, is rebuilt when the log is truncated, and is saved for the next
+    start.
 
-    A batch that a leader accepts counts at once, so within a turn the state is ahead of the log.
+    A batch counts as soon as the leader accepts it, so within a reactor turn the state is ahead of the log.
     """
 
     def __init__(self, log: NebulaLog, level: FinalizedLevel) -> None:
         self._log = log
         self.level = level
-        """What the files with the state must be readable for."""
+        """The cluster level, which determines the format of the state's files."""
         self.state = ProducerState()
         self.end = log.end()
         """`state` includes all batches up to here."""
@@ -278,7 +279,7 @@ class ReplicaProducers:
 
 
 class Traffic:
-    """What went in or out of one partition since this process opened it."""
+    """Counters of a partition's traffic since this process opened it."""
 
     __slots__ = ("bytes", "records", "requests")
 

@@ -11,7 +11,7 @@ Rules that must not be broken:
 
 1. Dormancy is about time only. It changes no term, vote, log or commit; a dormant leader's reads are confirmed and its
    appends are counted like any other's. What a wrong guess costs is an election that waits a little longer.
-2. Whatever happens to a dormant group wakes it here first: a message, a publish, a transfer. The exceptions are reads (`host.py`), and
+2. Whatever happens to a dormant group wakes it here first: a message, a write, a transfer. The exceptions are reads (`host.py`), and
    replication in a steady group.
 3. Somebody must still notice that a leader is gone. So each node says every heartbeat interval to every other, once for
    all groups, that it lives. The groups led by one that is silent for an election timeout, or known to be dead, find
@@ -289,7 +289,7 @@ class Dormancy:
         raft, place = replica.raft, Position(*end)
         news = raft.leader is None or raft.commit < place
         if term > raft.term or (term == raft.term and raft.leader in (None, leader) and news):
-            replica.touch()  # it was away and hears only now who leads, or that all is committed
+            replica.touch()  # this replica was down, and only now learns the leader or the commit
             raft.follow(leader, term, place, start)
         same = (
             raft.leader == leader
@@ -320,7 +320,9 @@ def sleep_question(replica: Replica) -> SleepQuestion:
 
 
 ABREAST = 100
-"""Elections begun here that are not over: one ballot's sync and one of the markers serve them all, and a turn stays short."""
+"""The maximum number of concurrent elections started here. They share one ballot sync and one marker sync, and do not
+stall the reactor.
+"""
 UNLED = 300
 """Groups awake without a leader, whoever woke them, or with a new one here that has not got them to sleep yet. Beyond that no more are
 woken: what they say to each other must not take longer than their timeouts, and a node that hardly runs keeps all of them awake."""
@@ -374,7 +376,7 @@ class ElectionQueue:
         """How many elections this node is up to at the moment."""
         self._ticked = clock()
         self._standing: dict[GroupID, float] = {}
-        """Groups that were woken for an election, and until when it counts as under way."""
+        """Groups that were woken for an election, and until when it counts as in progress."""
 
     def __len__(self) -> int:
         return len(self._due)

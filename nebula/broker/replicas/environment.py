@@ -20,7 +20,7 @@ from nebula.storage.journal import JournalSettings
 CONTROLLER: GroupID = 0
 """The group whose log is the cluster's state."""
 CallPeer = Callable[[NodeName, str, Any], Deferred[Any]]
-"""Calls another node: its name, the call, and its parameters as JSON values. Fires with the answer, or fails with a NebulaError."""
+"""Calls another node: its name, the call, and its parameters as JSON values. Fires with the response, or fails with a NebulaError."""
 
 
 ServeCall = Callable[[str, Callable[..., Any], Any], None]
@@ -28,7 +28,7 @@ ServeCall = Callable[[str, Callable[..., Any], Any], None]
 
 
 class Hello(TypedDict):
-    """What a node says of itself on every connection to another one."""
+    """The greeting that a node sends on every connection to a peer."""
 
     node: NodeName
     incarnation: str
@@ -53,7 +53,7 @@ class Hello(TypedDict):
     full: NotRequired[bool]
     """Its disk is full: it does not want to lead."""
     opening: NotRequired[bool]
-    """It has just started, and opens its replicas still."""
+    """Whether the node has just started and is still opening its replicas."""
     secured: NotRequired[int]
     """Its `SecurityStage` on the way to a secured cluster."""
     level: NotRequired[int]
@@ -88,7 +88,7 @@ class Syncer(Protocol):
 
 @dataclass(frozen=True, kw_only=True)
 class ReplicaEnvironment:
-    """What a host stands on."""
+    """The dependencies of a replica host, real or simulated."""
 
     disk: Disk
     directory: str
@@ -108,7 +108,7 @@ class ReplicaEnvironment:
     """For files that nobody waits for."""
     journal: JournalSettings = field(default_factory=JournalSettings)
     level: FinalizedLevel = field(default_factory=FinalizedLevel)
-    """What all nodes of the cluster can read."""
+    """The finalized cluster level: the formats that all nodes can read."""
     verify: bool = False
     """Read every byte of a log at a start, instead of believing its checkpoint."""
 

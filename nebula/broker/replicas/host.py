@@ -55,13 +55,13 @@ class ReplicaHost:
         repairs: Repairs | None = None,
     ) -> None:
         """`failed`: the disk failed, and nothing is carried out any more. `gave_up`: one replica is broken, the others go on.
-        `repairs`: without them, a replica that is damaged stays closed until the next start."""
+        `repairs`: without them, a replica that is corrupt stays closed until the next start."""
         self.ballots = with_room(environment.space, BallotJournal.open, environment.disk, environment.directory)
         self._gave_up = gave_up
         self._calm_pause = min(max(TICK, settings.heartbeat), TICK_CALM)
         self._idle_pause = max(self._calm_pause, min(2 * settings.heartbeat, settings.election_timeout / 5, TICK_IDLE))
         self.level = environment.level
-        """What the files of replicas must be readable for. Whoever knows the cluster's state keeps it up to date."""
+        """The cluster level, which determines the format of replicas' files. The owner of the cluster state keeps it current."""
         self.drain = Drain(
             environment, self.ballots, failed, self._broken, lambda: self.replicas.step_down_after_pause()
         )
@@ -148,9 +148,9 @@ AT_ONCE = 500
 class DoubtedLeaders:
     """Groups that this node leads, but may have lost without noticing it.
 
-    After a pause of the process, or with no majority in reach, another node may lead what was led here. Until the others have said that
-    it does not, these replicas serve no reads. Those that sleep sleep on: if thousands woke at once, or were elected anew, the turns
-    that this takes would be the next pause.
+    After a pause of the process, or with no majority in reach, another node may lead what was led here. Until the others have
+    said that it does not, these replicas serve no reads. Those that sleep sleep on: if thousands woke at once, or were elected
+    anew, that work would cause the next pause.
     """
 
     def __init__(
@@ -217,7 +217,7 @@ PATIENCE_S = 0.3
 
 @dataclass(eq=False)
 class Confirmation:
-    """What is known of one group since the question."""
+    """The progress of one group's leadership confirmation."""
 
     replica: Replica
     term: Term
@@ -228,13 +228,13 @@ class Confirmation:
 
 
 class SleepingReads:
-    """Is this node still the leader of groups that sleep? They are not woken for the question, which programs that watch
-    consumers ask of all partitions, again and again.
+    """Confirms that this node still leads dormant groups, without waking them. Monitoring tools ask this of all
+    partitions, repeatedly.
 
-    A follower that agrees that a group may sleep (`dormancy.py`) says by that who leads it, and in which term. When a majority says so
-    after the question, no other leader had been elected: that is what a round of heartbeats shows (durability rule 6). All groups that
-    are asked about in a turn share one question to each node. Where the answers are not enough, the group wakes, and is confirmed by
-    heartbeats.
+    A follower that agrees that a group may sleep (`dormancy.py`) thereby confirms its leader and term. If a majority
+    does so after the request, no other leader had been elected, which is what a round of heartbeats shows (durability
+    rule 6). All groups requested in one reactor turn share one call to each node. If the responses are not enough, the
+    group wakes and is confirmed by heartbeats.
     """
 
     def __init__(
@@ -252,7 +252,7 @@ class SleepingReads:
         self._at_turn_end = at_turn_end
         self._ask_follower = ask_follower
         self._new: dict[Replica, list[Deferred[None]]] = {}
-        """Asked for in this turn."""
+        """The confirmations requested in this reactor turn."""
         self._open: set[Confirmation] = set()
 
     def confirmed(self, replica: Replica) -> Deferred[None]:

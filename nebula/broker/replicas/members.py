@@ -1,6 +1,6 @@
-"""Members: who belongs to a replica's group, how far each of them is, and how that is changed.
+"""The members of a replica's group, their progress, and membership changes.
 
-Other wings decide where a group's members should be. They do it by these verbs, and never by its Raft node.
+Other packages decide where a group's members should be. They use these methods, never the Raft node directly.
 """
 
 from __future__ import annotations

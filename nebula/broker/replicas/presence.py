@@ -25,7 +25,7 @@ PresenceChanged = Callable[[set[NodeName], set[NodeName]], None]
 
 
 class Presence:
-    """What this node knows of the others' presence."""
+    """Tracks which other nodes are alive."""
 
     def __init__(self, links: ReplicaLinks, clock: Callable[[], float], settings: RaftSettings) -> None:
         self._links = links

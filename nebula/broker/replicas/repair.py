@@ -1,7 +1,8 @@
-"""Repairs: a replica that was given up for damage comes back by itself, while its node goes on.
+"""Automatic repair of a replica that was stopped because of corruption, while its node keeps running.
 
-Its log is surveyed beside the reactor (`storage/survey.py`) and opened again as after a start: cut at the rot, without a vote until the
-leader has sent the rest again. Only damage is repaired. A broken invariant is a bug, and stays for somebody to look at.
+Its log is surveyed on another thread (`storage/survey.py`) and reopened as at startup: truncated at the corruption, and
+without a vote until the leader has resent the rest. Only corruption is repaired. A broken invariant is a bug, and is
+left for investigation.
 """
 
 from __future__ import annotations
@@ -18,12 +19,13 @@ from nebula.storage.disk import Disk
 from nebula.storage.survey import survey
 
 FIRST_S, MAX_DELAY_S = 1.0, 3600.0
-"""Seconds before a replica's first repair since the node's start, and at most. They double each time: a disk that rots all the time is
-not read, and its replicas are not sent again, all the time."""
+"""Seconds before a replica's first repair since the node started, and the maximum delay. The delay doubles each time,
+so that a failing disk is not constantly reread and its replicas resent.
+"""
 
 
 class Repairs:
-    """Repairs a node's damaged replicas, one at a time."""
+    """Repairs a node's corrupt replicas, one at a time."""
 
     log = Logger()
 
@@ -42,7 +44,7 @@ class Repairs:
         self._begun: dict[GroupID, int] = {}
         """How often each replica was repaired since the node's start."""
         self._withdraw: dict[GroupID, Callable[[], None]] = {}
-        """Cancels the repair of a group, whether it is under way or still waits for its time."""
+        """Cancels a group's repair, whether it is running or still scheduled."""
 
     def begin(self, group: GroupID, name: str, path: str, mark: tuple[int, Position] | None) -> None:
         """Repair the replica in `path`, which is closed, after a pause. `mark`: see `survey`."""
@@ -82,19 +84,19 @@ class Repairs:
 
 
 class CorruptionReports:
-    """Logs damage and loss of a replica's records, and stops the replica if it cannot go on."""
+    """Logs corruption and loss of a replica's records, and stops the replica if it cannot go on."""
 
     log = Logger()
 
     def __init__(self, name: str, records: NebulaLog, stop: Callable[[DamagedLog], None]) -> None:
         self._name, self._records, self._stop = name, records, stop
         self._told = ""
-        """The latest damage that was logged. Consumers ask for the same bytes again and again; one line is enough."""
+        """The latest corruption that was logged. Consumers ask for the same bytes again and again; one line is enough."""
 
     def found(self, error: Exception) -> None:
-        """Reading failed with `error`. A damaged replica stops, and is repaired from the others.
+        """Reading failed with `error`. A corrupt replica stops, and is repaired from the others.
 
-        The only replica of a group goes on and serves what is whole. An error of the disk alone does not prove damage.
+        The only replica of a group goes on and serves what is whole. An error of the disk alone does not prove corruption.
         """
         if not isinstance(error, DamagedLog):
             return

@@ -108,10 +108,10 @@ class Replica(ReplicaState):
         self.members = Members(raft, self.refresh, self.wake, self.touch)
         self.appends = Appends(self, drain)
         self.append, self.append_then = self.appends.append, self.appends.append_then
-        """The methods themselves, without a call in between: every publish comes this way."""
+        """Bound methods, to save a call: every write goes through them."""
         self.start_agreement = LogStartAgreement()
         self.min_durable = 1
-        """The topic's min.insync.replicas. A publish is answered once as many voters, and a majority, have it on disk."""
+        """The topic's min.insync.replicas. A write is acknowledged once this many voters, and a majority, have it on disk."""
         self._watchers: dict[Callable[[], None], None] = {}
         self._rounds: list[tuple[int, Deferred[None]]] = []
         self._led_term = -1
@@ -131,13 +131,13 @@ class Replica(ReplicaState):
         self.caching = False
         """The topic has write.caching: a batch counts as persisted once it is in a majority's page caches."""
         self.admission = NOTHING_KNOWN
-        """What the topic let in at the latest publish; `admit` reads it anew after a change of configs."""
+        """The topic's admission rules as of the latest write; `admit` reloads them after a config change."""
 
     # ── what clients use ────────────────────────────────────────────────────────────────────────────────────────────
 
     @property
     def deposed(self) -> bool:
-        """This replica led, does not lead any more, and nobody was told yet."""
+        """Whether this replica has lost leadership and has not reported that yet."""
         return self._led_term >= 0 and self._raft.lead is None
 
     @property
@@ -204,7 +204,7 @@ class Replica(ReplicaState):
     def unwatch(self, wake: Callable[[], None]) -> None:
         self._watchers.pop(wake, None)
 
-    # ── what other wings set ────────────────────────────────────────────────────────────────────────────────────────
+    # ── set by other packages ───────────────────────────────────────────────────────────────────────────────────────
 
     def configure(self, *, segment_bytes: int, min_durable: int, caching: bool) -> None:
         """Follow the topic's configs. What write.caching may have lost stays possible until the next start."""
@@ -316,7 +316,9 @@ class Replica(ReplicaState):
             return self.steady_state.acknowledged(sender, message)
         if type(message) is Append and message.run.size:
             if self._drain.shut(self):
-                return  # it would wait for room in memory, some MiB for each of thousands of partitions; the leader sends it again
+                # Waiting in memory for disk space would cost some MiB for each of thousands of partitions; the leader
+                # resends it.
+                return
             if self.steady_state.follow(sender, message):
                 return
         self.raft.step(sender, message)
@@ -338,12 +340,12 @@ class Replica(ReplicaState):
         self.recheck()
 
     def touch(self) -> None:
-        """Let the drain look at this replica this turn. Needed after asking something of Raft directly."""
+        """Wake this replica and schedule it for the next drain. Required after calling Raft directly."""
         self.wake()
         self._drain.mark(self)
 
     def recheck(self) -> None:
-        """Let the drain look at this replica this turn, without waking it."""
+        """Schedule this replica for the next drain, without waking it."""
         self.unusual = True
         self._drain.check_later(self)
 
@@ -385,15 +387,15 @@ class Replica(ReplicaState):
         self._drain.mark(self)
 
     def found_no_room(self) -> bool:
-        """Report that a small file found no room. True if the ballast was given up for it, so that another try makes sense."""
+        """Report that the disk had no space for a small file. Return True if the ballast was released, so that a retry can succeed."""
         full = self._drain.space.full
         self._drain.space.ran_out()
         return not full
 
     def roll(self) -> bool:
-        """Begin a new segment, so that retention can delete the old one. That may be what makes room on a full disk.
+        """Begin a new segment, so that retention can delete the old one. That may free space on a full disk.
 
-        False while entries that Raft has accepted are not yet written, and if there is no room even for this.
+        False while entries that Raft has accepted are not yet written, and if there is no space even for this.
         """
         if self.raft.end() != self.log.end():
             return False
@@ -413,8 +415,8 @@ class Replica(ReplicaState):
         if not self.unusual and self.steady_state.carry_out():
             return
         self.unusual = False
-        # What a leader takes counts for its producers at once. Deposed in the same turn, it may lose it before it is written,
-        # and then nothing of the log is cut.
+        # A batch counts in the producer state as soon as the leader accepts it. A leader that is deposed in the same
+        # reactor turn may drop it unwritten, and then no truncation of the log signals the loss.
         lost = self.raft.lead is None and not self.raft.tail.contains(self.producers.end)
         ready = self.raft.ready(write=not drain.shut(self))
         for to, message in ready.messages:
@@ -438,7 +440,7 @@ class Replica(ReplicaState):
         self.unusual = bool(self.unusual or self.short or self._machine or waits)
 
     def write(self, entries: list[Entry], drain: Drain) -> None:
-        """Write entries that Raft has accepted. Those that find no room are pending again."""
+        """Write entries that Raft has accepted. If the disk is full, they become pending again."""
         try:
             self.log.append(entries)
         except OSError as error:
@@ -485,7 +487,7 @@ class Replica(ReplicaState):
             self._wake()
 
     def _fail_waiting(self) -> None:
-        """Fail all calls that wait for a commit or a confirmation: their clients ask the next leader."""
+        """Fail all waiters for a commit or a confirmation, so that their clients retry at the next leader."""
         if self._drain.fast_path is not None:
             self._drain.fast_path.leadership_lost(self)
         self.appends.fail()
@@ -553,18 +555,18 @@ class Replica(ReplicaState):
 
 
 class SteadyState:
-    """A replica's everyday events, without a `Ready` and all that the drain asks for it.
+    """A replica's common-case events, without a `Ready` and all that the drain asks for it.
 
     Under load nearly everything that happens to a partition is one of these:
 
-    1. A follower gets batches that continue its log. They are written at once, and synced with all else that the turn has written.
+    1. A follower gets batches that continue its log. They are written at once, and synced with the other writes of this reactor turn.
     2. A sync round is over: a follower acknowledges, and a leader counts itself.
-    3. A leader hears that a follower has batches on disk, and answers clients.
+    3. A leader hears that a follower has batches on disk, and responds to clients.
     4. At the end of a turn a leader sends and writes what was appended.
 
-    Each method first looks whether this is all. Whatever else there is, goes by `Drain.mark` and `Replica.carry_out`, which alone
-    refuse, cut, wait for room, and report changes. The promises are the same: nothing is said of a batch before it is on disk
-    (durability rule 1).
+    Each method first checks that nothing else is pending. Whatever else there is, goes by `Drain.mark` and `Replica.carry_out`,
+    which alone refuse, cut, wait for disk space, and report changes. The promises are the same: nothing is said of a batch
+    before it is on disk (durability rule 1).
     """
 
     __slots__ = ("_drain", "_replica")
@@ -588,7 +590,7 @@ class SteadyState:
         except OSError as error:
             if not is_full(error):
                 raise
-            return False  # there it is tried again, and waits for room
+            return False  # the drain retries it and waits for disk space
         following.took(message)
         replica.producers.wrote(entries)
         replica.appended()
@@ -627,7 +629,7 @@ class SteadyState:
             drain.check_later(replica)
 
     def carry_out(self) -> bool:
-        """Send and write what was appended in this turn, and answer what is committed. False: there is more to do."""
+        """Send and write the pending appends, and acknowledge committed ones. Return False if there is more to do."""
         replica, drain = self._replica, self._drain
         raft = replica.raft
         lead, tail = raft.lead, raft.tail
@@ -684,7 +686,7 @@ class Appends:
             replica.wake()
             self.strict.admit(lead, replica.min_durable, replica.name)
             waiters = self.strict
-        if self._drain.shut(replica) or replica.short:  # what waits for room is not in `producers` yet
+        if self._drain.shut(replica) or replica.short:  # writes that wait for disk space are not in `producers` yet
             raise DiskFull(f"the disk of the leader of {replica.name} is full; try again later")
         width = header.last_offset_delta + 1
         if header.producer_id < 0:
@@ -710,7 +712,7 @@ class Appends:
     def end_transaction(self, batch: bytearray, done: CommitCallback) -> None:
         """Append the end of a producer's transaction (`nebula.records.control`); `done` is called at its commit.
 
-        It waits for no more than a majority, and needs no room in the pipeline: others wait for it.
+        It waits for no more than a majority, and is exempt from back-pressure, because others wait for it.
         :raises NotLeading, DiskFull, InvalidProducerEpoch, CoordinatorFenced: nothing was appended.
         """
         replica, raft, producers = self._replica, self._replica.raft, self._replica.producers

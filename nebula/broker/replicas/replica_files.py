@@ -18,14 +18,14 @@ from nebula.storage.journal import NodeJournal
 from nebula.storage.layout import NodeLayout, is_cut, name_file
 
 AT_ONCE = 50
-"""Directories in one turn: each takes about a millisecond, and ten on a disk that is busy."""
+"""Directories removed per reactor turn. Each takes about a millisecond, or ten on a busy disk."""
 LET_GO_S, LET_GO_AT_ONCE = 30.0, 100
-"""Seconds after which nothing that a closed replica had begun is under way any more, and how many are freed in one tick."""
+"""Seconds after which nothing that a closed replica had begun is in progress any more, and how many are freed in one tick."""
 
 
 class FileRemoval:
     """Deletes the files of closed replicas, some at a time. A topic may have thousands of partitions, and to remove all their
-    directories in one turn would take longer than an election timeout.
+    directories at once would take longer than an election timeout.
 
     A process that ends meanwhile leaves the others. The next start finds them, and that they are not to be here.
     """
@@ -173,7 +173,7 @@ class ReplicaFiles:
             remove_log(self._disk, path)
 
     def to_repair(self, group: GroupID, name: str) -> tuple[str, tuple[int, Position] | None]:
-        """Where a damaged replica's log is, and its mark (see `storage.durability`)."""
+        """The path of a corrupt replica's log, and its mark (see `storage.durability`)."""
         return self._layout.log(group, name), self._marks.read(group)
 
     @contextmanager

@@ -54,7 +54,7 @@ SAVED_FROM_BYTES, SAVED_AT_A_STOP = 1 << 14, 1000
 checkpoint's three small files. And it writes at most so many, for supervisors kill a node that takes long: the others are at most
 `CHECKPOINT_BYTES` behind, which costs the next start some milliseconds each."""
 CLOSED_AT_ONCE = 200
-"""Sleeping replicas that are closed in the turn of their deletion. The others only stop, and are closed when their files go."""
+"""The number of dormant replicas closed immediately on deletion. The others only stop, and are closed when their files are removed."""
 VISITED = 1000
 """Replicas of one lot of `Replicas.visit`. They have not been used for a while, and each takes some microseconds."""
 CHECKPOINTS_PER_TICK = 8
@@ -106,7 +106,7 @@ class Replicas(ReplicaListener):
         self._unopened: dict[GroupID, str] = {}
         """Replicas that could not be opened, and the reason that was logged."""
         self.without_room: set[GroupID] = set()
-        """Replicas whose files found no room on the disk. `AssignedReplicas.resume` opens them when there is some."""
+        """Replicas that could not be opened because the disk was full. `AssignedReplicas.resume` opens them later."""
         self._newest: GroupID = 0
         """Highest group that was ever here: ids only grow, so what is above is new, and what is below was deleted."""
         self._listeners: list[ReplicaListener] = []
@@ -191,8 +191,8 @@ class Replicas(ReplicaListener):
     ) -> Replica | None:
         """Open a replica like `open`. If that fails, log it once and return None; the other replicas go on.
 
-        A replica under repair is opened when the repair is done. On a full disk a replica waits for room. No new one is created there,
-        because the ballast's room is for ballots.
+        A replica under repair is opened when the repair is done. On a full disk a replica waits for space. No new one is created there,
+        because the ballast's space is reserved for ballots.
         """
         if self._repairs is not None and group in self._repairs:
             return None
@@ -278,7 +278,7 @@ class Replicas(ReplicaListener):
             self._removal.close(group)
 
     def held(self) -> list[GroupID]:
-        """Groups that have something here: open replicas, and files of those that are damaged or could not be opened."""
+        """Groups that have something here: open replicas, and files of those that are corrupt or could not be opened."""
         return sorted(group for group in self._files.groups() | self.groups.keys() if group not in self._removal)
 
     def sweep(self, kept: set[GroupID], below: GroupID) -> None:
@@ -402,7 +402,7 @@ class Replicas(ReplicaListener):
         return self._drain.level.now >= STEADY_GROUPS
 
     def advance(self, replica: Replica) -> None:
-        """Apply a replica's new commit at once. Unlike a turn of the drain, this keeps it on the fast path."""
+        """Apply a replica's new commit at once. Unlike a pass of the drain, this keeps it on the fast path."""
         self._drain.guard(replica, replica.advance, replica.commit)
 
     # ── what replicas report ────────────────────────────────────────────────────────────────────────────────────────
@@ -492,7 +492,7 @@ class Replicas(ReplicaListener):
                     raft.campaign()
 
     def resume(self) -> None:
-        """The disk has room again: write what waited for it. (`AssignedReplicas.resume` opens what could not be opened.)"""
+        """Resume the writes that waited for disk space. (`AssignedReplicas.resume` opens what could not be opened.)"""
         if self.without_room:
             self.log.info("{count} replicas that found no room are opened now", count=len(self.without_room))
         for replica in self.groups.values():
@@ -502,7 +502,7 @@ class Replicas(ReplicaListener):
         """Transfer leaderships, or `most` of them, to the voter that is furthest along, of those that are `able` to lead. Groups that are
         awake come first, then those with traffic.
 
-        Returned is how many of them this node still has. A transfer that is under way goes on.
+        Returns how many of them this node still has. A transfer that is in progress goes on.
         """
         asleep = (replica for replica in self.groups.values() if replica.dormant)
         in_order = dict.fromkeys(chain(self.active.values(), self.activity.steady_with_traffic(), asleep))
@@ -528,7 +528,7 @@ class Replicas(ReplicaListener):
                 return
 
     def give_up(self, replica: Replica, error: NebulaError) -> None:
-        """Damage or a broken invariant: this replica takes part in nothing more; the others go on without it."""
+        """Stop a replica after corruption or a broken invariant. The other replicas continue without it."""
         if not self.has(replica):
             return  # deleted meanwhile
         repairs = self._repairs if isinstance(error, DamagedLog) and replica.group != CONTROLLER else None
@@ -556,7 +556,7 @@ class Replicas(ReplicaListener):
     def close(self) -> None:
         """Write the checkpoints that are worth it, durable by one sync for all of them, and close the replicas."""
         due = (replica for replica in self.groups.values() if replica.log.behind_checkpoint >= SAVED_FROM_BYTES)
-        with suppress(OSError), self.together():  # the disk is dead or damaged: the next start finds out by itself
+        with suppress(OSError), self.together():  # the disk has failed or is corrupt; the next start will detect that
             for replica in nlargest(SAVED_AT_A_STOP, due, key=lambda replica: replica.log.behind_checkpoint):
                 with suppress(OSError, DamagedLog):
                     replica.save()
@@ -588,7 +588,7 @@ class EarlyMessages:
         """Bytes of records."""
 
     def keep(self, sender: Voter, group: GroupID, message: RaftMessage) -> None:
-        """Keep `message` for `group`. If there is no room, the oldest messages go."""
+        """Buffer `message` for `group`. If the buffer is full, the oldest messages are dropped."""
         if isinstance(message, Install):
             return  # its snapshot may be large, and no replica that is new needs it at once
         if isinstance(message, Append):

@@ -1,4 +1,4 @@
-"""What metrics say of a node's replicas."""
+"""The metrics of a node's replicas."""
 
 from __future__ import annotations
 

@@ -9,7 +9,7 @@ from nebula.broker.process.supervisor import STOP_S, WATCHDOG_S
 
 PLAIN = re.compile(r"[A-Za-z0-9_@%+=:,./-]+")
 HOMES = ("/home/", "/root/", "/run/user/")
-"""What ProtectHome hides."""
+"""The paths that systemd's ProtectHome hides."""
 
 UNIT = """\
 [Unit]

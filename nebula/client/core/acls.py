@@ -15,9 +15,9 @@ OPERATIONS = {
     "describe-configs": 10, "alter-configs": 11, "idempotent-write": 12, "create-tokens": 13, "describe-tokens": 14,
     "two-phase-commit": 15,
 }  # fmt: skip
-"""What is done, with Kafka's numbers. "any" is for questions only."""
+"""ACL operations, with Kafka's codes. "any" is only for filters."""
 KINDS = {"any": 1, "topic": 2, "group": 3, "cluster": 4, "transactional-id": 5, "token": 6, "user": 7}
-"""What it is done to."""
+"""ACL resource types, with Kafka's codes."""
 PATTERNS = {"any": 1, "match": 2, "literal": 3, "prefix": 4}
 PERMISSIONS = {None: 1, False: 2, True: 3}
 AT_ONCE = 1000
@@ -39,7 +39,7 @@ class Acl(NamedTuple):
     name: str = THE_CLUSTER
     """* is every name."""
     prefix: bool = False
-    """It is about all names that begin with `name`."""
+    """Whether the ACL applies to all names that begin with `name`."""
     allow: bool = True
     """False: it denies, whatever other rules allow."""
     host: str = "*"
@@ -71,7 +71,7 @@ Wanted = AclFilter
 
 
 class AclCalls:
-    """The administrative calls for rights."""
+    """The admin requests for ACLs."""
 
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster

@@ -1,4 +1,4 @@
-"""The administrative calls for topics, configs, replicas, quotas and users."""
+"""The admin requests for topics, configs, replicas, quotas and users."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ class TopicInfo(NamedTuple):
     id: bytes
     """Its id, 16 bytes; another one if it was deleted and made again."""
     internal: bool
-    """It is the cluster's own."""
+    """Whether this is one of the cluster's internal topics."""
     partitions: list[PartitionInfo]
     """Its partitions, in order."""
 
@@ -85,7 +85,7 @@ class Config(NamedTuple):
 
 
 class TopicCalls:
-    """The administrative calls for topics."""
+    """The admin requests for topics."""
 
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
@@ -232,10 +232,10 @@ class TopicCalls:
         return _configs(await cluster.retried(what, ask, deadline))
 
     async def report(self, path: str, deadline: float, node: int | None = None) -> Any:
-        """What `nebula.broker.http.console.responses` describes below /api, asked over the clients' port.
-        None from other brokers than Nebula's.
+        """Fetch a console API response (`nebula.broker.http.console.responses`) over the Kafka port; None if the broker
+        is not Nebula.
 
-        :param node: ask this one; None: any.
+        :param node: the node to ask; None for any node.
         """
         cluster, what = self._cluster, f"asking for {path}"
         resource = {
@@ -283,14 +283,15 @@ class TopicCalls:
             apis.ALTER_CONFIGS, body, f"changing the configs of {repr(name) if name else 'the cluster'}", deadline
         )
 
-    # Each request is for one topic or node, so its answer has one row.
+    # Each request is for one topic or node, so its response has one row.
 
     async def change(
         self, api_key: int, body: dict[str, Any], what: str, deadline: float, already: int | None = None
     ) -> dict[str, Any]:
-        """Send a request with retries, and return the answer's only row.
+        """Send a request with retries, and return the response's only row.
 
-        `already` is the error code for "this is done already". After an answer was lost, it means that the earlier try succeeded.
+        `already` is the error code for "already done". After a lost response, it means that the earlier attempt
+        succeeded.
         """
         cluster, doubt = self._cluster, False
 
@@ -481,7 +482,7 @@ def _quorum(row: dict[str, Any]) -> Quorum:
 
 @fields_in_help
 class Quota(NamedTuple):
-    """What one user, client id or address may do."""
+    """The quota of one user, client ID or address."""
 
     entity: dict[str, str | None]
     """By kind: "user", "client-id" or "ip". None stands for all that have no quota of their own."""
@@ -524,14 +525,14 @@ async def alter_quota(
     await cluster.retried("changing quotas", ask, deadline)
 
 
-# Users and their passwords (KIP-554). A password leaves this process only salted, and the broker cannot log in with what it gets.
+# Users and their passwords (KIP-554). A password is sent only in salted form, never as the password itself.
 
 MECHANISMS = {name: number for number, name in NUMBERS.items()}
 
 
 @fields_in_help
 class User(NamedTuple):
-    """A user who can log in by password."""
+    """A user that can authenticate with a password."""
 
     name: str
     """The user name."""
@@ -540,7 +541,7 @@ class User(NamedTuple):
 
 
 class UserCalls:
-    """What the admin calls about users do."""
+    """The admin requests for users."""
 
     def __init__(self, cluster: Cluster, topics: TopicCalls) -> None:
         self._cluster = cluster

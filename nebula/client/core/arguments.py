@@ -1,4 +1,4 @@
-"""What people write who know other Kafka clients, and what the argument or method is called here."""
+"""Hints for users of other Kafka clients: maps their argument and method names to this client's."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ RENAMED = {
     "start": "offset", "since": "offset", "end": "until", "timestamp": "timestamp_ms", "num_partitions": "partitions",
     "replication_factor": "replicas", "config": "configs", "topic_configs": "configs",
 }  # fmt: skip
-"""What is called otherwise here, and means the same."""
+"""Arguments that have a different name here, with the same meaning."""
 TIMES = {
     "message_timeout_ms": "delivery_timeout", "consumer_timeout_ms": "timeout", "retry_backoff_ms": "retry_first",
     "retry_backoff_max_ms": "retry_max", "fetch_wait_max_ms": "fetch_max_wait",
@@ -45,7 +45,7 @@ ELSEWHERE = {
     "callback": "publish returns when the record is stored, and publish_later returns a future",
     "on_delivery": "publish returns when the record is stored, and publish_later returns a future",
 }
-"""What is done in another way here."""
+"""Arguments whose purpose is achieved differently here, with a hint."""
 METHODS = {
     "send": "publish, or publish_later, which does not wait",
     "send_and_wait": "publish",
@@ -76,9 +76,9 @@ REQUIRED: Any = _Required()
 
 
 def instead(name: str, names: Iterable[str], others: Mapping[str, str] | None = None) -> str:
-    """What to write in the place of an argument that is none of `names`.
+    """Suggest a replacement for an argument that is not in `names`.
 
-    :param others: arguments of other calls that it may have been meant for, with what to say of these calls.
+    :param others: arguments of other methods that it may have been meant for, with a hint for each.
     """
     word = name.lower().replace(".", "_").replace("-", "_")
     if word in ELSEWHERE:

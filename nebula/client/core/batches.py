@@ -84,7 +84,7 @@ class Publications(Promise[list[Published]]):
 
     def _settled(self, index: int, result: Any) -> None:
         if self.done:
-            return  # the caller has its answer already, because its time was over
+            return  # the caller has already timed out
         self.results[index] = result
         self._left -= 1
         if self._left:
@@ -183,12 +183,12 @@ class OutgoingBatch:
 
 
 class PartitionQueue:
-    """The batches of one partition: those that wait, those that are sent, and those to be sent again.
+    """The batches of one partition: waiting, in flight, and to be retried.
 
-    Rules: batches get their sequence numbers once, in order, and reach the log in that order. A batch is sent again only when no other
-    batch of the partition is under way, and before any newer batch. The sequence numbers under one producer id form a chain. If one
-    batch of the chain is lost for good, the later ones get new numbers under a new producer id, but each only after a broker has said
-    that it is not stored.
+    Rules: batches get their sequence numbers once, in order, and reach the log in that order. A batch is retried only
+    when no other batch of the partition is in flight, and before any newer batch. The sequence numbers of one producer
+    ID form a chain. If a batch of the chain is permanently lost, the later ones are renumbered under a new producer ID,
+    but each only after a broker has confirmed that it is not stored.
     """
 
     __slots__ = (
@@ -242,14 +242,14 @@ class PartitionQueue:
         self.used = self.identity or self.used
 
 
-# What callers publish, checked and encoded in the call that gives it: so a slip meets its caller, and no record of others.
+# Records are validated and encoded in the call that publishes them, so a mistake fails that call and no other records.
 
 Outgoing = tuple[PlainRecord, int, int | None]
 """A record that can be published: its row, about how many bytes it takes, and the partition that it shall go to."""
 Time = int | float | datetime
 """A record's time as callers give it: milliseconds since 1970, or a datetime."""
 MAX_RECORD = 64 << 20
-"""Most bytes of one record. Brokers close a connection without an answer if a request has more than 100 MB."""
+"""The maximum record size. Brokers close the connection without a response if a request exceeds 100 MB."""
 FORMS = "(key, value), and after these, if wanted, headers, timestamp_ms and partition"
 CLEAR_TIME = RECENT_SECONDS.stop
 """From here on a whole number is surely in milliseconds."""

@@ -43,7 +43,7 @@ class PydanticModel(Protocol):
 
 
 RecordValue = str | bytes | Mapping[str, Any] | list[Any] | Dataclass | PydanticModel | None
-"""What may be published as a value: str is stored as UTF-8, None as null, and all but bytes as JSON."""
+"""The types that can be published as a value. str is stored as UTF-8, bytes unchanged, None as null, and the rest as JSON."""
 
 
 def encoded(thing: Any, what: str) -> bytes | None:
@@ -224,7 +224,7 @@ def build(
 def read(data: memoryview, low: int, place: TopicPartition, aborted: Sequence[dict[str, int]] = ()) -> list[Message]:
     """The records in whole batches, from offset `low` on, without control batches and records of aborted transactions.
 
-    :raises nebula.model.InvalidBatch: a batch is damaged.
+    :raises nebula.model.InvalidBatch: a batch is corrupt.
     """
     records: list[Message] = []
     hidden = AbortedBatches(aborted) if aborted else None

@@ -26,7 +26,7 @@ RECOUNT_MISSING = 2.0
 
 
 class ClassicGroupConsumer(GroupConsumer):
-    """It takes part in each rebalance with JoinGroup and SyncGroup."""
+    """A member of a classic group, which takes part in each rebalance with JoinGroup and SyncGroup."""
 
     membership: GroupMembership
 
@@ -72,7 +72,7 @@ class ClassicGroupConsumer(GroupConsumer):
 
     async def _trouble(self, failed: ClientError) -> None:
         if isinstance(failed, RebalanceInProgress) and not is_lost(failed):
-            self._stable = False  # the next turn takes part in it
+            self._stable = False  # the next iteration rejoins
         else:
             await super()._trouble(failed)
 
@@ -255,7 +255,7 @@ class GroupMembership:
     async def heartbeat(self) -> None:
         """Send a heartbeat.
 
-        :raises ClientError: a rebalance is under way, this is not a member any more, or the coordinator does not answer.
+        :raises ClientError: a rebalance is in progress, the membership is lost, or the coordinator does not respond.
         """
         await self._call(HEARTBEAT, self._identity(), self._cluster.settings.request_timeout)
 

@@ -58,7 +58,7 @@ class Node(NamedTuple):
 @reads_old_pickles(*CONSUME_LAYOUTS)
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Consume:
-    """What to consume, and how."""
+    """The options of a consumer."""
 
     partitions: Sequence[int] | None = None
     """The partitions to read; None: all. Cannot be used in a group."""
@@ -127,7 +127,7 @@ class Consume:
 
 
 class Core:
-    """The state of one client. All of it runs in the turns of `loop`."""
+    """The state of one client. All of its code runs on `loop`."""
 
     def __init__(
         self, loop: Loop, network: Network, environment: Environment, seeds: Sequence[Address], settings: Settings

@@ -39,13 +39,13 @@ from nebula.wire.errors import (
 T = TypeVar("T")
 ConnectionKey = tuple[Address, str]
 PULSE = "pulse"
-"""The lane of connections that only test whether a node is alive."""
+"""The name of the connections that only test whether a node is alive."""
 NAMED = 5
 """Addresses that an error names; of more it gives the number."""
 LACKS = frozenset((
     TOPIC_AUTHORIZATION_FAILED, GROUP_AUTHORIZATION_FAILED, CLUSTER_AUTHORIZATION_FAILED, TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
 ))  # fmt: skip
-"""Codes that mean that the user lacks a right."""
+"""The error codes of authorization failures."""
 PERMANENT = frozenset(
     {
         "TLSExpected",
@@ -79,7 +79,7 @@ class Cluster:
         self._refused: dict[Address, tuple[float, ClientError]] = {}
         """Addresses that could not be reached: until when they are avoided, and why. At most one for each known address."""
         self._doubted: dict[Address, bool] = {}
-        """Nodes that have owed an answer for too long. True: a new connection was not answered either. At most one for each address."""
+        """Nodes with an overdue response, by address. True if a new connection got no response either."""
         self._asking: dict[tuple[str, ...] | None, Promise[None]] = {}
         self.met = False
         """Whether any node has ever answered."""
@@ -94,10 +94,10 @@ class Cluster:
     # Connections.
 
     def connection(self, address: Address, lane: str = "main", member: bool = False) -> Connection:
-        """The connection to `address` for one purpose (`lane`); a new one if there is none.
+        """Return the connection to `address` for one purpose (`lane`), creating it if necessary.
 
-        Each purpose has a connection of its own, so that a fetch that waits for records does not delay a publish. That of a
-        `member` to its group says `member_name`.
+        Each purpose has its own connection, so that a long-poll fetch does not delay a produce request. A group
+        `member`'s connection uses `member_name` as its client ID.
         """
         if self.closed:
             raise ClientClosed()
@@ -115,7 +115,7 @@ class Cluster:
             self.member_name = f"{self.settings.client_id}@{host}:{process}"
 
     def drop(self, lanes: Iterable[str]) -> None:
-        """Close the connections of lanes that are not used any more."""
+        """Close the connections of purposes that are no longer used."""
         unused = set(lanes)
         for key in [key for key in self._connections if key[1] in unused]:
             self._connections.pop(key).close()
@@ -133,7 +133,7 @@ class Cluster:
         return self._doubted.get(address, False)
 
     def _late(self, connection: Connection) -> None:
-        """A node is silent although it owes an answer. Open a new connection to see whether it hangs: a busy node would answer there."""
+        """Handle an overdue response. A new connection tests whether the node hangs: one that is merely busy would respond there."""
         address = connection.address
         if not connection.ready.done:
             self._give_up(address)
@@ -319,7 +319,7 @@ class Cluster:
                 self._connections.pop(key).close()
 
     def refusal(self, code: int, what: str, operation: str, resource: str, name: str) -> ClientError:
-        """The exception for an error code in an answer. A user without the right to do what was asked is told which one that is."""
+        """The exception for an error code in a response. For an authorization failure, it names the missing permission."""
         user = self.settings.user
         lacks = user and code in LACKS
         return from_kafka(code, missing(user, operation, resource, name) if lacks else what)
@@ -421,13 +421,13 @@ def brief(error: ClientError) -> str:
 
 
 def _not_controller(body: dict[str, Any]) -> bool:
-    """Does the answer say that another node has to be asked?"""
+    """Whether the response says that the request must go to another node."""
     rows = body.get("topics") or body.get("responses") or body.get("results") or ()
     return any(row.get("error_code") == NOT_CONTROLLER for row in (body, *rows))
 
 
 def _together(causes: dict[Address, ClientError]) -> str:
-    """What failed in the same way at several addresses, in one sentence that names them all."""
+    """Combine the errors of several addresses into one message, merging them if they failed in the same way."""
     named = [str(address) for address in sorted(causes)]
     forms = {error.text.replace(str(address), "{}") for address, error in causes.items()}
     if len(forms) > 1 or "{}" not in (form := next(iter(forms))):
@@ -445,11 +445,11 @@ class NotRetried(Exception):
         self.error = error
 
 
-# What this client knows about the cluster: nodes, topics, leaders.
+# The client's metadata cache: nodes, topics and leaders.
 
 
 def has_nodes(body: dict[str, Any]) -> bool:
-    """Does the answer name any nodes? A node that has just started names none until it knows its cluster; then ask another."""
+    """Whether the response lists any nodes. A node that has just started lists none until it knows its cluster."""
     return bool(body["brokers"])
 
 
@@ -482,7 +482,7 @@ class KnownTopic:
 
 
 class Metadata:
-    """The answers to Metadata requests, merged."""
+    """The merged Metadata responses."""
 
     def __init__(self) -> None:
         self.nodes: dict[int, Address] = {}
@@ -491,7 +491,7 @@ class Metadata:
         self.cluster_id: str | None = None
 
     def take(self, body: dict[str, Any]) -> None:
-        """Merge an answer to a Metadata request."""
+        """Merge a Metadata response."""
         self.nodes = {row["node_id"]: Address(row["host"], row["port"]) for row in body["brokers"]}
         self.controller = body.get("controller_id", -1)
         self.cluster_id = body.get("cluster_id")

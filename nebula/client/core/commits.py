@@ -28,7 +28,7 @@ class Coordinator:
     """The coordinator of one group. It is looked up again when it has changed."""
 
     kind = 0, "group", "READ", "GROUP"
-    """What is coordinated: its number in FindCoordinator, its name in messages, and the right that it takes."""
+    """The coordinator type: its key type in FindCoordinator, its name in messages, and the ACL that it requires."""
 
     def __init__(self, cluster: Cluster, group: str, user: str = "") -> None:
         self.cluster = cluster
@@ -62,7 +62,7 @@ class Coordinator:
     async def call(self, lane: str, api_key: int, body: dict[str, Any], timeout: float) -> dict[str, Any]:
         """Send one request. If the connection fails, the coordinator is looked up again at the next request.
 
-        :raises ClientError: it failed, or the answer has an error code.
+        :raises ClientError: the request failed, or the response has an error code.
         """
         try:
             connection = await self.connection(lane, self.cluster.loop.now + timeout)
@@ -76,7 +76,7 @@ class Coordinator:
             raise
 
     def refused(self, code: int, what: str = "") -> None:
-        """Raise the exception for an error code in an answer. :raises ClientError: always."""
+        """Raise the exception for an error code in a response. :raises ClientError: always."""
         error = self.cluster.refusal(code, f"{self.kind[1]} {self.group!r}{what}", *self.kind[2:], self.group)
         if type(error).__name__ == "NotCoordinator":
             self.forget()
@@ -84,9 +84,9 @@ class Coordinator:
 
 
 class CoordinatorForOutsiders(Coordinator):
-    """The coordinator of a group, for whoever is no member.
+    """A group's coordinator, for clients that are not members.
 
-    All groups share a connection to each node: to ask about a thousand takes no thousand logins.
+    All groups share one connection to each node, so querying a thousand groups does not authenticate a thousand times.
     """
 
     def _lane(self, lane: str) -> str:

@@ -1,4 +1,4 @@
-"""One connection to one node. It agrees on versions, pipelines requests, and ends each with an answer, a timeout or an error."""
+"""One connection to one node. Negotiates versions, pipelines requests, and ends each with a response, a timeout or an error."""
 
 from __future__ import annotations
 
@@ -41,18 +41,18 @@ process was stopped; with several, the client reads what has come between two ch
 
 
 RENEWED = 0.8
-"""The part of a login's time after which the client logs in again."""
+"""The fraction of the session lifetime after which the client reauthenticates."""
 
 
 class NodeAnswer(NamedTuple):
-    """What a node answered, and in which version."""
+    """A node's response and its API version."""
 
     version: int
     body: dict[str, Any]
 
 
 class Waiter:
-    """A request that waits for its answer."""
+    """An in-flight request."""
 
     __slots__ = ("deadline", "promise", "what")
 
@@ -63,7 +63,7 @@ class Waiter:
 
 
 class Connection:
-    """It can be used at once: calls wait until the connection is made and the node's versions are known."""
+    """A connection that is usable immediately: requests wait until it is established and the node's versions are known."""
 
     def __init__(
         self,
@@ -111,19 +111,19 @@ class Connection:
 
     @property
     def late(self) -> bool:
-        """The node owes an answer, and has been silent for `stall_timeout`."""
+        """Whether a response is pending and the node has been silent for `stall_timeout`."""
         return self._quiet >= LOOKS
 
     @property
     def in_flight(self) -> int:
-        """Requests without an answer."""
+        """The number of requests without a response."""
         return len(self._waiters)
 
     async def call(self, api_key: int, body: dict[str, Any], timeout: float, highest: int | None = None) -> NodeAnswer:
-        """Send a request and wait for its answer. If none comes in `timeout` seconds, the connection is closed: later answers would be late
-        too.
+        """Send a request and wait for its response. A timeout closes the connection, since later responses would be
+        late too.
 
-        :raises ClientError: why there is no answer.
+        :raises ClientError: there is no response.
         """
         deadline = self._loop.now + timeout
         if not self.usable:
@@ -179,7 +179,7 @@ class Connection:
         return promise
 
     def send_unanswered(self, api_key: int, body: dict[str, Any]) -> None:
-        """Send a request that gets no answer (acks=0)."""
+        """Send a request that gets no response (acks=0)."""
         self._link.write(self._wire.send(api_key, self.version(api_key), body, None, answered=False))
 
     def version(self, api_key: int, highest: int | None = None) -> int:
@@ -246,7 +246,7 @@ class Connection:
         self._end(error)
 
     def _end(self, error: ClientError) -> None:
-        """Nobody gets an answer any more."""
+        """Mark the connection as closed, and fail all pending requests."""
         self.closed = error
         while self._waiters:
             self._waiters.popleft().promise.reject(error)
@@ -278,7 +278,7 @@ class Connection:
             promise.resolve(NodeAnswer(version, body))
 
     def _mute(self, seconds: float) -> None:
-        """Send nothing for so long. Requests that are on their way are read after it, so their answers come later too."""
+        """Send nothing for `seconds`. The node reads in-flight requests only afterwards, so their deadlines are extended."""
         self.muted_until = max(self.muted_until, self._loop.now + seconds)
         for waiter in self._waiters:
             waiter.deadline += seconds
@@ -313,7 +313,7 @@ class Connection:
         self._timer = self._loop.at(min(due, soon), self._look)
 
     def _look(self) -> None:
-        """Check whether the oldest request has timed out, and whether the node is silent although it owes an answer."""
+        """Check whether the oldest request has timed out, and whether the node has stalled with a response pending."""
         self._timer = None
         if self._wire.ready and not self._waiters:
             return
@@ -345,12 +345,11 @@ class Connection:
         return ConnectionLost(f"{self.address} sent an answer that cannot be read ({bad})")
 
 
-# How the client says who it is (SASL), on each new connection and again before a login ends.
-#
-# A mechanism is a generator: it yields what to send, and gets what the broker answers.
+# SASL authentication, on each new connection and again before a session expires. A mechanism is a generator that yields
+# the tokens to send and receives the broker's replies.
 
 SaslCall = Callable[[int, dict[str, Any]], Awaitable[dict[str, Any]]]
-"""Sends a request, and returns the answer's body."""
+"""Sends a request and returns the response body."""
 SaslTokens = Generator[bytes, bytes, None]
 MAX_ITERATIONS = 100_000
 """A broker says how long the client has to compute, and may say far too much: a million iterations take most of a second."""
@@ -359,12 +358,12 @@ OPEN = ("PLAIN", "OAUTHBEARER")
 
 
 def wanted(settings: Settings) -> bool:
-    """Does the client log in?"""
+    """Whether the client has credentials to authenticate with."""
     return bool(settings.user or settings.token)
 
 
 async def log_in(settings: Settings, secure: bool, ask: SaslCall) -> float:
-    """Log in. Returns after how many seconds that has to be done again; 0: never.
+    """Authenticate. Return the seconds until reauthentication is needed; 0 for never.
 
     :raises ClientError: the broker refuses.
     """
@@ -414,7 +413,7 @@ def _bearer(settings: Settings) -> SaslTokens:
     token = settings.token() if callable(settings.token) else settings.token
     refused = yield f"n,,\1auth=Bearer {token}\1\1".encode()
     if refused:
-        yield b"\1"  # the broker says then that the login failed (RFC 7628, 3.2.3)
+        yield b"\1"  # the broker then reports the failure (RFC 7628, 3.2.3)
 
 
 def _unknown(settings: Settings) -> SaslTokens:
@@ -426,7 +425,7 @@ _MECHANISMS: dict[str, Callable[[Settings], SaslTokens]] = {
 }  # fmt: skip
 
 
-# Finds out whether a port speaks TLS. Many TLS servers close without an answer when they get plain text, but answer a ClientHello.
+# Detects whether a port uses TLS. Many TLS servers close silently on plaintext, but respond to a ClientHello.
 
 PATIENCE = 1.0
 """Seconds. The result only decides which of two errors is reported."""
@@ -485,11 +484,11 @@ class TLSProbe:
 
 
 class LoginProbe:
-    """Offers to log in on a new connection, by a mechanism that nobody has: does the node want that?"""
+    """Detects whether a node requires authentication, by offering a nonexistent mechanism on a new connection."""
 
     def __init__(self, loop: Loop, network: Network, address: Address) -> None:
         self.answer: Promise[bool] = loop.promise()
-        """Must clients log in?"""
+        """Resolves to whether clients must authenticate."""
         self._wire = ClientConnection("nebula-client", "nebula", __version__)
         self._timer = loop.at(loop.now + PATIENCE, self._end, False)
         self._link: Link = network.connect(address, self, PATIENCE)

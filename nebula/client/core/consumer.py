@@ -83,7 +83,7 @@ class Consumer:
         """The position in each assigned partition."""
         return self._fetcher.positions
 
-    # What is read.
+    # Assignment.
 
     def assign(self, starts: Mapping[TopicPartition, Start], reset: Start | None = None) -> None:
         """Read these partitions and no others. Those that are read already keep their position."""
@@ -283,11 +283,13 @@ LANES = 2
 
 
 class Fetcher:
-    """Fetches ahead for the partitions of one consumer: one fetch at each node, and a second for partitions that become ready meanwhile.
+    """Prefetches the partitions of one consumer: one fetch per node, and a second for partitions that become ready
+    meanwhile.
 
-    Leaders are read from or, if the client names its rack, replicas in that rack.
+    It reads from leaders or, if the client has a rack, from replicas in that rack.
 
-    Keeps `positions` filled with records. `news` is called when one has records or an error, `outage` is told what fails.
+    It keeps `positions` filled with records. `news` is called when one has records or an error, and failures are
+    reported to `outage`.
     """
 
     def __init__(self, cluster: Cluster, name: str, news: Callable[[], None], outage: Outage) -> None:
@@ -310,7 +312,7 @@ class Fetcher:
         self.closed = False
 
     def pump_soon(self) -> None:
-        """Begin the fetches that are possible, once in this turn."""
+        """Schedule the possible fetches, once per loop iteration."""
         if not self._asked and not self.closed:
             self._asked = True
             self._loop.soon(self._pump)
@@ -319,7 +321,7 @@ class Fetcher:
         self.closed = True
         self._cluster.drop(self._lanes)
 
-    # What can be fetched.
+    # Sending fetches.
 
     def _pump(self) -> None:
         self._asked = False
@@ -388,7 +390,7 @@ class Fetcher:
         body |= {"max_wait_ms": int(settings.fetch_max_wait * 1000), "rack_id": self._nearby.rack_for(wanted)}
         return connection.call(FETCH, body, settings.fetch_max_wait + settings.request_timeout)
 
-    # What came.
+    # Handling responses.
 
     def _take(self, answer: NodeAnswer, tokens: dict[ReadPosition, int]) -> None:
         by_place = {each.place: each for each in tokens}

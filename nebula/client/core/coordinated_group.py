@@ -1,10 +1,11 @@
-"""A member of a group with the consumer protocol (KIP-848): the coordinator decides who reads what, and its answers to heartbeats say it.
+"""A group member with the consumer protocol (KIP-848): the coordinator computes the assignment and sends it in
+heartbeat responses.
 
-The member goes to what it shall read in steps, while heartbeats go on and the other partitions are read:
+The member converges on its assignment in steps, while heartbeats continue and the other partitions are read:
 
-1. It gives up what it shall not read any more: commits it, and drops what was fetched.
-2. The next heartbeat, which follows at once, confirms that. Only then may others have these partitions.
-3. It takes what is new, and begins at the offsets that the group has committed.
+1. It revokes the partitions that it must give up: it commits their offsets and drops their fetched records.
+2. An immediate heartbeat confirms that. Only then may other members get these partitions.
+3. It takes the new partitions, starting at the group's committed offsets.
 """
 
 from __future__ import annotations
@@ -28,13 +29,13 @@ from nebula.errors.client import (
 )
 from nebula.model import TopicPartition
 
-# A group's membership with the consumer protocol (KIP-848): one request, the heartbeat, to join, to stay and to leave. Its answers say
-# what the member reads, as the group's coordinator has decided it.
+# Membership with the consumer protocol (KIP-848). One request, the heartbeat, serves to join, stay and leave, and its
+# responses carry the assignment.
 
 JOINS, LEAVES, PAUSES = 0, -1, -2
 """Epochs that a heartbeat names to join, to leave, and for a static member to leave for a while."""
 LEAVING_S = 3.0
-"""Most seconds that leaving waits for an answer."""
+"""The maximum wait for a response when leaving."""
 WITH_PATTERNS = 1
 """The first version of the heartbeat that has regular expressions."""
 OLD_BROKER = "the brokers do not know this protocol of groups. Leave out protocol=…"
@@ -78,9 +79,9 @@ class CoordinatedMembership:
         self._cluster = cluster
         self.coordinator = coordinator
         self._whole = True
-        """The next heartbeat says everything, since the answer to one may have been lost."""
+        """Whether the next heartbeat must include all fields, because a response may have been lost."""
         self._heard_of = False
-        """Has it sent anything? Then the group may know it, also without an answer."""
+        """Whether anything was sent. If so, the group may know this member even though no response came."""
 
     @property
     def joined(self) -> bool:
@@ -188,7 +189,7 @@ UNNAMED_S = 0.5
 
 
 class CoordinatedGroupConsumer(GroupConsumer):
-    """It reads what the coordinator assigns."""
+    """A consumer that reads the partitions assigned by the coordinator."""
 
     membership: CoordinatedMembership
 
@@ -209,11 +210,11 @@ class CoordinatedGroupConsumer(GroupConsumer):
             coordinator = Coordinator(cluster, group, name)
             membership = CoordinatedMembership(cluster, coordinator, topics, assignor, instance)
         self._goal = IdentifiedPartitions()
-        """What it shall read."""
+        """The target assignment."""
         self._reads: dict[IdentifiedPartition, TopicPartition] = {}
-        """What it reads."""
+        """The partitions currently being read."""
         self._confirmed: IdentifiedPartitions | None = None
-        """What it reads, as the coordinator has heard; None: perhaps it has heard nothing."""
+        """The assignment last confirmed to the coordinator; None if it may have received none."""
         self._beat_due = 0.0
         self._rest: Promise[None] | None = None
         """The pause before the next heartbeat."""
@@ -284,7 +285,7 @@ class CoordinatedGroupConsumer(GroupConsumer):
             )
         return now - self._refused_since <= self._cluster.settings.session_timeout
 
-    # What it reads.
+    # Reconciling the assignment.
 
     def _move_soon(self) -> None:
         if self._goal != self._reads.keys() and (self._moving is None or self._moving.done):

@@ -1,7 +1,7 @@
-"""Dead letters: records that a program cannot digest go to a topic of their own, so that they do not hold up those behind them.
+"""Dead letters: records that a program cannot process go to a separate topic, so that they do not block later records.
 
-A record may also fail because something else is away for a moment: a database, another service. So it is tried again first, after pauses
-that grow. Where they were is in their headers, so they can be sent back when the cause is mended.
+A failure may also be transient, such as a database or service that is briefly down, so a record is first retried with
+growing pauses. A dead letter's headers record its origin, so it can be sent back once the cause is fixed.
 """
 
 from __future__ import annotations
@@ -44,10 +44,10 @@ class Rules(NamedTuple):
     """Seconds before the second try; doubled before each further one."""
 
     def verdict(self, core: Core, record: Message, error: Exception) -> float | dict[str, Any] | None:
-        """What to do about a record with which the program has failed.
+        """Decide how to handle a record that the program failed to process.
 
-        Either seconds to wait, after which the record is given to the program again. Or the arguments with which `publish` sets it aside.
-        Or None: the error does not count, and is to be raised.
+        Returns the seconds to wait before redelivering it, or the `publish` arguments of its dead letter, or None if
+        the error should be raised.
         """
         outage = isinstance(error, DeliveryError) or (isinstance(error, ClientError) and error.retriable)
         if not isinstance(error, self.errors) or outage:
@@ -89,7 +89,7 @@ def _shown(error: Exception) -> str:
 
 @fields_in_help
 class Resent(NamedTuple):
-    """What became of dead letters that were sent back."""
+    """The result of resending dead letters."""
 
     topics: dict[str, int]
     """How many went to each topic."""

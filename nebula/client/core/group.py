@@ -49,7 +49,7 @@ RebalanceListener = Callable[[list[TopicPartition], list[TopicPartition]], objec
 
 
 class MemberIdentity(Protocol):
-    """Who a consumer is in its group."""
+    """A consumer's identity in its group."""
 
     member: str
     generation: int
@@ -113,7 +113,7 @@ class GroupConsumer(Consumer):
         self._polls = False
         self._after_loop = Alarm(self._loop, self._loop_stays_over)
         self._rested = False
-        """It has left the group after its loop, and has not read since."""
+        """Whether the consumer left the group after its loop ended, and has not read since."""
         self._leaving: Promise[None] | None = None
         self._backoff = Backoff(cluster.settings, cluster.environment)
         self._task = self._loop.background(self._live())

@@ -1,4 +1,4 @@
-"""The administrative calls for consumer groups: their members, their lag, and resetting their offsets."""
+"""The admin requests for consumer groups: members, lag, and offset resets."""
 
 from __future__ import annotations
 
@@ -86,7 +86,7 @@ class Lag(NamedTuple):
 
 
 class GroupCalls:
-    """The administrative calls for groups."""
+    """The admin requests for groups."""
 
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
@@ -175,8 +175,7 @@ class GroupCalls:
         return each
 
     async def portrait(self, name: str, deadline: float) -> dict[str, Any] | None:
-        """What the coordinator knows of the group: `nebula.cluster.groups.description` makes it. None from other brokers than
-        Nebula's."""
+        """The coordinator's description of the group (`nebula.cluster.groups.description`); None if the broker is not Nebula."""
         body = {
             "resources": [{"resource_type": GROUP, "resource_name": name, "configuration_keys": [PORTRAIT]}],
             "include_synonyms": False,
@@ -191,7 +190,7 @@ class GroupCalls:
         return json.loads(found[PORTRAIT]) if found.get(PORTRAIT) else None
 
     async def offsets(self, name: str, deadline: float) -> dict[TopicPartition, CommittedOffset]:
-        """What the group has committed; for a share group, the first record of each partition that is not settled."""
+        """The group's committed offsets; for a share group, the first unsettled offset of each partition."""
         try:
             found = await fetch_committed(CoordinatorForOutsiders(self._cluster, name), None, deadline, stable=False)
         except InvalidGroup:
@@ -246,7 +245,7 @@ class GroupCalls:
         for place in sorted(ends):
             offset, metadata = committed.get(place, CommittedOffset(-1))
             end = ends[place]
-            # What was deleted cannot be consumed any more.
+            # Deleted records do not count as lag.
             first = max(offset, starts[place][0]) if place in starts else offset
             lag = max(0, end - first) if offset >= 0 else -1
             rows.append(Lag(place.topic, place.partition, offset, end, lag, metadata, readers.get(place, "")))
@@ -318,7 +317,7 @@ class GroupCalls:
         try:
             await self._ask(name, apis.DELETE_GROUPS, {"groups_names": [name]}, "results", deadline, doubts)
         except InvalidGroup:
-            if not doubts:  # with doubts, an earlier try has deleted it, and its answer was lost
+            if not doubts:  # with doubts, an earlier attempt deleted it and its response was lost
                 raise
 
     async def delete_offsets(self, name: str, places: Sequence[TopicPartition], deadline: float) -> None:

@@ -29,7 +29,7 @@ class LoopTimer:
         self.args = ()
 
     def fire(self) -> None:
-        """Make the call, unless something earlier in this turn has cancelled it."""
+        """Run the callback, unless it was cancelled earlier in this iteration."""
         if self.call is not None:
             self.call(*self.args)
 
@@ -39,7 +39,7 @@ class Loop:
 
     def __init__(self, now: float = 0.0) -> None:
         self.now = now
-        """Seconds on the host's monotonic clock, as of this turn."""
+        """Seconds on the host's monotonic clock, as of this iteration."""
         self.on_error: Callable[[BaseException], object] = lambda _error: None
         """Called with the error if a background task or a queued call fails. That is always a bug."""
         self._ready: deque[tuple[Callable[..., object], tuple[Any, ...]]] = deque()
@@ -47,7 +47,7 @@ class Loop:
         self._serial = 0
 
     def soon(self, call: Callable[..., object], *args: Any) -> None:
-        """Call it in this turn, after everything queued before."""
+        """Run `call` in this iteration, after everything already queued."""
         self._ready.append((call, args))
 
     def at(self, when: float, call: Callable[..., object], *args: Any) -> LoopTimer:
@@ -61,7 +61,7 @@ class Loop:
         return Promise(self, canceller)
 
     def promised(self, begin: Callable[[], Promise[T]]) -> Promise[T]:
-        """What `begin` returns. If it fails, a promise that is rejected with its error, so that whoever waits hears of it."""
+        """Return the promise from `begin`. If `begin` raises, return a promise that is rejected with the exception."""
         try:
             return begin()
         except Exception as failed:
@@ -91,7 +91,7 @@ class Loop:
             self.on_error(task.error)
 
     def run(self, now: float) -> None:
-        """Run one turn: the timers that are due, then all queued calls, and those that they queue."""
+        """Run one iteration: the timers that are due, then all queued calls, and those that they queue."""
         self.now = max(self.now, now)
         timers, ready = self._timers, self._ready
         while timers and timers[0][0] <= self.now:
@@ -106,7 +106,7 @@ class Loop:
                 self.on_error(bug)
 
     def next_time(self) -> float | None:
-        """When the next turn is due; None if none is scheduled."""
+        """When the next iteration is due; None if none is scheduled."""
         if self._ready:
             return self.now
         while self._timers and self._timers[0][2].call is None:
@@ -190,7 +190,7 @@ class Promise(Generic[T]):
         self._callbacks = None
 
     def then(self, call: Callable[[Promise[T]], object]) -> None:
-        """Run `call(self)` in a turn of the loop, once the promise is settled."""
+        """Run `call(self)` on the loop once the promise is settled."""
         if self._state != PENDING:
             self.loop.soon(call, self)
         elif self._callbacks is None:

@@ -1,4 +1,4 @@
-"""What the core needs of its host: connections, a clock and randomness. And the addresses of nodes."""
+"""The core's interface to its host (connections, a clock and randomness), and node addresses."""
 
 from __future__ import annotations
 

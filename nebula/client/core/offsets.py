@@ -22,7 +22,7 @@ T = TypeVar("T")
 GLANCE_S = 3.0
 """Seconds before checking again whether a partition still exists: a little longer than an election."""
 ANSWER = 1 << 20
-"""Most bytes of one answer to a fetch."""
+"""The maximum size of a fetch response."""
 OffsetAndTime = tuple[int, int]
 """An offset, and the timestamp of its record. Both are -1 if no record is that late."""
 
@@ -36,7 +36,7 @@ async def list_offsets(
 ) -> dict[TopicPartition, OffsetAndTime]:
     """For each partition, the first offset whose record is not older than a time in ms. `EARLIEST` and `LATEST` stand for the ends.
 
-    The answers are put into `found`, if given: so the caller has them even if others fail.
+    Results are added to `found`, if given, so the caller has them even if other partitions fail.
     :raises ClientError: a partition does not exist or may not be read, or its leader is not found before the deadline.
     """
     known: dict[TopicPartition, OffsetAndTime] = {} if found is None else found
@@ -71,11 +71,12 @@ async def offsets_at(
     isolation: int = 0,
     found: dict[TopicPartition, int] | None = None,
 ) -> dict[TopicPartition, int]:
-    """The offset for which each start stands, but none that the partition does not hold: then its beginning or end.
+    """Resolve each start to an offset, clamped to the partition's range.
 
-    The answers are put into `found`, if given: so the caller has them even if others fail.
+    Results are added to `found`, if given, so the caller has them even if other partitions fail.
 
-    :raises InvalidArgument: an offset is a time by its looks, and no partition reaches so far. :raises ClientError: as `list_offsets` does.
+    :raises InvalidArgument: an offset looks like a timestamp, and no partition reaches so far. :raises ClientError: as
+        `list_offsets` does.
     """
     return await resolve_starts(ClusterLookup(cluster, deadline, isolation), wanted, found)
 
@@ -181,7 +182,7 @@ async def _ask(
 # Reads the timestamps of records at given offsets, to tell how long they have waited. It uses Fetch, which every broker has.
 
 PART = 64 << 10
-"""Most bytes of one partition in an answer: usual batches fit. A larger batch is sent whole if it is the first in an answer."""
+"""The maximum bytes per partition in a response, enough for typical batches. A larger batch is sent whole if it comes first."""
 BUDGET = 16 << 20
 """Most bytes read from one leader, because a group may read thousands of partitions. The rest stays unknown."""
 
@@ -218,7 +219,7 @@ async def timestamps(
 
 
 def _times(answer: dict[str, Any], wanted: Mapping[TopicPartition, int]) -> tuple[dict[TopicPartition, int], int]:
-    """The timestamps in an answer, -1 for errors, and the answer's size. Partitions for which it had no room are left out."""
+    """The timestamps in a response (-1 for errors), and its size. Partitions that did not fit into it are omitted."""
     times, size = {}, 0
     for topic in answer["responses"]:
         for row in topic["partitions"]:
@@ -247,7 +248,7 @@ COMMITTED = 1
 
 
 class Fetched(NamedTuple):
-    """An answer with batches; the last one may be cut off."""
+    """The batches of a fetch response; the last one may be truncated."""
 
     data: memoryview
     aborted: Sequence[dict[str, int]]

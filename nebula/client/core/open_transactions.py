@@ -46,7 +46,7 @@ class OpenTransaction(NamedTuple):
     partitions: dict[TopicPartition, int]
     """For each of its partitions the offset behind which readers of committed records wait; -1 if it has no record there yet."""
     coordinator_epoch: int = 0
-    """What is needed to end one that hangs."""
+    """The coordinator's epoch, which is needed to abort a hanging transaction."""
 
 
 class Beginning(NamedTuple):
@@ -114,7 +114,7 @@ async def _began(cluster: Cluster, led: dict[int, list[TopicPartition]], deadlin
                 for row in topic["partitions"]:
                     place = TopicPartition(topic["name"], row["partition_index"])
                     if row["error_code"] == errors.INVALID_REQUEST and len(asked) > 1:
-                        groups.append([place])  # the answer would be too large for all together
+                        groups.append([place])  # a combined response would be too large
                     elif row["error_code"]:
                         text = f"asking for the producers of {place}: {row['error_message'] or ''}".removesuffix(": ")
                         raise from_kafka(row["error_code"], text)

@@ -1,4 +1,4 @@
-"""What a consumer cannot reach now. It tries again by itself; the program's log has a line at the loss and one at the return."""
+"""Tracks what a consumer cannot reach. The consumer retries by itself, and one line is logged at the failure and one at recovery."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ class Outage:
         """Since when each part fails, and whether the cause may last for ever."""
         self._began = 0.0
         self._noted = ""
-        """What the program's log says cannot be read."""
+        """The outage that was last logged."""
         self.limit = float("inf")
         """Seconds after which the program gets the error. Without a limit it waits as long as the outage lasts."""
         self.error: ClientError | None = None

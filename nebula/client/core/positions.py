@@ -25,9 +25,9 @@ class Chunk(NamedTuple):
 def whole(data: memoryview) -> tuple[int, int]:
     """How many bytes the whole batches take, and the offset after them; (0, -1) if there is none. Brokers may cut off the last batch.
 
-    They end before a damaged batch. The next fetch begins with it, and then the broker notices: see `nebula.storage.chain`.
+    They end before a corrupt batch. The next fetch begins with it, and then the broker notices: see `nebula.storage.chain`.
 
-    :raises InvalidBatch: the first batch is damaged.
+    :raises InvalidBatch: the first batch is corrupt.
     """
     at, end = 0, -1
     while len(data) - at >= HEADER_SIZE:
@@ -102,7 +102,7 @@ class ReadPosition:
         self.fetch_at = self.handed = self.done = self.taken = self.base = offset
 
     def fetched(self, data: memoryview, aborted: list[dict[str, int]]) -> bool:
-        """Add the records of an answer. Did it have any whole batches?"""
+        """Add the records of a response. Return whether it had any whole batches."""
         size, end = whole(data)
         if not size:
             return False
@@ -126,9 +126,9 @@ class ReadPosition:
         return not self.paused and (bool(self._chunks) or self._at < len(self._records))
 
     def take(self, most: int, mark: bool) -> list[Message]:
-        """Return up to `most` records; they are decoded one answer at a time. With `mark`, the program has got them.
+        """Return up to `most` records; they are decoded one response at a time. `mark` counts them as delivered to the program.
 
-        :raises CorruptRecords: the fetched batches are damaged.
+        :raises CorruptRecords: the fetched batches are corrupt.
         """
         while self._at >= len(self._records) and self._chunks:
             self._decode(self._chunks.popleft())

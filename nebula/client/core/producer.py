@@ -52,7 +52,7 @@ class Producer:
         self._settings = settings
         self._routes = Routes(cluster.environment)
         self._busy: dict[PartitionQueue, None] = {}
-        """Lanes that have batches, in the order in which they got them. The next `_pump` removes idle ones."""
+        """The non-empty partition queues, in the order in which they got batches. The next `_pump` removes idle ones."""
         self._unrouted: dict[str, list[UnroutedRecord]] = {}
         """Records of topics whose partitions are not known yet, in order."""
         self._held = 0
@@ -67,7 +67,7 @@ class Producer:
         """Why no record is accepted any more."""
         cluster.on_metadata.append(self.pump_soon)
 
-    # What callers use.
+    # The interface for callers.
 
     def prepared(
         self, key: Any, value: Any, partition: Any = None, headers: Any = (), timestamp_ms: Any = None
@@ -157,7 +157,7 @@ class Producer:
         return sum(len(batch.targets) for batch in batches) + sum(map(len, list(self._unrouted.values())))
 
     def room(self, size: int = 1) -> Promise[None]:
-        """Resolved when the byte budget has room for `size` bytes. Callers that do not wait for each record wait for this."""
+        """Resolves when the buffer has space for `size` bytes. Callers that do not wait for each record wait for this."""
         promise: Promise[None] = self._loop.promise()
         if self._fits(size):
             promise.resolve(None)
@@ -188,7 +188,7 @@ class Producer:
         self.drop(error)
 
     def drop(self, error: ClientError) -> None:
-        """Fail all records that are not under way."""
+        """Fail all records that are not in flight."""
         for lane in self._routes.lanes:
             queued, lane.again, lane.waiting = [*lane.again, *lane.waiting], [], []
             for batch in queued:
@@ -332,7 +332,7 @@ class Producer:
     # Sending what is ready.
 
     def pump_soon(self) -> None:
-        """Send what is ready, once in this turn, after everything else that is queued."""
+        """Send ready batches once in this loop iteration, after everything else that is queued."""
         if not self._asked:
             self._asked = True
             self._loop.soon(self._defer)
@@ -374,11 +374,11 @@ class Producer:
         return DeliveryUnknown(text) if batch.doubt else DeliveryTimeout(text)
 
 
-# Finds the lane (a partition's queue of batches) for a record. Every record passes here, so it creates few objects.
+# Routes a record to its partition's queue. Every record passes through here, so this code creates few objects.
 
 
 class Route:
-    """One topic's lanes."""
+    """The partition queues of one topic."""
 
     __slots__ = ("_every", "_lanes", "_sticky", "_topic", "current")
 
@@ -388,10 +388,10 @@ class Route:
         self._sticky = StickyPartitioner(environment)
         self._every = every
         self.current: PartitionQueue | None = None
-        """The lane for records without a key, until its batch is full."""
+        """The queue for records without a key, until its batch is full."""
 
     def lane(self, known: KnownTopic, key: bytes | None, partition: int | None, batch_bytes: int) -> PartitionQueue:
-        """The lane that a record goes to. :raises NoSuchTopic: the given partition does not exist."""
+        """The partition queue that a record goes to. :raises NoSuchTopic: the given partition does not exist."""
         count = len(known.leaders)
         if partition is None:
             if key is None:
@@ -427,7 +427,7 @@ class Routes:
 
     def __init__(self, environment: Environment) -> None:
         self.lanes: list[PartitionQueue] = []
-        """All lanes: at most one for each partition of these topics."""
+        """All partition queues: at most one for each partition of these topics."""
         self._environment = environment
         self._topics: dict[str, Route] = {}
 
@@ -461,9 +461,10 @@ class StickyPartitioner:
 
 
 class Publisher:
-    """Accepts what callers publish, in their order. While the byte budget is used up, publishes wait here for room.
+    """Accepts records from callers, in order. While the buffer is full, they wait here.
 
-    Runs in the core's turns. It holds only what callers published before they learned that they must wait: some milliseconds' worth.
+    Runs on the core's loop. It holds only what callers published before they learned that they must wait: a few
+    milliseconds' worth.
     """
 
     def __init__(self, loop: Loop, producer: Producer) -> None:
@@ -473,7 +474,7 @@ class Publisher:
         self._gates: list[Promise[None]] = []
 
     def __bool__(self) -> bool:
-        """Do publishes wait? Then callers have to wait too."""
+        """Whether any records are waiting for buffer space, so that callers must wait too."""
         return bool(self._waiting)
 
     @property
@@ -517,12 +518,12 @@ class Publisher:
         self._queue(PublishCall(topic, (row,), target))
 
     def publish_now(self, topic: str, row: Outgoing, target: Target) -> None:
-        """As `publish`, for a caller that does not wait for room. :raises ClientError: the record is refused."""
+        """As `publish`, for a caller that does not wait for buffer space. :raises ClientError: the record is refused."""
         self._overtake_none(row[1])
         self._producer.accept_one(topic, row, target)
 
     def many_now(self, topic: str, rows: Sequence[Outgoing | ClientError]) -> Publications:
-        """As `many`, for a caller that does not wait for room. :raises ClientError: all are refused."""
+        """As `many`, for a caller that does not wait for buffer space. :raises ClientError: all are refused."""
         promise = Publications(self._loop, topic, len(rows))
         publish = PublishCall(topic, rows, promise)
         try:
@@ -548,7 +549,7 @@ class Publisher:
             promise.then(lambda _settled: timer.cancel())
 
     def room(self) -> Promise[None]:
-        """Resolved when nothing waits and the budget has room."""
+        """Resolves when no records are waiting and the buffer has space."""
         if not self._waiting:
             return self._producer.room()
         gate: Promise[None] = self._loop.promise()
@@ -556,7 +557,7 @@ class Publisher:
         return gate
 
     async def room_by(self, deadline: float) -> None:
-        """Wait for room. :raises BufferFull: there is none by the deadline."""
+        """Wait for buffer space. :raises BufferFull: there is none by the deadline."""
         room = self.room()
         late = BufferFull(f"{self._producer.held} bytes are still not acknowledged")
         timer = self._loop.at(deadline, room.reject, late)
@@ -614,7 +615,7 @@ class Publisher:
             self._producer.give_up(promise, seconds)
 
     def _forget(self, target: Target) -> PublishCall | None:
-        """Take a publish out of those that wait for room; None if it does not."""
+        """Remove a call from those waiting for buffer space; None if it is not waiting."""
         found = next((each for each in self._waiting if each.target is target), None)
         if found is not None:
             self._waiting.remove(found)

@@ -1,4 +1,4 @@
-"""Sends the batches that are ready in Produce requests, and decides by the answer what happens to each batch."""
+"""Sends ready batches in Produce requests, and settles or retries each batch according to the response."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ Planned = list[tuple[PartitionQueue, OutgoingBatch]]
 
 
 class SettlesBatches(Protocol):
-    """What the sender needs of the producer."""
+    """The producer's interface to the sender."""
 
     closed: ClientError | None
 
@@ -54,7 +54,7 @@ class SettlesBatches(Protocol):
 
 
 class Sender:
-    """`consider` plans the next batch of each lane, then `send` sends them all: a request has at most one batch of each partition."""
+    """`consider` plans the next batch of each queue, then `send` sends them all: a request has at most one batch of each partition."""
 
     def __init__(self, cluster: Cluster, owner: SettlesBatches, transactions: ClientTransactions | None = None) -> None:
         self._cluster = cluster
@@ -77,15 +77,16 @@ class Sender:
     # Which batch may go now.
 
     def consider(self, lane: PartitionQueue, now: float, flushing: bool) -> float:
-        """Plan the lane's next batch if it may be sent now. Returns when to call this again."""
+        """Plan the queue's next batch if it may be sent now. Returns when to call this again."""
         if lane.sent and lane.node.late:
             self._leave(lane)
         queues = (lane.again, lane.waiting, lane.sent)
-        # An overdue batch that is still under way needs no wake-up: its answer, or the end of its connection, is one.
+        # An overdue in-flight batch needs no timer: its response, or the close of its connection, wakes the sender.
         wake = min((queue[0].deadline for queue in queues if queue and queue[0].deadline > now), default=FOREVER)
         if lane.sent and (lane.again or self._transactions is not None):
             return (
-                wake  # in a transaction one batch is under way, so that the numbers of a refused one can be used again
+                # In a transaction only one batch is in flight, so that a rejected one's sequence numbers can be reused.
+                wake
             )
         if self._transactions is not None and not self._transactions.sends:
             return wake
@@ -164,7 +165,9 @@ class Sender:
         return None
 
     def _leave(self, lane: PartitionQueue) -> None:
-        """A node has owed answers for too long. If another node leads now, close the connection: the batches must go to that one."""
+        """Handle a stalled node. If another node leads the partition now, close the connection, so that the batches go
+        to the new leader.
+        """
         address = self._cluster.metadata.nodes.get(self._cluster.metadata.leader(lane.place))
         if address not in (None, lane.node.address):
             lane.node.close(NodeSilent(f"{lane.node.address} was silent, and {address} leads {lane.place} now"))
@@ -188,7 +191,7 @@ class Sender:
         self._owner.pump_soon()
 
     def _look_for(self, lane: PartitionQueue) -> None:
-        """Refresh the topic's metadata, with pauses, until the lane has a leader or has no more batches."""
+        """Refresh the topic's metadata, with pauses, until the partition has a leader or its queue is empty."""
         topic = lane.place.topic
         if topic not in self._looking:
             self._looking.add(topic)
@@ -253,7 +256,7 @@ class Sender:
         if self._settings.acks == 0:
             self._unanswered(connection, plan, body)
             return
-        # The node's own timeout is shorter, because its answer says more than no answer.
+        # The node's own timeout is shorter, because an error response is more informative than none.
         promise = connection.send(PRODUCE, body, self._settings.request_timeout + 1)
         promise.then(lambda settled: self._answered(plan, settled))
 
@@ -308,7 +311,7 @@ class Sender:
         elif code in OF_SOME_RECORDS and len(batch.rows) > 1 and not batch.doubt:
             self._without_bad(lane, batch, error, row or {})
         elif error.retriable:
-            # If the answer has an offset, the batch was in the leader's log, and the next leader may have it.
+            # If the response has an offset, the batch was in the leader's log, and the next leader may have it.
             batch.doubt = batch.doubt or code in UNCLEAR or (row is not None and row.get("base_offset", -1) >= 0)
             hinted = row is not None and self._cluster.metadata.hint(lane.place, row)
             self._retry(lane, batch, error, hinted)
@@ -354,7 +357,7 @@ class Sender:
         lane.put_back(batch)
 
     def _without_bad(self, lane: PartitionQueue, batch: OutgoingBatch, error: ClientError, row: dict[str, Any]) -> None:
-        """Nothing of the batch was stored because of some records. Those that the answer names have failed; the rest is sent again."""
+        """Handle a batch that was rejected because of some records: fail those that the response names, and resend the rest."""
         named = {each["batch_index"]: each["batch_index_error_message"] for each in row.get("record_errors") or ()}
         bad = sorted(index for index in named if 0 <= index < len(batch.rows))
         if not bad:  # older brokers name none: then it is found by halves
@@ -399,7 +402,7 @@ class ProducerIdentity:
     """
 
     def __init__(self, cluster: Cluster, news: Callable[[], object], trouble: Callable[[ClientError], object]) -> None:
-        """`news` is called after each try, `trouble` before that with the error of a failed one."""
+        """`news` is called after each attempt. After a failed one, `trouble` is first called with the error."""
         self.given: tuple[int, int] | None = None
         """Producer id and epoch."""
         self._cluster = cluster

@@ -83,7 +83,7 @@ class Settings:
     """Longest time from `publish` to the acknowledgement, with all retries."""
 
     linger: float = 0.005
-    """How long records are collected into a batch while an earlier batch of their partition is under way. If none is, records are sent at
+    """How long records are collected into a batch while an earlier batch of their partition is in flight. If none is, records are sent at
     once."""
 
     batch_bytes: AtLeastOne = 256 << 10
@@ -106,14 +106,15 @@ class Settings:
     """Codec of published batches: gzip, snappy, lz4 or zstd."""
 
     idempotence: bool = True
-    """Store a record only once, however often it is sent. With acks other than -1 this is off; then only one request at a time is under
-    way, to keep the order."""
+    """Store a record only once, however often it is sent. With acks other than -1 this is off; then only one request at
+    a time is in flight, to keep the order.
+    """
 
     fetch_max_bytes: AtLeastOne = 8 << 20
-    """Most bytes in one answer to a fetch."""
+    """The maximum size of a fetch response, in bytes."""
 
     partition_fetch_bytes: AtLeastOne = 1 << 20
-    """Most bytes of one partition in an answer. A single larger batch is still sent."""
+    """The maximum bytes per partition in a fetch response. A single larger batch is still sent."""
 
     fetch_max_wait: float = 0.5
     """How long a node may wait for new records before it answers a fetch."""

@@ -35,7 +35,7 @@ BACKLOG_TIMEOUT_S = 2.0
 
 
 class ShareGroupConsumer(CoordinatedGroupConsumer):
-    """It reads the partitions that the coordinator names, together with others."""
+    """A share group member, which reads its assigned partitions together with other members."""
 
     def __init__(self, cluster: Cluster, name: str, group: str, topics: Sequence[str], **given: Any) -> None:
         coordinator = Coordinator(cluster, group, name)
@@ -87,7 +87,7 @@ class ShareGroupConsumer(CoordinatedGroupConsumer):
         return super().poll(most, mark)
 
     def wait(self) -> Promise[None]:
-        """As in `Consumer`. What the program has processed is told with the question for more."""
+        """As in `Consumer`. Processed records are acknowledged with the next fetch."""
         return Consumer.wait(self)
 
     def _loop_stays_over(self) -> None:

@@ -21,14 +21,15 @@ from nebula.model import Offset, TopicPartition
 from nebula.wire import errors
 
 ACCEPT, RELEASE, REJECT, RENEW = 1, 2, 3, 4
-"""What is said of records."""
+"""The acknowledgement types."""
 STRICT = 1
 """The mode in which no more records are given than were asked for."""
 WITH_RENEWALS = 2
 """The first version of both calls that can ask for more time, and for so many records."""
 WITH_OTHERS, ALONE = 1, 2
-"""What a leader is told: the member asks other leaders too, or only this one. Only then does it get a record on its last try, which must
-not fail because of another one."""
+"""Sent to a leader: whether the member also fetches from other leaders. Only a member that does not can get a record on
+its last attempt, which must not fail because of another record.
+"""
 MAX_RECORDS_AT_ONCE = 500
 WORK_S = 1.0
 """A member takes as many records as it can work off in about this time, so that others have work too."""
@@ -37,7 +38,7 @@ RENEWALS = 3
 
 
 class SharePosition(ReadPosition):
-    """What this member has of a partition."""
+    """The records of one partition that this member has acquired."""
 
     def __init__(self, place: TopicPartition, identity: IdentifiedPartition) -> None:
         super().__init__(place, 0)
@@ -60,7 +61,7 @@ class SharePosition(ReadPosition):
         return bool(self.out) and self.handed > self.out[0][0]
 
     def give(self, data: memoryview, rows: Sequence[dict[str, Any]]) -> None:
-        """Records came. :raises InvalidBatch: they are damaged."""
+        """Add acquired records. :raises InvalidBatch: they are corrupt."""
         self.out = [(row["first_offset"], row["last_offset"] + 1) for row in rows]
         self._deliveries = {
             offset: row["delivery_count"] for row, ends in zip(rows, self.out, strict=True) for offset in range(*ends)
@@ -74,7 +75,7 @@ class SharePosition(ReadPosition):
         self._records = [delivered(each, counts[each.offset]) for each in self._records if each.offset in counts]
 
     def put_aside(self, offset: Offset) -> bool:
-        """A record gets an answer of its own. Was it out to this member?"""
+        """Remove a record that is acknowledged individually. Return whether this member held it."""
         for at, (low, high) in enumerate(self.out):
             if low <= offset < min(high, self.handed):
                 self.out[at : at + 1] = [ends for ends in ((low, offset), (offset + 1, high)) if ends[0] < ends[1]]
@@ -90,7 +91,7 @@ class SharePosition(ReadPosition):
         self.seek(0)
 
     def processed(self) -> list[tuple[Offset, Offset]]:
-        """What the program has done since the last answer. It counts as answered for."""
+        """Return the ranges processed since the last acknowledgement, and count them as acknowledged."""
         end = self.out[-1][1] if self.out and self.finished else self.done
         found = [(low, min(high, end)) for low, high in self.out if low < end]
         self.out = [(max(low, end), high) for low, high in self.out if high > end]
@@ -107,7 +108,7 @@ class LeaderSession:
         self.fetching = False
         """Records are asked for, or will be when the request before is answered."""
         self.running: Promise[None] | None = None
-        """The request that is under way."""
+        """The in-flight request."""
         self.last_try = False
         """The leader has records on their last try."""
 
@@ -138,7 +139,7 @@ class ShareFetcher:
         self._sessions: dict[int, LeaderSession] = {}
         self._asked = self._refreshing = False
         self._lock_s = 30.0
-        """How long a leader waits for an answer."""
+        """The acquisition lock timeout: how long a leader waits for an acknowledgement."""
         self._renewal = Alarm(cluster.loop, self._renew_soon)
         self._pace = 1.0
         """How many records are asked for."""
@@ -155,7 +156,7 @@ class ShareFetcher:
         self.closed = False
 
     def pump_soon(self) -> None:
-        """Ask for records, once in this turn."""
+        """Schedule a fetch, once per loop iteration."""
         if not self._asked and not self.closed:
             self._asked = True
             self._loop.soon(self._pump)

@@ -66,7 +66,7 @@ NOBODY = -1, -1
 
 
 class TransactionPhase(Enum):
-    """What the client does about its transaction."""
+    """The phase of the client's transaction."""
 
     NONE = auto()
     BEGINNING = auto()
@@ -75,14 +75,14 @@ class TransactionPhase(Enum):
 
 
 class HoldsRecords(Protocol):
-    """What transactions need of the producer."""
+    """The producer's interface to transactions."""
 
     def drop(self, error: ClientError) -> None: ...
     def pump_soon(self) -> None: ...
 
 
 class Flushes(Protocol):
-    """What they need of the publisher."""
+    """The publisher's interface to transactions."""
 
     async def flush(self, deadline: float) -> None: ...
 
@@ -124,7 +124,7 @@ class ClientTransactions:
         self._renewing: Promise[None] | None = None
         """The next epoch is being asked for."""
 
-    # What publishes need.
+    # The interface for publishing.
 
     def check(self) -> None:
         """See that a record can be published now. :raises ClientError: it cannot."""
@@ -162,7 +162,7 @@ class ClientTransactions:
         return True
 
     async def _add(self) -> None:
-        """Add the partitions that are wanted. Once their transaction is over, no answer concerns the next one."""
+        """Add the pending partitions to the transaction. A response that arrives after it has ended does not affect the next one."""
         wanted, self._wanted = self._wanted, set()
         places, rows = self._places, numbers_by_topic(sorted(wanted), "partitions")
         body = {f"v3_and_below_{key}": value for key, value in {**self._who(), "topics": rows}.items()}
@@ -274,7 +274,8 @@ class ClientTransactions:
         self.phase = TransactionPhase.ENDING
         self._owner.drop(TransactionAborted("it was aborted before the record was stored"))
         try:
-            await publisher.flush(deadline)  # what is under way: a batch behind the end would wait for the timeout
+            # Wait for in-flight batches: one that arrived after EndTxn would wait for the timeout.
+            await publisher.flush(deadline)
             if self._asking is not None:
                 await self._asking
             if self._begun and self.over is None:
@@ -298,7 +299,7 @@ class ClientTransactions:
             raise self._reason(self._error)
 
     def _reason(self, error: ClientError) -> ClientError:
-        """What the program hears after an error: `TransactionAborted` if it helps to repeat the transaction, otherwise that error."""
+        """The error to raise: `TransactionAborted` if retrying the transaction can help, otherwise the original error."""
         passing = (error.retriable and not isinstance(error, NoSuchTopic)) or isinstance(error, PASSING)
         if isinstance(error, TransactionAborted) or not passing:
             return error

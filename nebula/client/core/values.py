@@ -1,7 +1,7 @@
-"""What callers pass, as the plain values that the core works with: numbers, texts, times.
+"""Converts callers' arguments to the plain numbers, strings and times that the core uses.
 
-What is clear is taken, whatever library it comes from: numpy's whole numbers, 3.0 where a number is counted, a datetime for a time.
-Anything else is refused in an error that names the argument, what came, and what is wanted.
+Any unambiguous value is accepted, whatever library it comes from: numpy integers, 3.0 for a count, a datetime for a
+time. Anything else raises an error that names the argument, the value and the expected type.
 """
 
 from __future__ import annotations
@@ -186,7 +186,7 @@ def partition_names(name: str, value: Any) -> list[TopicPartition]:
 
 
 def mapping(name: str, value: Any) -> dict[str, Any]:
-    """What belongs to some names."""
+    """Check a mapping with string keys."""
     if not isinstance(value, Mapping):
         raise refused(name, value, "a mapping, as in {'retention.ms': '3d'}")
     return {text(name, key): each for key, each in value.items()}

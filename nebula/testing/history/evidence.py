@@ -18,7 +18,7 @@ class KnownRecord(NamedTuple):
     number: int
     key: bytes | None = None
     tombstone: bool = False
-    """It has no value, so compaction deletes its key, and later the record itself."""
+    """Whether the record has no value, so that compaction deletes its key, and later the record itself."""
     at: float | None = None
     """When a client heard of it, in seconds by the run's own clock. No rule looks at it; it is shown to people."""
     epoch: int = 0
@@ -38,7 +38,7 @@ class Writer:
 
     name: str
     once: bool = True
-    """It is idempotent, so no record may be stored twice."""
+    """Whether the writer is idempotent, so that no record may be stored twice."""
     sent: list[str] = field(default_factory=list)
     """The topic of each record, by number."""
     refused: set[int] = field(default_factory=set)
@@ -49,14 +49,14 @@ class Writer:
 
 @dataclass(slots=True)
 class ReaderRun:
-    """What one reader got of a partition, from one position on, without a break."""
+    """The records that one reader received from a partition, from one position on, without a break."""
 
     records: Sequence[KnownRecord]
     reader: str = "a reader"
     first: int | None = None
     """The offset that it began at, if that is known."""
     finished: bool = False
-    """It had the time to read everything that is there in the end."""
+    """Whether the reader had time to read to the final end of the partition."""
     after: int = 0
     """Records before this offset were deleted, or committed by its group, before it began."""
 
@@ -70,7 +70,7 @@ class Look(NamedTuple):
 
 @dataclass(slots=True)
 class View:
-    """What one observer saw, in order, of a number that never goes back."""
+    """One observer's successive readings of a value that must never decrease."""
 
     what: str
     """"end offset", say."""
@@ -80,7 +80,7 @@ class View:
 
 @dataclass(slots=True)
 class GroupReads:
-    """What one consumer group got of a partition since its offsets were last set by hand."""
+    """The records that one consumer group received from a partition since its offsets were last reset."""
 
     name: str
     committed: int
@@ -94,7 +94,7 @@ class GroupReads:
     late: bool = False
     """The group's offset was seen only once. So the first commit may have come after retention, which spares nothing before it."""
     asked: int = -1
-    """The highest offset that a member wanted committed. Retention may go by it although the member got no answer."""
+    """The highest offset that a member tried to commit. Retention may use it even if the member got no response."""
 
 
 @dataclass(slots=True)

@@ -217,11 +217,12 @@ def judge(histories: Iterable[PartitionHistory], writers: Mapping[str, Writer]) 
     ]
 
 
-# What several rules need to know of one partition. It is put together once, in time that grows with the number of records.
+# The facts about one partition that several rules need. They are computed once, in time proportional to the number of
+# records.
 
 
 class Found(NamedTuple):
-    """What a rule finds wrong."""
+    """A violation that a rule has found."""
 
     offset: int
     what: str
@@ -290,7 +291,9 @@ class Case:
 
 
 def history_or_log(case: Case) -> Sequence[KnownRecord]:
-    """What is stored. Of a topic that was never read back, what is known of it, if nothing but the topic was ever deleted."""
+    """The stored records. For a topic that was never read back, the known records, provided that only the topic itself
+    was ever deleted.
+    """
     history = case.history
     if history.stored is not None:
         return history.stored

@@ -14,7 +14,7 @@ from nebula.testing.history.judge import Violation, judge
 
 
 class History:
-    """What all clients of one run did and saw."""
+    """The operations and observations of all clients in one run."""
 
     def __init__(self, now: Callable[[], float] | None = None) -> None:
         """:param now: the run's clock, in seconds. Its times are only shown to people."""
@@ -40,7 +40,7 @@ class History:
                 yield topic.evidence(number)
 
     def judge(self) -> list[Violation]:
-        """What is wrong. Call it when the run is over and the topics that exist were read back."""
+        """Return the violations. Call it when the run is over and the topics that exist were read back."""
         return judge(self.partitions(), self.writers)
 
     def record(
@@ -94,7 +94,7 @@ class RecordedSender:
 
 @dataclass(slots=True)
 class _Part:
-    """What is known of one partition."""
+    """The recorded history of one partition."""
 
     acknowledged: list[KnownRecord] = field(default_factory=list)
     stored: list[KnownRecord] | None = None
@@ -182,7 +182,7 @@ class RecordedReader:
                 self._group.got.add(offset)
 
     def finished(self) -> None:
-        """It has had the time to read everything: all writers are done, and it gets nothing any more."""
+        """Record that the reader has read everything: all writers are done, and it receives nothing more."""
         self._run.finished = True
 
 
@@ -199,15 +199,15 @@ class RecordedObserver:
         self.starts(self._part.start)
 
     def ends(self, offset: int) -> None:
-        """It was told the end offset."""
+        """Record an observed end offset."""
         self._note("end offset", offset)
 
     def starts(self, offset: int) -> None:
-        """It was told the first offset."""
+        """Record an observed start offset."""
         self._note("log start", offset)
 
     def high_watermark(self, offset: int) -> None:
-        """It was told a high watermark, or knows its own."""
+        """Record an observed high watermark, or the observer's own."""
         self._note("high watermark", offset)
 
     def _note(self, what: str, offset: int) -> None:
@@ -219,7 +219,7 @@ class RecordedObserver:
 
 @dataclass(slots=True)
 class _Progress:
-    """What a group did with one partition since its offsets were last set."""
+    """A group's reads and commits in one partition since its offsets were last set."""
 
     reads: GroupReads
     got: set[int]
@@ -245,11 +245,11 @@ class RecordedGroup:
         self._note(member, partition, self._of(partition).reads.committed)
 
     def fetched(self, member: str, partition: int, offset: int) -> None:
-        """It was told the committed offset; -1 if there is none."""
+        """Record a fetched committed offset; -1 if there is none."""
         self._note(member, partition, offset)
 
     def commits(self, partition: int, offset: int) -> None:
-        """A member is about to commit. This may count even if no answer comes."""
+        """Record that a member is about to commit. The commit may take effect even without a response."""
         reads = self._of(partition).reads
         reads.asked = max(reads.asked, offset)
 

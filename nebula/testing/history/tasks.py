@@ -17,7 +17,7 @@ class RecordedTasks:
         self.tries = Counter[bytes]()
         """How often each was given to a worker."""
         self._sent: set[bytes] = set()
-        """Their writers wait for an answer."""
+        """Tasks whose writers are waiting for an acknowledgement."""
         self._stored: set[bytes] = set()
         self._done: set[bytes] = set()
         self._doubtful: set[bytes] = set()
@@ -26,11 +26,11 @@ class RecordedTasks:
     # ── what writers know ───────────────────────────────────────────────────────────────────────────────────────────
 
     def sent(self, tasks: Iterable[bytes]) -> None:
-        """A writer begins to write these. Call `stored` or `given_up` when it has its answer."""
+        """Record that a writer is sending these tasks. Call `stored` or `given_up` with the outcome."""
         self._sent.update(tasks)
 
     def stored(self, tasks: Iterable[bytes]) -> None:
-        """These are in the queue: their writer was told so."""
+        """Record that these tasks were acknowledged to their writer."""
         self._stored.update(tasks)
         self._sent.difference_update(tasks)
 
@@ -47,7 +47,7 @@ class RecordedTasks:
             self._again.update(self._done.intersection(tasks))
 
     def accepted(self, tasks: Iterable[bytes]) -> None:
-        """A worker has accepted these, and was told so."""
+        """Record that a worker's acceptance of these tasks was confirmed."""
         self._done.update(tasks)
 
     def unanswered(self, tasks: Iterable[bytes]) -> None:
@@ -56,7 +56,7 @@ class RecordedTasks:
 
     @property
     def open(self) -> bool:
-        """Is there work left, or may there be some when a writer has its answer?"""
+        """Whether any tasks remain, or may remain once pending writes are acknowledged."""
         return bool(self._sent or self._left())
 
     def _left(self) -> set[bytes]:
@@ -65,7 +65,9 @@ class RecordedTasks:
     # ── the rules ───────────────────────────────────────────────────────────────────────────────────────────────────
 
     def judge(self, lags: Mapping[int, int]) -> list[Violation]:
-        """What is wrong when a last worker has taken all that it could get. `lags`: how many records of each partition have not ended."""
+        """Return the violations, after a final worker has drained the queue. `lags` has the number of unsettled records
+        per partition.
+        """
         left, again = sorted(self._left()), sorted(self._again)
         found = [
             Violation(

@@ -24,7 +24,7 @@ class RecordedTransactions:
         self.outcomes[name] = False
 
     def commits(self, name: bytes) -> None:
-        """Call it before the commit is asked for. It may count even if no answer comes."""
+        """Record a commit before it is requested. It may take effect even without a response."""
         self.outcomes[name] = None
 
     def ended(self, name: bytes, committed: bool) -> None:
@@ -34,7 +34,7 @@ class RecordedTransactions:
     def judge(
         self, found: Iterable[tuple[bytes, int]], seen: Iterable[bytes] = (), still_open: Iterable[str] = ()
     ) -> list[Violation]:
-        """What is wrong with the records that are there for readers of committed ones: the transaction and partition of each.
+        """Return the violations among the records that read_committed consumers see, each given as its transaction and partition.
 
         Call it when the run is over. `seen`: the transactions of which such readers got records meanwhile. `still_open`: what the cluster
         says of transactions that it should have ended by now.

@@ -15,7 +15,7 @@ class AwaitedClient:
     """A blocking client whose methods can be awaited."""
 
     def __init__(self, client: Any, timeout: float | None = None) -> None:
-        """`timeout`: how many seconds each call may take. None: each call says it, or takes what the client has set."""
+        """`timeout` limits each call, in seconds. With None, the call's own timeout or the client's default applies."""
         self._client = client
         self._limit = {} if timeout is None else {"timeout": timeout}
 

@@ -104,7 +104,7 @@ MODULES = {
     "librdkafka": "confluent_kafka", "librdkafka-coordinated": "confluent_kafka", "kafka-python": "kafka", "nebula": "nebula",
     "nebula-coordinated": "nebula",
 }  # fmt: skip
-"""What must be installed for each."""
+"""The module that each kind of consumer requires."""
 CONSUMERS: dict[str, Callable[[str, str, int | None, str | None], StormConsumer]] = {
     "librdkafka": LibrdkafkaConsumer,
     "librdkafka-coordinated": partial(LibrdkafkaConsumer, protocol="consumer"),

@@ -36,7 +36,7 @@ def slow(world: World, names: Sequence[str], dice: Random) -> Iterator[None]:
 
 @contextmanager
 def full(world: World, names: Sequence[str], _dice: Random) -> Iterator[None]:
-    """Leave no room on a disk."""
+    """Fill the nodes' disks."""
     for name in names:
         world.cluster.images[name].fill()
     yield

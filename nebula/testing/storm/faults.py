@@ -33,11 +33,11 @@ class Fault(NamedTuple):
     loses: bool = False
     """Records that the node has synced are gone."""
     longest_s: float = 8.0
-    """It is healed after this time at the latest."""
+    """The maximum duration of the fault."""
     network: bool = False
-    """It needs a network of the storm's own."""
+    """Whether the fault needs the storm's own network."""
     mounts: bool = False
-    """It needs disks of the storm's own."""
+    """Whether the fault needs the storm's own disks."""
     reported: bool = False
     """Nodes report it as an error of their disk."""
 
@@ -139,7 +139,7 @@ FAULTS: dict[str, Fault] = {
 
 
 def possible(rights: Rights, before: str) -> list[str]:
-    """The faults that these rights suffice for. An upgrade also needs an earlier version."""
+    """The faults that these privileges suffice for. An upgrade also needs an earlier version."""
     found = [name for name, each in FAULTS.items() if each.network <= rights.network and each.mounts <= rights.mounts]
     return [name for name in found if before or name != "upgrade"]
 

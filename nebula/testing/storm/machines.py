@@ -1,4 +1,4 @@
-"""The machines of a storm: a cluster whose nodes have a network cable each, if the storm has the right to lay cables."""
+"""The machines of a storm: a cluster in which each node has its own virtual network link, if the storm has the privileges for that."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ TABLE = """table bridge storm {{
   chain in {{ type filter hook input priority 0; {input} }}
   chain out {{ type filter hook output priority 0; {output} }}
 }}"""
-"""What the bridge drops, in the language of nft(8)."""
+"""The bridge's drop rules, in the language of nft(8)."""
 START_S = 400.0
 """A cluster has started after this time at the latest, on a machine with many other things to do."""
 CLIENTS = "clients"
@@ -47,8 +47,9 @@ class Machines(ProcessCluster):
         self._before = before
         self._cuts: list[frozenset[Way]] = []
         self._cutting = Lock()
-        """Taken from a change of the cuts until the kernel has it. Otherwise an earlier state could be set last, and stay."""
-        # It is open, and beyond this machine as far as a node can tell. An earlier version ignores a variable that it does not know.
+        """Held from a change of the cuts until Linux has applied it. Otherwise an earlier state could be applied last, and stay."""
+        # The cluster is open, and beyond this machine as far as a node can tell. An earlier version ignores a variable
+        # that it does not know.
         super().__init__(size, 5001 if rights.network else None, directory, {**settings, "INSECURE": "true"})
         self.old = set(self.names if before else ())
         """The nodes that run the earlier version."""
@@ -218,7 +219,7 @@ class Image:
             os.close(place)
 
     def fill(self) -> None:
-        """Leave no room. What a node gives up meanwhile stays free."""
+        """Fill the disk. Space that a node releases meanwhile stays free."""
         room = os.statvfs(self._path)
         free = room.f_bavail * room.f_frsize
         with open(self._filler, "wb") as file:

@@ -54,7 +54,7 @@ class NodeWatch(Thread):
             self._cluster.spawn(name)
 
     def look(self) -> None:
-        """Record the size of each node once. A node that is away is left out."""
+        """Record the size of each node once. A node that is down is left out."""
         for name, process in self._cluster.processes.items():
             try:
                 descriptors = len(os.listdir(f"/proc/{process.pid}/fd"))

@@ -3,8 +3,8 @@
 Simulated clusters play them too. So they are coroutines: whatever takes time is awaited, and `OperatedCluster` has all that they ask of
 the cluster. In a storm each has a thread, and what it awaits is done when it is awaited (`awaited.py`).
 
-An operation may fail while a node has a fault. Then it may have been carried out all the same, and what it has told the judge holds in
-both cases.
+An operation may fail while a node has a fault. Then it may have been carried out all the same, and what it has recorded in the
+history holds in both cases.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ CHANGES: tuple[dict[str, str], ...] = (
 )
 """Changes of configs for topics in use."""
 SIZES = ("segment.bytes", "retention.bytes")
-"""What is as much smaller as the cluster's logs are."""
+"""The configs that are scaled down with the size of the cluster's logs."""
 ELECT_LEADERS = 43
 ELECTED_OR_AWAY = (84, 80)
 """ElectLeaders' error codes if the first replica leads already, or its node is being restarted."""
@@ -62,7 +62,7 @@ class OperatedCluster(Protocol):
     topics: OperatedTopics
     timeline: Timeline
     history: History
-    """What clients did and saw."""
+    """The clients' operations and observations."""
     copies: tuple[int, ...]
     """How many replicas a new topic may have. Where disks lose records, one replica is too few."""
     most_partitions: int

@@ -11,7 +11,7 @@ from nebula.testing.storm.plan import Plan
 
 @dataclass(slots=True)
 class Outcome:
-    """What was done, what was seen, and which rules were broken."""
+    """The result of a storm: its operations, its observations, and the rules that were broken."""
 
     plan: Plan
     directory: str = ""

@@ -1,4 +1,4 @@
-"""What a storm consists of. A seed draws it."""
+"""The plan of a storm, drawn from a seed."""
 
 from __future__ import annotations
 

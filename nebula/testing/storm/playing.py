@@ -13,7 +13,7 @@ from nebula.testing.storm.shelter import Rights, sheltered
 
 @dataclass(frozen=True, slots=True)
 class Order:
-    """What somebody asks for."""
+    """The parameters of a requested storm."""
 
     seed: int
     seconds: float

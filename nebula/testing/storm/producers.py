@@ -15,7 +15,7 @@ Report = Callable[[int, int, str], None]
 NumberedRow = tuple[bytes | None, bytes, Report]
 """Key, value, and the function that gets the result."""
 DELIVERY_S = 60
-"""How many seconds a record may take. A cluster in which one node at a time is away needs a tenth of that."""
+"""The delivery timeout in seconds. A cluster with one node down at a time needs a tenth of it."""
 CLOSE_S = DELIVERY_S + 20
 """After so many seconds every record must be stored or given up."""
 
@@ -194,7 +194,7 @@ class Kind(NamedTuple):
     make: Callable[[str, bool], StormProducer]
     idempotent: bool
     module: str
-    """What must be installed for it."""
+    """The module that this kind of producer requires."""
 
 
 PRODUCERS = {

@@ -77,7 +77,7 @@ class TaskWorking(Thread):
                 time.sleep(self._dice.random() * PAUSE_S)
 
     def _goes_on(self) -> bool:
-        """It works until time is up and nothing is left."""
+        """Whether to continue: the worker runs until time is up and no tasks are left."""
         if not self.stop.is_set():
             self._until = time.monotonic() + FINISH_S
             return True

@@ -44,7 +44,7 @@ class Reading(Thread):
         """Errors of consumers whose topic exists: the text, and how often."""
         self.records = 0
         self._given_up = Event()
-        """It has not ended in time, so the judge hears no more of it."""
+        """Set if the reader did not finish in time; its later reads are not recorded."""
         self._grouped = grouped
         self._kinds = kinds
         self._brokers = bootstrap
@@ -111,13 +111,13 @@ class ConsumerRun:
     """
 
     def __init__(self, topic: OperatedTopic, name: str, alone: RecordedReader | None = None) -> None:
-        """`alone` is told if the consumer is in no group."""
+        """`alone` records the reads of a consumer that is in no group."""
         self._topic = topic
         self._name = name
         self._alone = alone
         self._group = topic.group
         self._readers: dict[int, tuple[RecordedReader, int]] = {}
-        """For each partition the reader that is told, and the last offset."""
+        """For each partition, the recorder of its reads, and the last offset."""
 
     def got(self, got: Got) -> None:
         reader = self._alone or self._member(got)

@@ -33,7 +33,7 @@ MEANINGS = {
     "left over": "A node keeps no files of a partition that it does not have any more.",
     "damaged": "A node repairs its damaged files.",
 }
-"""What must hold. `nebula.testing.history` has the rules for records."""
+"""The explanation of each invariant. `nebula.testing.history` has the rules for records."""
 
 
 def lines(outcome: Outcome) -> Iterator[str]:

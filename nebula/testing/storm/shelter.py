@@ -1,6 +1,6 @@
 """A storm's own corner of the system, with processes, mounts and a network that Linux removes when the storm ends, however it ends.
 
-This rests on three namespaces (namespaces(7)). The storm is the first process of its own process namespace, so the kernel kills all its
+This rests on three namespaces (namespaces(7)). The storm is the first process of its own process namespace, so Linux kills all its
 descendants with it. Its mounts and its network belong to it alone, so several storms may use the same names and addresses.
 """
 
@@ -26,18 +26,18 @@ FURNITURE = (
     "mount --make-rprivate /", "mount -t proc proc /proc", "mount -t tmpfs tmpfs /run", "ip link set lo up",
     "ip link add try type bridge", "ip link del try", "nft add table bridge try", "nft delete table bridge try",
 )  # fmt: skip
-"""What a shelter begins with. The last commands only show that networks can be built."""
+"""The commands that set up the namespaces. The last ones only test that networks can be built."""
 _libc = ctypes.CDLL(None, use_errno=True)
 
 
 @dataclass(frozen=True, slots=True)
 class Rights:
-    """What a storm may do on this machine."""
+    """A storm's privileges on this machine."""
 
     network: bool = False
-    """It has a network of its own, and may give each node a cable."""
+    """Whether the storm has its own network, and can give each node a link."""
     mounts: bool = False
-    """It may mount images of disks. Only root may."""
+    """Whether the storm can mount disk images, which requires root."""
 
 
 def sheltered(work: Callable[[Rights], int]) -> int:

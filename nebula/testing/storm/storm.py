@@ -435,7 +435,7 @@ class Writing(Thread):
         make, idempotent, _module = PRODUCERS[self.kind]
         self._row = 0
         name = f"{self._name}.{len(self._senders)}"
-        # What a plain producer sends again to another leader may come later than what it sent afterwards.
+        # A non-idempotent producer's retry to a new leader may arrive after records that it sent later.
         self._senders.append((name, self._history.writer(name, once=idempotent, ordered=idempotent)))
         return make(self._brokers, idempotent)
 

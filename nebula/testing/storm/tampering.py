@@ -19,7 +19,7 @@ _LAYOUT = struct.Struct("d?q")
 
 
 class Orders(NamedTuple):
-    """What a node's functions do."""
+    """The tampering that applies to a node's functions."""
 
     wait_s: float = 0.0
     """Each sync takes so much longer."""

@@ -25,13 +25,13 @@ class OperatedTopic:
     replicas: int
     configs: dict[str, str]
     told: recorder.RecordedTopic
-    """What clients did and saw, for the judge."""
+    """The clients' operations on the topic and their observations, for the checker."""
     groups: Iterator[int]
     """Numbers for the names of consumer groups."""
     again: bool = False
     """There was a topic of this name before."""
     kept: bool = False
-    """It is never deleted."""
+    """Whether the topic is exempt from deletion."""
     ended: float | None = None
     """When its deletion was asked for. From then on nothing is expected of it."""
     widest: int = 0
@@ -43,7 +43,7 @@ class OperatedTopic:
     resting: bool = False
     """Consumers shall leave the topic's group, because its offsets are going to be set."""
     setting: Lock = field(default_factory=Lock)
-    """Taken while its group's offsets are set, or asked for. An answer from before must not be told afterwards."""
+    """Held while the group's offsets are set or fetched, so that a response from before a reset is not recorded after it."""
     growing: Lock = field(default_factory=Lock)
     """Taken while partitions are added, because the request names the new number of partitions."""
     lock: Lock = field(default_factory=Lock)

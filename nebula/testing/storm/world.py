@@ -34,7 +34,7 @@ class World:
     timeline: Timeline
     atlas: Atlas
     history: History
-    """What clients did and saw."""
+    """The clients' operations and observations."""
     copies: tuple[int, ...] = (1, 3, 3)
     """How many replicas a new topic may have. Where disks lose records, one replica is too few."""
     kept_partitions: int = 3
@@ -83,7 +83,7 @@ class World:
                 eventually(f"{name} has all records", lambda: self.is_ready(name), READY_S)
 
     def missing(self, name: str) -> str:
-        """What the node's `readyz` page says is missing; empty if it is ready. :raises OSError: it does not listen."""
+        """The reasons on the node's `readyz` page; empty if it is ready. :raises OSError: the node is not listening."""
         try:
             self.cluster.page(name, "readyz")
         except urllib.error.HTTPError as missing:

@@ -47,7 +47,7 @@ DELETING_CONFIGS = {
 }
 """Configs that delete more when they are lowered, each with the cleanup policy under which it applies."""
 SHOWN = 500
-"""Changes that one answer lists."""
+"""The maximum number of changes listed in one response."""
 AskSpan = Callable[[str, int, int, int], Awaitable[tuple[Offset, Offset, int]]]
 """Asks where the records of a time range are: topic, partition, from and to in milliseconds."""
 
@@ -394,14 +394,14 @@ class TransactionAborter:
                 await run("WriteTxnMarkers", {"markers": [marker]}, reader, "markers.topics.partitions", leader)
 
 
-# Granting: rights are given and taken away.
+# Adding and removing ACLs.
 
 DENY, ALLOW = 2, 3
 """Kafka's numbers."""
 
 
 def rule_of(body: ActionBody) -> Rule:
-    """The rule that is meant, by the fields that /api/rights has. :raises BadQuestion: there can be none like it."""
+    """Parse an ACL from the fields that /api/rights uses. :raises BadQuestion: it is invalid."""
     resource, name = resource_of(text(body, "kind"), str(body.get("name") or ""))
     return Rule(
         principal_of(text(body, "user")), str(body.get("host") or ANYWHERE), operation_of(text(body, "do")), resource,

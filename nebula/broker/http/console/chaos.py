@@ -50,7 +50,7 @@ class Chaos:
         return [*(PROCESS if path and os.path.exists(path) else ()), *(FAULTS if path else ()), "heal"]
 
     def told(self) -> ChaosResponse:
-        """What can be done, and what is wrong because of it."""
+        """The available faults, and the active ones."""
         rows: list[FaultRow] = [
             {"do": each.do, "node": each.node, "other": each.other, "until": each.until, "text": _said(each)}
             for each in (current(self._path()) if self.there else ())

@@ -1,4 +1,4 @@
-"""What /api/cluster, /api/stop and /api/nodes answer."""
+"""The handlers of /api/cluster, /api/stop and /api/nodes."""
 
 from __future__ import annotations
 
@@ -80,7 +80,7 @@ class ClusterHandlers:
         }  # fmt: skip
 
     def _numbers(self, seen: NodeSeen) -> NodeNumbers:
-        """What a node that is heard tells of itself."""
+        """The figures that a reachable node reports."""
         name, snapshot = seen.name, self._snapshot
         news, rate = snapshot.news[name], snapshot.rate(node=name)
         now = news.now
@@ -131,7 +131,7 @@ class ClusterHandlers:
         return may_stop(names, self.seen(), self._snapshot.health.values())
 
     def _troubles(self) -> list[HealthProblem]:
-        """What the nodes have judged, each once, the most urgent first. Those of earlier releases only tell how full their disks are."""
+        """The nodes' health problems, without duplicates, the most urgent first. Earlier releases report only their disk usage."""
         found: dict[tuple[str, str, str], HealthProblem] = {}
         for name in sorted(self._snapshot.heard):
             now = self._snapshot.news[name].now
@@ -208,7 +208,7 @@ def _used(now: NodeGauges) -> float:
 
 SHOWN = 3
 ASIDE = ("group", "turn")
-"""Troubles that are shown, and leave the verdict as it is: the cluster does its work, and nothing gets worse by waiting."""
+"""Problems that are shown but do not affect the verdict: the cluster works, and nothing gets worse by waiting."""
 
 
 class NodeSeen(NamedTuple):
@@ -220,11 +220,11 @@ class NodeSeen(NamedTuple):
     disk_used: float | None = None
     disk_full: bool = False
     ended: bool = False
-    """It is away because its process does not run. Else the network may be at fault."""
+    """Whether the node is down because its process is not running. Otherwise the network may be at fault."""
     empty: bool = False
     """No partition has a replica there."""
     is_older: bool = False
-    """It runs the first release, which does not tell how its replicas are."""
+    """Whether the node runs the first release, which does not report the state of its replicas."""
     cut_from: NodeName | None = None
     """The node that does not reach it, though another one does."""
     drained: bool = False
@@ -316,7 +316,7 @@ def verdict(
 
 
 def _stops(few: Sequence[PartitionHealth]) -> str:
-    """What the failure of one node does to topics with few replicas; empty if there are none."""
+    """Describe how one node's failure would affect topics with few replicas; empty if there are none."""
     replicas: dict[str, int] = {}
     for each in few:
         name = each.place.topic or "the controller"

@@ -20,7 +20,9 @@ UNITS = 6
 
 
 class ClusterSnapshot:
-    """It is brought up to date by `settle`, after the nodes' news have come. Only partitions of which there are news are judged again."""
+    """The console's view of the cluster. `settle` updates it from the nodes' reports, and reevaluates only the
+    partitions that changed.
+    """
 
     def __init__(
         self,
@@ -46,7 +48,7 @@ class ClusterSnapshot:
 
     @property
     def state(self) -> ClusterState:
-        """What the controller has decided."""
+        """The cluster state from the controller's log."""
         return self._state()
 
     def meet(self) -> list[NodeName]:
@@ -136,8 +138,9 @@ class ClusterSnapshot:
         return [self.health[info.group] for info in topic.partitions if info.group in self.health]
 
     def rate(self, groups: list[GroupID] | None = None, node: NodeName | None = None) -> Rate | None:
-        """What goes in and out of some partitions, or of all that users see; on one node, or on all that are heard. None if it is not
-        known yet."""
+        """The traffic of the given partitions, or of all user partitions, on one node or on all reachable ones. None if
+        not known yet.
+        """
         found = [self.news[name].rates for name in ([node] if node is not None else self.heard) if name in self.heard]
         known = [rates for rates in found if rates is not None]
         if not known:
@@ -158,7 +161,7 @@ HEARD_S = 3.0
 
 
 class Rate(NamedTuple):
-    """What went in and out of something, per second."""
+    """Incoming and outgoing traffic per second."""
 
     published: float = 0.0
     published_bytes: float = 0.0
@@ -181,7 +184,7 @@ def replica_row(row: Sequence[object]) -> ReplicaRow:
 
 
 class NodeSnapshot:
-    """What one node has told of itself, as another node remembers it, and how quickly its counters grow."""
+    """One node's latest report as another node stores it, with the rates of its counters."""
 
     def __init__(self, name: NodeName) -> None:
         self.name = name
@@ -194,7 +197,7 @@ class NodeSnapshot:
         self.replicas: dict[GroupID, ReplicaRow] = {}
         self.groups: dict[str, GroupReport] = {}
         self.whole = False
-        """Has it told of all its replicas and groups? Long accounts come in parts."""
+        """Whether the node has reported all its replicas and groups. Long reports arrive in parts."""
         self.rates: dict[GroupID, Rate] | None = None
         """Of the partitions that had traffic since the account before; None after the first."""
         self.commits: dict[GroupID, Offset] = {}

@@ -196,7 +196,7 @@ class Console:
         return within(self._clock, PATIENCE_S, self._ask(name, call, params))
 
     def _rights(self, reader: Caller) -> ConsolePermissions:
-        """What the reader may do here."""
+        """The reader's permissions in the console."""
         settings, user = self._settings, reader.principal.removeprefix("User:")
         return {
             "writes": settings.console == "write", "values": settings.console_values, "chaos": self._chaos.there,
@@ -224,17 +224,17 @@ class Console:
             self._readers.check(reader, Operation.DESCRIBE, Resource.CLUSTER, CLUSTER_NAME)
 
     async def answer(self, path: list[str], query: Query, reader: Caller) -> ResponseBody:
-        """What a path below /api says.
+        """The response for a path below /api.
 
-        :raises BadQuestion: there is no such path or thing, a parameter is not valid, or the reader lacks a right.
+        :raises BadQuestion: there is no such path or thing, a parameter is not valid, or the reader is not authorized.
         """
         await self._rounds.fresh()
         return await self._answer(path, query, reader)
 
     async def report(self, path: str, reader: Caller) -> ResponseBody:
-        """The same for a path as it stands in a URL, behind /api/.
+        """Like `answer`, for the part of a URL after /api/.
 
-        :raises BadQuestion: there is no such path or thing, a parameter is not valid, or the reader lacks a right.
+        :raises BadQuestion: there is no such path or thing, a parameter is not valid, or the reader is not authorized.
         """
         place, _, query = path.partition("?")
         return await self.answer([unquote(part) for part in place.split("/")], parse_qs(query), reader)
@@ -245,9 +245,10 @@ class Console:
             return await self._answers.answer(path, query, reader)
 
     def follow(self, query: Query, after: str, reader: Caller) -> Callable[[Tell], Callable[[], None]]:
-        """What begins a stream of events, and of the answers that the query watches. It is given whom to tell, and gives what ends it.
+        """Return a function that starts a stream of events and watched responses. It takes the receiver, and returns a
+        stop function.
 
-        :raises BadQuestion: what is to be watched cannot be.
+        :raises BadQuestion: a path cannot be watched.
         """
         follower = LiveStream(reader, after or one(query, "after"), query.get("kind", []), query.get("watch", []))
 
@@ -322,7 +323,7 @@ class Console:
 
 
 ResponseBody = dict[str, Any]
-"""An answer of one of the types in `console.responses`, with what all have. It becomes JSON."""
+"""A response of one of the types in `console.responses`, with the common fields. It is encoded as JSON."""
 
 
 class PathHandlers:
@@ -345,8 +346,9 @@ class PathHandlers:
         chaos: Chaos,
         group_details: GroupDetails,
     ) -> None:
-        """:param rights: what a reader may do. :param me: the same, and how to connect.
-        :param past: asks a node for its past."""
+        """:param rights: returns a reader's permissions. :param me: returns these and the connection details.
+        :param past: fetches a node's history.
+        """
         self._snapshot = snapshot
         self._events = events
         self._rights = rights
@@ -385,7 +387,7 @@ class PathHandlers:
         self._things: ApiThings = {"topics": self._topic, "groups": lambda name, _reader: self._groups.one(name)}
 
     async def answer(self, path: list[str], query: Query, reader: Caller) -> ResponseBody:
-        """What a path below /api says of the snapshot as it is.
+        """The response for a path below /api, from the current snapshot.
 
         :raises BadQuestion: there is no such path or thing, or a parameter is not valid.
         """
@@ -434,7 +436,7 @@ ReadArchive = Callable[[NodeName, float, float], Awaitable[ArchivedPeriod]]
 
 
 class HistoryHandlers:
-    """What /api/history answers: the cluster at a moment of the past, and what happened from there on, from the memories of all nodes."""
+    """The handler of /api/history: the cluster at a past moment and the events since, from the archives of all nodes."""
 
     def __init__(self, snapshot: ClusterSnapshot, ask: ReadArchive, wall_s: Callable[[], float]) -> None:
         self._snapshot = snapshot
@@ -460,7 +462,7 @@ class HistoryHandlers:
         }  # fmt: skip
 
     def _one(self, name: NodeName, at: float, until: float) -> Deferred[ArchivedPeriod]:
-        """What a node remembers. One that does not answer leaves a gap."""
+        """Fetch one node's archive of a period. A node that does not respond leaves a gap."""
 
         async def ask() -> ArchivedPeriod:
             try:
@@ -506,8 +508,10 @@ def split(path: str) -> tuple[list[str], Query]:
 
 class LiveStream:
     def __init__(self, reader: Caller, place: str, kinds: list[str], watched: list[str]) -> None:
-        """:param reader: who follows, and has no more rights here than anywhere.
-        :param place: where in the events to begin. :param kinds: of events; all if there are none."""
+        """:param reader: the subscriber, whose usual ACLs apply.
+        :param place: the position in the events at which to start. :param kinds: the kinds of event to send; all if
+        empty.
+        """
         if len(watched) > MAX_WATCHED_PATHS:
             raise BadQuestion(f"{len(watched)} paths are too many for one stream.", f"Watch up to {MAX_WATCHED_PATHS}.")
         self.watched = {path: split(path) for path in watched}
@@ -519,7 +523,7 @@ class LiveStream:
         self._known: dict[str, ResponseBody] = {}
 
     def news(self, events: MergedEvents, answers: dict[tuple[str, str], ResponseBody]) -> None:
-        """Tell what is new. Each answer is told of every time, if only to say at which moment it was still right."""
+        """Send the updates. Every watched response is sent each time, if only to confirm when it was still current."""
         for entry in events.after(self._place):
             if entry.event is None or not self._kinds or entry.event["kind"] in self._kinds:
                 kind, what = entry.told
@@ -540,9 +544,9 @@ class LiveStream:
 
 
 class LiveStreams:
-    """Streams of events and of answers that change. After each look at the cluster, each follower is told what is new to it.
+    """Streams of events and changing responses. After each poll of the cluster, each subscriber gets its updates.
 
-    An answer that several follow is made once a round.
+    A response that several subscribers watch is built once per round.
     """
 
     log = Logger()
@@ -606,7 +610,7 @@ class TimelineStep(NamedTuple):
 
 
 def timeline(events: Iterable[Event], query: Query) -> TimelineResponse:
-    """What led to a row of "lately", and what came of it.
+    """The causes and effects of one recent change.
 
     :raises BadQuestion: no such row is remembered.
     """

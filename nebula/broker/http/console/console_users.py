@@ -1,5 +1,4 @@
-"""ConsoleUsers: who looks at the console, and what they may. In a cluster whose clients log in, so do people here, and they have their
-rights and no more."""
+"""Authentication and authorization of console users. If clients must authenticate, so must console users, and the same ACLs apply."""
 
 from __future__ import annotations
 
@@ -22,9 +21,9 @@ from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
 PLAIN = "PLAIN"
 """The mechanism that does the same: the client sends its password."""
 HTTP = "HTTP"
-"""How people log in here, for the audit log."""
+"""The mechanism name of console authentication in the audit log."""
 MAX_CACHED_CREDENTIALS = 1000
-"""Logins that are remembered, so that a password is not computed for every page."""
+"""The number of cached authentications, which save hashing a password for every page."""
 
 
 class NoConnection:
@@ -64,7 +63,7 @@ def _digest(authorization: str) -> bytes:
 
 
 class CredentialsRequired(BadQuestion):
-    """Nobody has logged in, or with a wrong password."""
+    """The request has no credentials, or wrong ones."""
 
     code = "NEB-2404"
 
@@ -116,7 +115,7 @@ class ConsoleUsers:
     def reader(self, authorization: str, host: str) -> Caller:
         """The user whose name and password are in an HTTP request's `Authorization` header; in an open cluster the anonymous one.
 
-        :raises CredentialsRequired: this cluster's clients log in, and it is no user with the right password, or `prove` was not asked.
+        :raises CredentialsRequired: authentication is required and the credentials are invalid, or `prove` was not called.
         """
         if not self._authorizer.enabled:
             return caller(ANONYMOUS, host)
@@ -127,7 +126,7 @@ class ConsoleUsers:
             )
         return caller(f"User:{proved.user}", host)
 
-    # ── rights ──────────────────────────────────────────────────────────────────────────────────────────────────────
+    # ── authorization ───────────────────────────────────────────────────────────────────────────────────────────────
 
     def sees(self, reader: Caller, resource: Resource, name: str) -> bool:
         """May the reader know that this is there?"""

@@ -28,7 +28,7 @@ RESTORED = 256 << 10
 """Bytes that are read at a start: more than the events take that are kept in memory."""
 SNAPSHOT_S = 60.0
 MAX_EVENTS = 5_000
-"""Events in one answer about the past."""
+"""The maximum number of events in one history response."""
 SLICE = 500
 """Lines that are read before the reactor has its turn."""
 LedPartitions = dict[str, list[int]]
@@ -36,10 +36,10 @@ LedPartitions = dict[str, list[int]]
 
 
 class ArchivedPeriod(NamedTuple):
-    """What one node remembers of a time."""
+    """One node's archive of a period."""
 
     led: LedPartitions | None
-    """What it led at the beginning; None if it does not know."""
+    """The partitions that the node led at the start; None if unknown."""
     events: list[Event]
     gaps: list[tuple[float, float]]
     kept_from: float | None
@@ -107,7 +107,7 @@ class EventArchive:
         self._waiting = []
 
     def past(self, since_ms: int, until_ms: int) -> Deferred[ArchivedPeriod]:
-        """What is known of a time. Peers ask for it by the call "past"."""
+        """Read the archive of a period. Peers request it with the call "past"."""
         done: Deferred[ArchivedPeriod] = Deferred()
 
         def read() -> Generator[None, None, ArchivedPeriod]:
@@ -154,7 +154,7 @@ def last_events(lines: Iterable[str]) -> list[Event]:
 
 
 def past(lines: list[str], since: float, until: float) -> Generator[None, None, ArchivedPeriod]:
-    """What the lines say of a time."""
+    """Extract a period from the archive's lines."""
     led: dict[tuple[str, int], None] | None = None
     events: list[Event] = []
     gaps: list[tuple[float, float]] = []

@@ -1,5 +1,4 @@
-"""GroupReports: the consumer groups that this node coordinates, as the console shows them: members, lag with its trend, rebalances,
-trouble."""
+"""Reports on the consumer groups that this node coordinates, for the console: members, lag and its trend, rebalances and problems."""
 
 from __future__ import annotations
 
@@ -28,7 +27,7 @@ TREND_S = 180.0
 """The trend is that of the last minutes."""
 LEAST_TREND_S = 20.0
 QUIET_S = 10.0
-"""Seconds after which a member's silence is told of. Clients send a heartbeat every three."""
+"""Seconds of silence after which a member is reported. Clients send a heartbeat every three."""
 PATIENCE_S = 0.2
 """Seconds to wait for the lag of now. A leader that hangs must not hold up what else this node has to tell."""
 OLD_S = 2 * ROUND_S
@@ -118,7 +117,7 @@ class GroupReports:
         }  # fmt: skip
 
     def _trouble(self, group: AnyGroup, parts: list[PartitionLag]) -> str | None:
-        """What somebody should know of the group, in a sentence."""
+        """Describe the group's problem in a sentence; None if it has none."""
         if not group.members and any(part.seconds for part in parts):
             return unread(group, parts, self._wall_ms())
         now = self._coordinators.now()
@@ -173,7 +172,7 @@ def _reads(group: AnyGroup) -> dict[str, dict[str, list[int]]]:
 
 
 def _late(group: AssignedGroup[Any, Any, Any], now: float) -> str | None:
-    """What is to be said of a group whose coordinator assigns."""
+    """Describe the problem of a group with server-side assignment; None if it has none."""
     missing = awaited_members(group)
     if missing:
         names = ", ".join(member.client_id or member.member_id for member in missing[:3])
@@ -203,7 +202,7 @@ def _newer(lag: PartitionLag, committed: int) -> PartitionLag:
 def _member(
     told: dict[str, Any], mine: dict[str, list[int]], lags: Mapping[tuple[str, int], PartitionLag]
 ) -> MemberRow:
-    """A member with its partitions. `told`: what the group knows of it."""
+    """The row of a member with its partitions. `told` is the group's description of the member."""
     parts = [lags.get((topic, index)) for topic, indices in mine.items() for index in indices]
     known = [part.records for part in parts if part is not None]
     reads: list[MemberReads] = [{"topic": topic, "partitions": indices} for topic, indices in sorted(mine.items())]

@@ -1,4 +1,4 @@
-"""What /api/groups and /api/transactions answer. Each consumer group is told of by its coordinator."""
+"""The handlers of /api/groups and /api/transactions. Each consumer group is reported by its coordinator."""
 
 from __future__ import annotations
 
@@ -84,7 +84,7 @@ class GroupHandlers:
         return {**numbers, "rows": rows, "incomplete": self.incomplete()}
 
     def incomplete(self) -> str | None:
-        """Why there may be groups of which nobody has told; None if there are none."""
+        """Why the list of groups may be incomplete; None if it is complete."""
         snapshot = self._snapshot
         topic = snapshot.state.topics.topics.get(TOPIC)
         if topic is None:
@@ -164,7 +164,7 @@ NAMED = 20
 
 
 class OpenHere(TypedDict):
-    """What one node knows of open transactions. Each row begins with for how many seconds it has been open."""
+    """One node's open transactions. Each row begins with the transaction's age in seconds."""
 
     coordinated: list[tuple[float, int, str, str, float]]
     """The producer's number, the transactional id, the state, the timeout."""
@@ -173,7 +173,7 @@ class OpenHere(TypedDict):
 
 
 async def open_here(coordinators: TransactionCoordinators, troubles: HealthChecks) -> OpenHere:
-    """The answer to the peers' call "transactions"."""
+    """Handle the peer call "transactions"."""
     await troubles.note_open()
     coordinated = (
         (max(0, now_ms - row.started_ms) / 1000, row.producer_id, name, row.status.label, row.timeout_ms / 1000)

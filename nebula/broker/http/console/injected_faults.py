@@ -1,7 +1,7 @@
-"""InjectedFaults: links that are cut, and disks that are slow or full, on purpose. Only clusters for coding have them.
+"""Fault injection: cut links, and slow or full disks. Only development clusters support it.
 
-A file that all nodes of such a cluster read says what is wrong, with which node, and until when. So a fault ends by itself, also if the
-node that was told of it has gone since. Nothing is done to the machine: the node acts as if it were so.
+A file that all nodes of such a cluster read lists each fault, its node, and its end. So a fault ends by itself, even if
+the node that received it has stopped. The machine is not touched: the node only simulates the fault.
 """
 
 from __future__ import annotations

@@ -1,5 +1,4 @@
-"""InternalCalls: calls of Kafka's protocol that the console makes for a reader. They take the same way as a client's: through the same
-rights and into the same audit log."""
+"""The Kafka requests that the console makes for a user. They take the same path as a client's, through the same ACLs and audit log."""
 
 from __future__ import annotations
 
@@ -32,7 +31,7 @@ VERSIONS = {
 }  # fmt: skip
 """The calls that are made, and in which version. Their requests have no bytes, so they can also travel between nodes."""
 FORM = (str, dict, str, str)
-"""What peers send with the call "errand": the call, its body, the principal, and its address."""
+"""The parameters of the peer call "errand": the API, the request body, the principal, and its address."""
 CALL_S = 15.0
 ELECTION_S = 2.0
 CallNode = Callable[[NodeName, str, object], Awaitable[Any]]
@@ -57,10 +56,11 @@ class InternalCalls:
     async def run(
         self, call: str, body: Mapping[str, object], reader: Caller, rows: str = "", coordinator: FindNode | None = None
     ) -> Any:
-        """Make a call, here or at a coordinator. While the one who has to be asked moves, it is made again.
+        """Run a request, locally or at a coordinator, retrying while the responsible node changes.
 
-        :param rows: which lists of the answer have errors: "topics.partitions", say. Without it the answer itself has one.
-        :raises BadQuestion: it was refused.
+        :param rows: the path of the response's lists that hold errors, such as "topics.partitions". Without it, the
+        error is at the top level.
+        :raises BadQuestion: the request was refused.
         """
         params = [call, body, reader.principal, reader.host.removeprefix("/")]
         doubt = False
@@ -124,7 +124,7 @@ class InternalCalls:
         await self.run("OffsetCommit", request, reader, "topics.partitions", partial(self.coordinator, group))
 
     async def group(self, name: str) -> GroupPortrait | None:
-        """What its coordinator knows of a group."""
+        """Fetch a group's description from its coordinator."""
 
         async def attempt() -> GroupPortrait | None:
             return await self._ask(await self.coordinator(name), "group", name)
@@ -166,19 +166,19 @@ PASSING = (
     errors.COORDINATOR_LOAD_IN_PROGRESS, errors.COORDINATOR_NOT_AVAILABLE, errors.NOT_COORDINATOR, errors.REQUEST_TIMED_OUT,
     errors.CONCURRENT_TRANSACTIONS,
 )  # fmt: skip
-"""What passes by itself, as a rule within a second: a coordinator or the controller moves."""
+"""Transient errors, usually over within a second: a coordinator or the controller is moving."""
 DONE_ALREADY = {
     "CreateTopics": errors.TOPIC_ALREADY_EXISTS, "DeleteTopics": errors.UNKNOWN_TOPIC_OR_PARTITION,
     "DeleteGroups": errors.GROUP_ID_NOT_FOUND, "UnregisterBroker": errors.BROKER_ID_NOT_REGISTERED,
 }  # fmt: skip
-"""What a call is answered that was carried out before. The others may be carried out twice."""
+"""The error that a request gets if it was already executed. The other APIs are safe to repeat."""
 
 
 # Patience: an action of the console waits for a new controller, coordinator or leader, as a client does.
 
 T = TypeVar("T")
 PATIENCE_S, PAUSE_S = 30.0, 0.1
-"""Seconds after which no other try is begun, as for our client, and between two tries."""
+"""Seconds after which no further attempt begins, as in the Python client, and seconds between attempts."""
 
 
 class LeaderMoving(BadQuestion):
@@ -189,9 +189,9 @@ class LeaderMoving(BadQuestion):
 
 
 async def patiently(clock: Clock, attempt: Callable[[], Awaitable[T]]) -> T:
-    """What `attempt` gives, which is tried again while leaders move.
+    """Return the result of `attempt`, retrying while leaders move.
 
-    :raises LeaderMoving: they still do when the time is over.
+    :raises LeaderMoving: they are still moving at the timeout.
     """
     until = clock.seconds() + PATIENCE_S
     while True:

@@ -207,7 +207,7 @@ def bundled(events: Iterable[Event]) -> Bundles:
 
 
 def lately(events: Iterable[Event]) -> list[RecentChange]:
-    """What happened lately, the newest first."""
+    """The recent changes, newest first."""
     newest = bundled(events).rows[-5 * SHOWN :]
     rows = [row for row in newest if not _mistaken(row, newest)]
     return [bundle.told() for bundle in reversed(rows[-SHOWN:])]

@@ -47,9 +47,11 @@ SLEEPERS = 32
 """A replica that slept at the look before is gone through in one of so many looks: only retention changes it. One that was read from, or
 that woke for an election or a record and sleeps again, is gone through at once."""
 EVENTS = 1000
-"""Events that go into one account. Who missed more is told of a gap."""
+"""The maximum number of events per report. A node that missed more gets a gap."""
 FORM = (str, int, int, int, int)
-"""What a peer asks with: the life that it knows, the last change of replicas and of groups, the last event, and the last beat."""
+"""The parameters of a peer's request: the process run that it knows, the last change of replicas and of groups, the
+last event, and the last beat.
+"""
 
 
 class ReplicaRow(NamedTuple):
@@ -233,7 +235,7 @@ class VersionedRows(Generic[K, V]):
 
 
 class NodeAbout(TypedDict):
-    """What does not change while a node's process lives."""
+    """The facts about a node that are constant while its process runs."""
 
     version: str
     kernel: str
@@ -266,11 +268,13 @@ class NodeGauges(TypedDict):
     """For each other node: is there a connection for Raft, and what does gossip believe of it?"""
     troubles: NotRequired[list[HealthProblem]]
     long_turns: NotRequired[tuple[int, str | None]]
-    """How many there were lately, and the longest in words. Nodes of earlier releases tell neither these nor their troubles."""
+    """The number of recent event-loop stalls, and a description of the longest. Earlier releases report neither these
+    nor health problems.
+    """
 
 
 class GroupNumbers(LagForecast):
-    """What a coordinator tells of a consumer group whenever it is asked."""
+    """The figures of a consumer group that its coordinator includes in every report."""
 
     group: str
     state: str
@@ -303,7 +307,7 @@ class GroupPortrait(GroupNumbers):
 
 
 class NodeAccount(TypedDict):
-    """What a node tells of itself: only what is new to whoever asks."""
+    """A node's report on itself, with only what is new to the requester."""
 
     life: str
     """Names the process: all numbers are its own."""
@@ -327,7 +331,7 @@ PRODUCE = wire.NUMBERS["Produce"]
 
 
 def about(settings: NodeSettings, addresses: list[str], fast_path: str = "") -> NodeAbout:
-    """What does not change while the process lives. `addresses`: where clients connect."""
+    """The facts that are constant while the process runs. `addresses` are those for clients."""
     shadowed = {ALIASES[name] for name in settings.given & ALIASES.keys()}  # shown as the operator spelled them
     given = {name: _text(getattr(settings, name)) for name in settings.given - shadowed}
     shared = (each.name for each in SETTABLE if each.name not in PERSONAL)

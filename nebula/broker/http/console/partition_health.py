@@ -63,7 +63,7 @@ class PartitionHealth(NamedTuple):
 
     @property
     def spare(self) -> int:
-        """How many of those in step may be lost before publishes stop."""
+        """The number of in-sync replicas that can fail before writes stop."""
         return len(self.in_step) - (self.voters // 2 + 1)
 
 
@@ -112,7 +112,7 @@ def judge(
     """The partition's health.
 
     :param rows: of the replicas whose nodes are `heard`. :param before: their commits of a moment ago, where they have moved since.
-        Whoever has these is in step: something is always on its way. :param beyond: nodes that only other nodes hear.
+        A replica that has these is in sync, since something is always in flight. :param beyond: nodes that only other nodes hear.
     """
     claims = tuple(
         sorted(((name, row.term) for name, row in rows.items() if row.role == "leader"), key=lambda c: -c[1])

@@ -36,7 +36,7 @@ MAX_MATCHES = 1000
 RAW = "raw"
 """A flag of the call "look", and the `kind` of the parts in its result: their text is the stored bytes in base64. For actions only."""
 SPAN, LOOK = (str, int, int, int), (str, int, int, int, dict, bool)
-"""What peers send with the calls "span" and "look"."""
+"""The parameters of the peer calls "span" and "look"."""
 
 
 class NotHere(NebulaError):
@@ -46,7 +46,7 @@ class NotHere(NebulaError):
 
 
 class SearchedPiece(NamedTuple):
-    """What a search found in one piece of a partition."""
+    """The results of searching one piece of a partition."""
 
     records: list[RecordRow]
     """Those that are wanted, oldest first."""
@@ -264,7 +264,7 @@ class RecordFilter:
 
     @classmethod
     def of(cls, said: Mapping[str, Any]) -> RecordFilter:
-        """What another node wants. :raises TypeError, ValueError: it is not that."""
+        """Parse a filter from another node. :raises TypeError, ValueError: it is malformed."""
         return cls(str(said["key"]), str(said["value"]), str(said["header"]), int(said["from_ms"]), int(said["to_ms"]))
 
     def may_be_in(self, data: bytes) -> bool:

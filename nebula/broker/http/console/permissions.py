@@ -1,4 +1,4 @@
-"""What /api/rights, /api/users and /api/may answer: who may do what, by which rule, and which rules nobody ever needed."""
+"""The handlers of /api/rights, /api/users and /api/may: permissions, the ACLs that grant them, and ACLs that were never used."""
 
 from __future__ import annotations
 
@@ -131,7 +131,7 @@ class AclHandlers:
         return self._known
 
     def _one(self, name: NodeName) -> Deferred[list[Rule] | None]:
-        """What one node says. One that does not answer, or is of an older version, leaves it unknown."""
+        """Fetch the ACLs that one node has used; None if it does not respond or runs an older version."""
 
         async def ask() -> list[Rule] | None:
             try:

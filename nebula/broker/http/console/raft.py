@@ -1,4 +1,4 @@
-"""What /api/raft and /api/map answer: each partition, and each of its replicas as it tells of itself."""
+"""The handlers of /api/raft and /api/map: each partition, and each replica's report on itself."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from nebula.cluster.topics import INTERNAL
 from nebula.model import NodeName
 
 UNKNOWN = cast(ReplicaReport, dict.fromkeys(ReplicaReport.__annotations__))
-"""What a replica tells whose node is not heard."""
+"""The placeholder report of a replica whose node is unreachable."""
 
 
 class RaftHandlers:
@@ -102,7 +102,7 @@ class RaftHandlers:
         }  # fmt: skip
 
     def _links(self) -> list[NodeLink]:
-        """What each node says of each other."""
+        """Each node's view of its link to each other node."""
         snapshot, rows = self._snapshot, list[NodeLink]()
         for name, news in snapshot.news.items():
             said = news.now["links"] if name in snapshot.heard else {}

@@ -38,8 +38,9 @@ class ReportRounds:
         told: Callable[[NodeAccount], object],
         after: Callable[[], Awaitable[bool]],
     ) -> None:
-        """:param told: called with each account, as it comes.
-        :param after: called after each round. True if somebody still follows what happens."""
+        """:param told: called with each report as it arrives.
+        :param after: called after each round. Returns True if there are still subscribers.
+        """
         self.snapshot = snapshot
         self._ask = ask
         self._clock = clock

@@ -1,7 +1,7 @@
-"""Search: the records of a topic that somebody looks for, newest or oldest first, partitions merged by time.
+"""Searches a topic's records, newest or oldest first, with the partitions merged by time.
 
-Pieces of the partitions are looked through one after the other, always of the partition that is not so far in time as the others. What
-was found is told once no partition can have anything that comes before it.
+Partitions are scanned piece by piece, always continuing with the one that is furthest behind in time. A match is sent
+once no partition can have an earlier one in the search order.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ LIVE_S = 0.5
 PIECE_BYTES = PART_BYTES // 2
 """A piece should be read at once, and sizes vary."""
 AT_ONCE = 100
-"""Partitions that are asked for their ends in one turn."""
+"""The number of partitions whose ends are requested per reactor turn."""
 MAX_DOWNLOAD_RECORDS = 1_000_000
 """Records in one download."""
 AskPartition = Callable[[int, str, list[object]], Awaitable[Any]]
@@ -93,7 +93,7 @@ class SearchRequest(NamedTuple):
 
 
 def asked(query: Query, partitions: int, now_ms: int) -> SearchRequest:
-    """What the parameters of a search say. :raises BadQuestion: one of them is not valid."""
+    """Parse the parameters of a search. :raises BadQuestion: one of them is invalid."""
     since, until = (moment(query, name, now_ms / 1000) for name in ("from", "to"))
     download = one(query, "download") not in ("", "0")  # `nebula.broker.http.downloads` gives them their form
     chosen = [
@@ -127,7 +127,7 @@ class Search:
         self._newest = wish.newest
         self._limit = wish.limit
         self._found: list[RecordRow] = []
-        """What waits until no partition can have anything that comes before it."""
+        """Matches that are held until no partition can have an earlier one."""
         self._open: dict[int, set[Offset]] = {}
         """For each partition: records that a live search has passed over, because their transactions were open."""
         self._told = self._count = self._bytes = self._all = 0
@@ -170,7 +170,7 @@ class Search:
                 told = now
                 yield self._state()
             await pause(self._clock, max(0.0, began + self._bytes / BYTES_PER_S - now))
-        self._newest = False  # what comes now is told as it comes
+        self._newest = False  # new records are sent as they arrive
         while self._wish.live and self._told < self._limit:
             yield self._state()
             for index, end in ends.items():
@@ -227,7 +227,9 @@ class Search:
                 self._open.setdefault(row["partition"], set()).add(row["offset"])
 
     def _ready(self, edge: float) -> list[SearchLine]:
-        """Take out what can be told now. `edge`: how far the last of the partitions is, in the order of the search."""
+        """Remove and return the matches that can be sent now. `edge`: how far the last of the partitions is, in the
+        order of the search.
+        """
         sign, room = -1 if self._newest else 1, self._limit - self._told
         if edge == -math.inf and len(self._found) < 2 * room:  # a partition is still to be begun
             return []

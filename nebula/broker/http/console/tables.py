@@ -120,7 +120,7 @@ def _sorted(found: list[NamedRow], wanted: str) -> list[NamedRow]:
 
 
 def patch(old: object, new: object) -> object:
-    """What makes `new` of `old`, as a JSON merge patch (RFC 7396). An empty one means that nothing has changed."""
+    """The difference from `old` to `new`, as a JSON merge patch (RFC 7396). An empty one means that nothing has changed."""
     if not isinstance(old, dict) or not isinstance(new, dict):
         return new
     changes: dict[str, object] = {name: None for name in old if name not in new and old[name] is not None}
@@ -154,7 +154,7 @@ def whole(body: ActionBody, name: str, default: int, most: int = 1 << 63) -> int
 
 
 class ActionOutcome(NamedTuple):
-    """What came of an action, or would come of it."""
+    """The result of an action, or of its dry run."""
 
     text: str
     command: str | None = None

@@ -1,4 +1,4 @@
-"""What /api/topics answers."""
+"""The handler of /api/topics."""
 
 from __future__ import annotations
 

@@ -19,7 +19,7 @@ KEPT = 360
 
 
 class TrafficSample(NamedTuple):
-    """What one node did in one step."""
+    """One node's traffic in one time step."""
 
     step: int
     """Seconds since 1970, divided by STEP_S: all nodes have the same steps."""
