@@ -53,9 +53,10 @@ Bit rot
     Every start finds corruption in the checkpoint's last batch, and between the checkpoint and the mark. Elsewhere it is found
     by a read that meets a broken chain, by the scrubber, or by ``open(verify=True)``. First the `quarantine` file records how
     far the log had reached. Then the log is cut at the corruption, and the leader sends the rest again. What was cut off is
-    kept until then, in case all replicas are corrupt (`cut_off_segments.py`). Raft neither campaigns nor votes until the log is
-    back at that place. While the node runs, the log is read in steps for this (`survey.py`). The only replica of a log is not
-    cut, and is not opened either. A corrupt start file or ballot snapshot stops the start.
+    kept until then, in case all replicas are corrupt (`cut_off_segments.py`). Until the log is back at that place, the replica does
+    not campaign, and votes only for a candidate whose log reaches it. While the node runs, the log is read in steps for this
+    (`survey.py`). The only replica of a log is not cut, and is not opened either.
+    A corrupt start file or ballot snapshot stops the start.
 
 A full disk
     If there is no space for a write, `append` takes back what it wrote and raises: the log ends where it ended before. If there is

@@ -26,6 +26,7 @@ class Plot(World):
         self.delay, self.segment_bytes = 0.002, 1 << 20
         self.settings = RaftSettings(election_timeout=1.0, heartbeat=0.1, run_bytes=100)
         self.loss = self.repeat = 0.0
+        self.faults_on = False
 
     def replica(self, name: str) -> Replica:
         replica = self.nodes[name].replica
