@@ -25,12 +25,12 @@ class ClientError(NebulaError):
 
     @property
     def what(self) -> str:
-        """What happened, in general."""
+        """The general description of this kind of error."""
         return REGISTRY[self.code].what
 
     @property
     def remedy(self) -> str:
-        """What a person can do about it."""
+        """The suggested remedy for this kind of error."""
         return REGISTRY[self.code].remedy
 
     @property

@@ -16,10 +16,10 @@ class ErrorEntry(NamedTuple):
     """Name of the exception class, if there is one."""
 
     what: str
-    """What happened."""
+    """The description of the error."""
 
     remedy: str
-    """What a person can do."""
+    """The suggested remedy."""
 
     kafka: tuple[int, ...]
     """Codes of Kafka's protocol that clients report as this error."""

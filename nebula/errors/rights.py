@@ -1,4 +1,4 @@
-"""What people are told who lack a right: which one, and the command that gives it to them."""
+"""Messages for denied operations: the missing permission, and the command that grants it."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ CLUSTER_DEEDS = {
     "CREATE": "create topics", "ALTER": "change users, rights and nodes", "DESCRIBE_CONFIGS": "see the cluster's configs",
     "ALTER_CONFIGS": "change the cluster's configs", "IDEMPOTENT_WRITE": "publish idempotently", "CLUSTER_ACTION": "act as a node",
 }  # fmt: skip
-"""What operations on the cluster mean."""
+"""The wording of each operation on the cluster resource."""
 
 
 def user(principal: str) -> str:
@@ -48,5 +48,5 @@ def command(principal: str, operation: str, resource: str, name: str) -> str:
 
 
 def missing(principal: str, operation: str, resource: str, name: str) -> str:
-    """Who may not do what, and how to change that."""
+    """The message for a denied operation, with the command that grants it."""
     return f"{user(principal)} has no right to {deed(operation, resource, name)}. Ask for: {command(principal, operation, resource, name)}"

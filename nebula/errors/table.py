@@ -1,4 +1,4 @@
-"""What every code means, as text: the one place where causes and remedies are written.
+"""The meaning of every error code, as text: the one place where causes and remedies are written.
 
 ``NEB-CODE Name [kafka N …] [again]`` opens an entry. Its ``what:`` line says what happened, its ``do:`` line what a person can
 do about it. `kafka` lists the error codes of Kafka's protocol that a client turns into this one. `again` means that trying

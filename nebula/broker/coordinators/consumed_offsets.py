@@ -29,7 +29,7 @@ from nebula.cluster.shares.records import UNKNOWN
 from nebula.model import Offset, TopicPartition
 
 RESPONSE_TIMEOUT_S = 5.0
-"""Seconds to wait for a node's answer in one round."""
+"""Seconds to wait for a node's response in one round."""
 
 
 FloorRow = tuple[int, str, int, Offset | None, Offset]
@@ -38,7 +38,9 @@ FloorRow = tuple[int, str, int, Offset | None, Offset]
 
 class ConsumedResponse(TypedDict):
     covered: list[int]
-    """Partitions of the groups' topic that it speaks for. The topic of share groups' states goes on below 0: -1 is its partition 0."""
+    """The partitions of the offsets topic that the response covers. Those of the share state topic are negative: -1 is
+    its partition 0.
+    """
     rows: list[FloorRow]
 
 
@@ -46,8 +48,9 @@ class ConsumedOffsets:
     """The merged responses of all nodes."""
 
     def __init__(self, partitions: int, question: Question, states: int = 0) -> None:
-        """`partitions`: how many the groups' topic has; `states`: how many the topic of share groups' states has. Each must be answered
-        for."""
+        """`partitions` and `states` are the partition counts of the offsets topic and the share state topic. Each
+        partition must be covered.
+        """
         self._missing = set(range(-states, partitions))
         self._asked = {(idle_ms, topic) for idle_ms, topics in question for topic in topics}
         self._floors: dict[tuple[int, str, int], tuple[int | None, int]] = {}
@@ -68,7 +71,7 @@ class ConsumedOffsets:
 
 
 class ConsumedRounds:
-    """Asks all coordinators, and answers for this node's."""
+    """Queries all coordinators, and responds for this node's."""
 
     def __init__(
         self, coordinators: Coordinators, states: ShareStates, cluster: ClusterView, links: Links, clock: DatedClock
@@ -113,7 +116,7 @@ class ConsumedRounds:
         return {"covered": sorted(covered), "rows": rows}
 
     async def _share_rows(self, question: Question, shard: ShareStateShard, doubt_ms: int = 0) -> list[FloorRow]:
-        """Where share groups are. One that reads a partition has its state written now and then, also if nothing comes."""
+        """The positions of share groups. An active group's state is written periodically, even without new records."""
         rows: list[FloorRow] = []
         asked = [(idle_ms, set(topics)) for idle_ms, topics in question]
         for number, (key, state) in enumerate(list(shard.states.items()), 1):
@@ -127,7 +130,7 @@ class ConsumedRounds:
         return rows
 
     async def _floors(self, idle_ms: int, shards: list[GroupShard]) -> Floors:
-        """(topic, partition) → how far the groups of these shards have come, looked at in several turns."""
+        """By topic and partition, how far the groups of these shards have read. The scan spans several reactor turns."""
         found, since_ms = Floors(), self._clock.wall_ms() - self._clock.doubt_ms() - idle_ms
         for shard in shards:
             for some in handfuls(list(shard.groups.values())):

@@ -1,7 +1,8 @@
-"""The groups that this node coordinates. They are loaded from their log before anything about them is answered.
+"""The groups that this node coordinates. They are loaded from their log before any request about them is served.
 
-`Coordinators` finds the `GroupShard` of a group, which has the groups of one partition of ``__consumer_offsets``. `GroupShards` is what all
-shards share. Calls hear of every refusal by a `GroupError`: raised, or as the failure of a Deferred (`replied`).
+`Coordinators` finds a group's `GroupShard`, which holds the groups of one partition of ``__consumer_offsets``.
+`GroupShards` holds what all shards share. Every refusal is a `GroupError`, raised directly or as the failure of a
+Deferred (`replied`).
 """
 
 from __future__ import annotations
@@ -64,16 +65,18 @@ T = TypeVar("T")
 NewGroup = TypeVar("NewGroup", bound=AnyGroup)
 SHARE_SETTINGS = ShareGroupSettings()
 GROUP = 1_000
-"""Bytes that a group takes beside its members and offsets. This was measured."""
+"""The measured memory overhead of a group in bytes, excluding its members and offsets."""
 MAX_BYTES_FOR_NEW_GROUPS = 512 << 20
-"""A node makes no new groups while those that it coordinates take more bytes: 350,000 groups with one offset each. Expiry keeps a
-cluster far below."""
+"""A node creates no new groups while its groups use more memory than this: 350,000 groups with one offset each. Expiry
+keeps a cluster far below that.
+"""
 MAX_GROUPS_BYTES = 1 << 30
-"""Up to so many bytes, groups that are already there may still grow. So a flood of new groups does not stop them."""
+"""The memory limit up to which existing groups may still grow, so that a flood of new groups does not stop them."""
 
 MEMBERS = 64 << 20
-"""Bytes that members of all groups take: 40,000 with 700 bytes each. Beyond, only clients at addresses that have less than their share may
-still join. One address has half of it at most: whoever sends half a megabyte about each of many members must not keep others out."""
+"""The memory budget for members of all groups: 40,000 at 700 bytes each. Beyond it, only addresses below their fair
+share may join. One address gets at most half, so that a client with many half-megabyte members cannot lock others out.
+"""
 
 
 class GroupShard(Shard):
@@ -90,9 +93,11 @@ class GroupShard(Shard):
         self.nbytes = 0
         """Approximate memory use in bytes."""
         self.members_bytes: Counter[str] = Counter()
-        """The part of it that is for members, by the addresses of their clients."""
+        """The part of the shard's memory that members use, by client address."""
         self._outdated: dict[str, list[bytes]] = {}
-        """Keys of the records that a group has left which another one of its name has replaced. They go with the first record of that."""
+        """Keys of the records left by a group that was replaced by another of the same name. They are deleted with the
+        new group's first record.
+        """
         self._epochs = EpochHistory(owner.rebalances)
         self._in_transactions: dict[int, set[str]] = {}
         """Producer id → the groups with offsets in its open transaction."""
@@ -212,7 +217,7 @@ class GroupShard(Shard):
         return self._begin(StreamsGroup(name, self._owner.streams_settings, self))
 
     def downgrade(self, group: ConsumerGroup) -> None:
-        """All members speak the classic protocol: from now on they decide themselves who reads what."""
+        """Convert a group to the classic protocol, which all its remaining members use."""
         if self.groups.get(group.name) is group:
             body = classic_record(group, self.wall_ms())
             made = self._begin(Group(group.name, self.settings, self), running=True)
@@ -223,8 +228,7 @@ class GroupShard(Shard):
             made.prepare(Cause.OTHER, text, self.now())
 
     def _begin(self, group: NewGroup, *, running: bool = False) -> NewGroup:
-        """Put a new group into its place. One of another protocol gives it its offsets. `running`: that one has members, and the new one
-        will have them."""
+        """Register a new group. It inherits the offsets of a same-named group of another protocol and, if `running`, its members."""
         before = self.groups.get(group.name)
         if before is None:
             if self.loaded and self._owner.nbytes > MAX_BYTES_FOR_NEW_GROUPS:
@@ -260,7 +264,7 @@ class GroupShard(Shard):
             self.nbytes -= GROUP + len(group.name) + group.nbytes
 
     def grown(self, group: AnyGroup, nbytes: int, client_host: str = "") -> None:
-        """A group takes so much more memory, or less. One that was deleted does not count any more."""
+        """Account for a change in a group's memory use. Deleted groups are ignored."""
         if self.groups.get(group.name) is group:
             self.nbytes += nbytes
             if client_host:
@@ -269,7 +273,7 @@ class GroupShard(Shard):
                     del self.members_bytes[client_host]
 
     def has_room(self, nbytes: int, client_host: str = "") -> bool:
-        """May existing groups take so many more bytes?"""
+        """Whether existing groups may use `nbytes` more memory."""
         whole = self._owner.nbytes + nbytes
         if not client_host or whole > MAX_GROUPS_BYTES or whole <= MEMBERS // 4:
             return whole <= MAX_GROUPS_BYTES
@@ -360,7 +364,7 @@ class GroupShard(Shard):
         self._in_transactions.setdefault(producer_id, set()).add(group.name)
 
     def end_transaction(self, producer_id: int, committed: bool) -> None:
-        """The marker of a producer's transaction is committed: its offsets count, or are forgotten."""
+        """Handle a committed transaction marker: apply or discard the producer's pending offsets."""
         for name in self._in_transactions.pop(producer_id, ()):
             if (group := self.groups.get(name)) is not None:  # it may have been deleted meanwhile
                 group.offsets.end_transaction(producer_id, committed)
@@ -382,7 +386,7 @@ class GroupShard(Shard):
         return self._written([(formats.offset_key(group.name, *place), None) for place in known]).addBoth(over)
 
     def end_deleted(self, group: ShareGroup, topic_ids: Container[bytes]) -> int:
-        """A share group forgets those of these topics that were deleted. Returns how many it has read."""
+        """Make a share group forget the given deleted topics. Returns how many of them it had read."""
         gone = [topic_id for topic_id in group.begun if topic_id in topic_ids]
         if gone:
             self.states.end(group, [place for place in group.begun_places() if place.topic_id in topic_ids])
@@ -395,7 +399,7 @@ class GroupShard(Shard):
 
         :raises GroupError: (as failure) the group was not deleted.
         """
-        if not group.seal():  # somebody else's deletion is on its way: asked again, there is no group
+        if not group.seal():  # another deletion is in flight; a retry will find no group
             return fail(GroupError(errors.COORDINATOR_NOT_AVAILABLE if group.state == DEAD else errors.NON_EMPTY_GROUP))
         places = {*group.offsets, *group.offsets.flying, *group.offsets.waiting}
         keys = [formats.offset_key(group.name, *place) for place in places]
@@ -419,7 +423,7 @@ def offset_row(group: str, place: PartitionKey, committed: Committed) -> KeyedRo
 
 
 REBALANCES = 5
-"""A description has so many of the latest."""
+"""The number of recent rebalances in a group's description."""
 
 
 class Coordinators(CoordinatedTopic[GroupShard]):
@@ -464,13 +468,13 @@ class Coordinators(CoordinatedTopic[GroupShard]):
         return self._shards.new_id()
 
     def topic_deleted(self, name: str, topic_id: str) -> None:
-        """Delete its offsets, too: a later topic of the same name is another one."""
+        """Delete a deleted topic's offsets, so that a later topic of the same name does not inherit them."""
         if self.shards():
             now_ms = self._shards.wall_ms() if self._cluster.caught_up else -1
             self._shards.sweeps.topic_deleted(name, bytes.fromhex(topic_id), now_ms)
 
     def takes_markers(self, place: TopicPartition) -> bool:
-        """May a transaction end in this partition? Where offsets are committed, only once those before it are loaded."""
+        """Whether a marker may be written to this partition. An offsets partition must be loaded first."""
         return place.topic != TOPIC or self._shards.get(place.partition) is not None
 
     def transaction_ended(self, place: TopicPartition, producer_id: int, committed: bool) -> None:
@@ -556,7 +560,7 @@ class GroupShards(Shards[GroupShard]):
         self.rebalances = RebalanceLog(self._rebalanced)
         self._heard = heard
         self.causes: Counter[Cause] = Counter()
-        """How often each ended a generation since this node's start."""
+        """The number of rebalances by cause since this node started."""
         self.wall_ms, self.doubt_ms, self.new_id = clock.wall_ms, clock.doubt_ms, new_id
         self._alarms: list[tuple[float, int, AnyGroup]] = []
         """One for each change of a group's `wake_at`. An alarm that is out of date does nothing."""
@@ -582,7 +586,7 @@ class GroupShards(Shards[GroupShard]):
         heapq.heappush(self._alarms, (at, self._serial, group))
 
     def tick(self) -> None:
-        """Let time pass for those groups that have something to do."""
+        """Run the timers of the groups that are due."""
         super().tick()
         now = self.now()
         while self._alarms and self._alarms[0][0] <= now:
@@ -604,10 +608,9 @@ class GroupShards(Shards[GroupShard]):
         self._heard(row)
 
 
-# Sweep: deletes what groups no longer need from their log, a little at each tick.
-#
-# Offsets expire, topics are deleted, and groups are left with nothing. This may concern ten thousand groups at once, and each takes a
-# batch in the log. So the work is spread over many turns.
+# Sweeps delete obsolete group records from the log, a few at each tick. Offsets expire, topics are deleted, and groups
+# become empty. This may affect 10,000 groups at once, and each needs a batch in the log, so the work is spread over
+# many reactor turns.
 
 UNITS = 1_000
 """Units of work in one tick, each some 10 µs."""
@@ -625,12 +628,12 @@ class DeletedTopics(NamedTuple):
     """When each name was deleted last."""
 
     def had(self, name: str, row: Committed) -> bool:
-        """Was this offset committed for one of them?"""
+        """Whether this offset was committed for one of the deleted topics."""
         return row.topic_id in self.ids if any(row.topic_id) else row.time_ms <= self.until_ms.get(name, -1)
 
 
 class Sweeps:
-    """`look` is to be called at every tick, with the shards that are led and loaded here."""
+    """Runs the sweeps. `tick` must be called regularly with the shards that are led and loaded here."""
 
     def __init__(self, every_s: float, now: float) -> None:
         self._every_s = every_s
@@ -641,13 +644,13 @@ class Sweeps:
     def topic_deleted(self, name: str, topic_id: bytes, now_ms: int) -> None:
         """Delete the offsets that were committed for this topic. A later topic of the same name has its own.
 
-        `now_ms`: of offsets that do not say for which topic they are, as the first release wrote them, those until then go.
+        Offsets without a topic ID, as the first release wrote them, are deleted if they were committed by `now_ms`.
         """
         self._deleted.ids.add(topic_id)
         self._deleted.until_ms[name] = now_ms
 
     def tick(self, now: float, shards: Callable[[], Iterable[GroupShard]]) -> None:
-        """Do some of what there is to do."""
+        """Do one tick's share of the pending work."""
         if not self._work and self._deleted.ids:
             self._work.extend(_forget(shard, self._deleted) for shard in shards())
             self._deleted = DeletedTopics(set(), {})
@@ -680,7 +683,9 @@ def _forget(shard: GroupShard, deleted: DeletedTopics) -> Iterator[int]:
 
 
 def _is_gone(shard: GroupShard, group: AnyGroup, place: PartitionKey, deleted: DeletedTopics) -> bool:
-    """Is the offset still that of a deleted topic? An offset for a later topic of the same name may be there, or on its way."""
+    """Whether the offset still belongs to a deleted topic. One for a later topic of the same name may have replaced it,
+    or be in flight.
+    """
     row, topic = group.offsets.get(place), place[0]
     if row is None or not deleted.had(topic, row):
         return False
@@ -713,7 +718,7 @@ def _expire(shard: GroupShard, group: AnyGroup) -> Generator[int, None, bool]:
 
 
 def replied(request: Callable[[GroupReply[T]], None]) -> Deferred[T]:
-    """Make a request of a group, which knows no Deferreds. :raises GroupError: (as failure) it is refused, at once or later."""
+    """Wrap a group's callback-based request in a Deferred. :raises GroupError: (as failure) it is refused, immediately or later."""
     done: Deferred[T] = Deferred()
     try:
         request(lambda outcome: done.errback(outcome) if isinstance(outcome, GroupError) else done.callback(outcome))
@@ -730,7 +735,7 @@ def _passed(failure: Failure, refused: list[Failure] | None = None) -> None:
 
 
 BESIDE = 5_000
-"""The size of a task from which on an assignment is computed on a thread. Smaller ones take some milliseconds."""
+"""The task size from which an assignment is computed on a thread. Smaller ones take a few milliseconds."""
 
 
 class GroupTopics:
@@ -754,7 +759,7 @@ class GroupTopics:
         return self._cluster is None or self._cluster.finalized(level)
 
     def version(self) -> int:
-        """Another number whenever a topic is made, is deleted or gets partitions."""
+        """A number that changes whenever a topic is created, is deleted or gains partitions."""
         return self._cluster.state.topics.version if self._cluster is not None else 0
 
     def configured(self, group: str, settings: AnySettings) -> AnySettings:

@@ -1,9 +1,10 @@
-"""How far the consumer groups that this node coordinates are behind, in records and in seconds.
+"""The consumer lag of the groups that this node coordinates, in records and in seconds.
 
-Their partitions may be led anywhere. So the leaders are asked, once for all groups, and at most every ROUND_S seconds. A group is as
-late as the first record that it has not consumed is old. At the end of a partition it is 0 s late.
+Their partitions may be led by any node, so the leaders are queried, once for all groups and at most every ROUND_S
+seconds. Lag in seconds is the age of the first unconsumed record, and 0 at the end of a partition.
 
-Share groups commit no offsets. Their states say where each partition's first record is that is not settled, and how many behind it are.
+Share groups commit no offsets. Their states give each partition's first unsettled record, and how many later ones are
+settled.
 """
 
 from __future__ import annotations
@@ -35,7 +36,7 @@ ROUND_S = 10.0
 MAX_PLACES = 10_000
 """(group, partition) pairs that are asked about in one round. If there are more, the log says so once, and the rest is left out."""
 ASKED = 500
-"""Pairs in one question. The leader reads a record for each."""
+"""Pairs per request to a leader, which reads a record for each."""
 
 LagQuestion = Sequence[tuple[str, int, Offset]]
 """Rows of (topic, partition, committed offset)."""
@@ -55,7 +56,7 @@ class PartitionLag(NamedTuple):
     start: Offset = 0
     """Where the partition begins. What was deleted before it cannot be consumed any more, and is no lag."""
     settled: int = 0
-    """For how many records behind `committed` a share group has nothing more to do."""
+    """The number of records after `committed` that a share group has already settled."""
 
     @property
     def records(self) -> int:
@@ -111,7 +112,7 @@ class LagWatch:
         self._waiting.fire(None)
 
     def settled(self, seconds: float) -> Deferred[None]:
-        """Fires when `rows` has answers of now, or after so many seconds."""
+        """Fires when `rows` has fresh measurements, or after `seconds`."""
         self.rows()
         if not self._going:
             return succeed(None)
@@ -137,7 +138,7 @@ class LagWatch:
                 try:
                     answers = await self._ask(leader, [place[1:] for place in places])
                 except NebulaError:
-                    break  # its partitions have no leader right now: they are left out, not said to be at the end
+                    break  # its partitions are leaderless: omit them rather than report zero lag
                 for (group, topic, index, committed), answer in zip(places, answers, strict=False):
                     if answer is not None:
                         end, seconds, start = (*answer, 0)[:3]  # version 0.1.0 does not say the start
@@ -157,7 +158,7 @@ class LagWatch:
         return dict(islice(places, MAX_PLACES))
 
     async def _starts(self, keys: Mapping[tuple[str, str, int], ShareKey]) -> list[GroupPlace]:
-        """Where share groups are, as far as they have begun to read."""
+        """The positions of share groups in the partitions that they have begun to read."""
         states = await self._states.describe([(key, 0) for key in keys.values()], 0.0) if keys else []
         return [
             (*place, state.start)
@@ -168,7 +169,7 @@ class LagWatch:
     async def _without_settled(
         self, rows: Sequence[PartitionLag], keys: Mapping[tuple[str, str, int], ShareKey]
     ) -> list[PartitionLag]:
-        """The same rows. Those of share groups say what is settled behind the start of the log, which is known only now."""
+        """Add to share groups' rows the number of settled records after the log start, which is known only now."""
         shared = [row for row in rows if row[:3] in keys]
         states = await self._states.describe([(keys[row[:3]], row.start) for row in shared], 0.0) if shared else []
         known = {
@@ -179,7 +180,7 @@ class LagWatch:
         return [known.get(row[:3], row) for row in rows]
 
     async def _by_leader(self, shared: Iterable[GroupPlace], pace: Pace) -> dict[NodeName, list[GroupPlace]]:
-        """For each leader to ask: where groups are in its partitions. `shared`: where share groups are."""
+        """Group the positions to measure by the leader of their partition. `shared` has those of share groups."""
         found: dict[NodeName, list[GroupPlace]] = {}
         cluster, count = self._cluster, 0
         for place in shared:
@@ -217,7 +218,7 @@ class LagWatch:
         return list(await self._links.call(leader, "lags", asks))
 
     def here(self, asks: LagQuestion) -> LagResult:
-        """This node's answer to another one."""
+        """Respond to another node's lag query."""
         answers: LagResult = []
         for topic, index, committed in asks[:MAX_PLACES]:
             replica = self._replicas.by_name.get(TopicPartition(topic, index))

@@ -34,9 +34,9 @@ from nebula.storage import DamagedLog
 from nebula.wire import errors
 
 LOOK_S = 0.25
-"""Seconds between two looks at what members have had for too long."""
+"""Seconds between checks for expired acquisition locks."""
 IDLE_S = 300.0
-"""Seconds after which a partition is forgotten that no member asks for. Its state can be read again."""
+"""Seconds after which an unused partition is evicted. Its state can be read again."""
 MAX_IDLE_COUNTS = 10_000
 
 
@@ -65,15 +65,15 @@ class LedSharePartitions:
         self._look_at = 0.0
 
     def now(self) -> float:
-        """Seconds of a clock that only goes on."""
+        """Seconds on a monotonic clock."""
         return self._clock.seconds()
 
     def settings(self, group: str) -> ShareSettings:
-        """A group's, as they are configured now."""
+        """A group's current settings."""
         return share_settings(self._configs(group))
 
     def has_start(self, group: str) -> bool:
-        """Has somebody configured where the group begins?"""
+        """Whether the group's start offset is configured."""
         return RESET.name in self._configs(group)
 
     def _configs(self, group: str) -> Mapping[str, str]:
@@ -99,17 +99,17 @@ class LedSharePartitions:
         return self._led.get(key)
 
     def release(self, group: str, member: str) -> None:
-        """The member's session is over: others may have what was out to it."""
+        """Release the records of a member whose session has ended."""
         for led in [led for key, led in self._led.items() if key.group == group]:
             led.release(member)
 
     def forget(self, group: str) -> None:
-        """No member of the group reads here any more: what somebody changes meanwhile counts for the next one."""
+        """Mark the group's partitions as unused, so that changes made meanwhile apply to its next member."""
         for key in [key for key in self._led if key.group == group]:
             self._led[key].used_at = float("-inf")
 
     def tick(self) -> None:
-        """Let time pass, and let go of what is led elsewhere now."""
+        """Run the timers, and drop partitions that this node no longer leads."""
         self.states.tick()
         now = self._clock.seconds()
         if now < self._look_at:
@@ -149,13 +149,13 @@ class LedSharePartitions:
 
 
 AGAIN_S = 0.1
-"""Seconds between two tries to read a state that is not there yet, or to write one that nobody takes now."""
+"""Seconds between attempts to read a state that does not exist yet, or to write one that is refused for now."""
 UNUSED_S = 70.0
 """Seconds for which a state that is not there yet is waited for, after a member has asked: longer than a fetch may wait."""
 STAMP_S = 300.0
 """Seconds after which the state of a partition that members read is written again: retention keeps for live groups what they need."""
 FINAL = frozenset((errors.FENCED_LEADER_EPOCH, errors.FENCED_STATE_EPOCH, errors.GROUP_ID_NOT_FOUND))
-"""Refusals of a write after which this leader has nothing more to say."""
+"""Write errors after which this leader must stop serving the partition."""
 
 
 WriteLetters = Callable[["LedSharePartition", RecordSpan], Awaitable[None]]
@@ -201,7 +201,7 @@ class LedSharePartition:
         self.machine: SharePartition | None = None
         """None until the state is read, and it is stored where the group begins."""
         self.ended = 0
-        """Why it is of no use any more: Kafka's error code."""
+        """The error code with which serving ended; 0 while it continues."""
         self.used_at = clock.seconds()
         """When a member asked for it last."""
         self._state = ShareState(0)
@@ -216,17 +216,17 @@ class LedSharePartition:
 
     @property
     def settings(self) -> ShareSettings:
-        """The group's, as they are configured now."""
+        """The group's current settings."""
         return self._settings()
 
     @property
     def alive(self) -> bool:
-        """Does this node still lead the partition, in the same term?"""
+        """Whether this node still leads the partition in the same term."""
         return not self.ended and self.replica.leads and self.replica.term == self.term
 
     @property
     def quiet(self) -> bool:
-        """Is nothing out, and all stored? Then another object may take its place."""
+        """Whether no records are acquired and everything is stored, so that this object can be replaced."""
         return (
             self.machine is not None
             and self.machine.quiet
@@ -246,7 +246,7 @@ class LedSharePartition:
         self.replica.unwatch(wake)
 
     def moved(self) -> None:
-        """There may be more for members."""
+        """Notify the watchers that more records may be available."""
         for wake in list(self._watchers):
             wake()
 
@@ -293,7 +293,7 @@ class LedSharePartition:
         return self._clock.seconds(), self._clock.wall_ms()
 
     def _first(self, end: Offset) -> Offset:
-        """Where the group begins that has not read the partition before. :raises DamagedLog, OSError: the log cannot be read."""
+        """The start offset of a group that has not read the partition before. :raises DamagedLog, OSError: the log cannot be read."""
         reset, replica = self.settings.reset, self.replica
         if reset == EARLIEST:
             return replica.log_start
@@ -310,7 +310,7 @@ class LedSharePartition:
         await done
 
     def settle(self) -> Deferred[int]:
-        """Have the state stored as it is now. Fires with an error code, or 0 when the next leader will find it."""
+        """Store the current state. Fires with an error code, or with 0 once it is durable."""
         if self.ended or self.machine is None:
             return succeed(self.ended or errors.NOT_LEADER_OR_FOLLOWER)
         if self.machine.version == self._stored_version and not self._writing:
@@ -385,9 +385,9 @@ class LedSharePartition:
     # ── what members do ─────────────────────────────────────────────────────────────────────────────────────────────
 
     def answer(self, member: str, rows: Iterable[MemberAcknowledgements]) -> Deferred[int]:
-        """Take a member's answers. Fires with an error code, or 0 when they count for good.
+        """Apply a member's acknowledgements. Fires with an error code, or with 0 once they are durable.
 
-        :raises ShareRefused: one of them is wrong, and none counts.
+        :raises ShareRefused: one of them is invalid, and none is applied.
         """
         if self.ended:
             raise ShareRefused(self.ended)
@@ -398,13 +398,13 @@ class LedSharePartition:
         return self.settle()
 
     def release(self, member: str) -> None:
-        """The member's session is over: others may have what was out to it."""
+        """Release the records of a member whose session has ended."""
         if self.machine is not None and self.machine.release(member, self.settings):
             self.settle()
             self.moved()
 
     def tick(self, now: float) -> None:
-        """Take back what members have had for too long, end delays, and forget what is deleted. What has changed is stored."""
+        """Expire acquisition locks and delays, drop deleted records, and store any changes."""
         machine = self.machine
         if machine is None:
             return
@@ -421,7 +421,7 @@ class LedSharePartition:
             self.settle()
 
 
-# Giving records of a led partition to a member of a share group: the log is read, and what is available in it is noted as the member's.
+# Delivery to a share group's member: the log is read, and its available records are marked as acquired by the member.
 
 READS = 20
 """Log reads per member and reactor turn. Some may find only records that the group must not receive."""
@@ -449,7 +449,7 @@ class Given(NamedTuple):
     batches: list[Buffer]
     rows: list[Acquired]
     more: bool = False
-    """The log goes on behind what was looked at, which had nothing for the group."""
+    """Whether the log continues after the scanned range, which had nothing for the group."""
     last_try: bool = False
     """Whether this is a single record on its last attempt. Without rows: such a record is next, and waits for a member
     with no others.
@@ -465,7 +465,7 @@ class Given(NamedTuple):
 
 
 def give(led: LedSharePartition, member: str, wanted: Wanted, now: float) -> Given:
-    """Give a member what it asks for, as far as there is something. :raises DamagedLog, OSError: the log cannot be read."""
+    """Acquire records for a member, as far as they are available. :raises DamagedLog, OSError: the log cannot be read."""
     machine, replica, settings = led.machine, led.replica, led.settings
     if machine is None or not replica.serving:
         return Given([], [])
@@ -517,7 +517,7 @@ def waiting_bytes(led: LedSharePartition, wanted: Wanted) -> int:
 
 
 def _below(replica: Replica, settings: ShareSettings) -> Offset:
-    """Nobody gets what lies behind this offset."""
+    """The offset below which records may be delivered: the high watermark, or the last stable offset."""
     high = replica.high_watermark
     return replica.producers.last_stable(high) if settings.committed_only else high
 
@@ -574,7 +574,7 @@ class Giving:
 
 
 def _rows(rows: Iterable[Acquired], batch: int) -> list[Acquired]:
-    """Rows that lie side by side as one, until that has as many records as the member likes."""
+    """Merge adjacent rows, up to the member's preferred batch size."""
     found: list[Acquired] = []
     for row in rows:
         last = found[-1] if found else None

@@ -48,7 +48,7 @@ KeyedRow = tuple[bytes, bytes | None]
 OnCommit = Callable[[int], None]
 """Called with an error code; 0: it is committed."""
 BATCH_MAX = 16 << 20
-"""Bytes of one batch: room for the largest group that `GroupSettings` allows, and far below what a peer takes at once."""
+"""The maximum batch size: enough for the largest group that `GroupSettings` allows, and far below a peer's frame limit."""
 
 
 class Shard(ABC):
@@ -63,7 +63,7 @@ class Shard(ABC):
 
     @property
     def alive(self) -> bool:
-        """Does this node still lead, in the same term, with a log to be trusted?"""
+        """Whether this node still leads in the same term, with an intact log."""
         return self.replica.leads and self.replica.term == self.term
 
     @property
@@ -127,14 +127,14 @@ class Shard(ABC):
 
     @abstractmethod
     def take_up(self, key: bytes, value: bytes) -> None:
-        """While loading: the newest value of a key.
+        """Load the newest value of a key.
 
-        :raises DecodeError: this is no record of the state machine's. It is left out.
+        :raises DecodeError: the record does not belong to this state machine, and is skipped.
         """
 
     @abstractmethod
     def take_up_open(self, producer_id: int, key: bytes, value: bytes | None) -> None:
-        """While loading, after all else: what an open transaction has written; None if another value has replaced that already."""
+        """At the end of loading, load a value written by an open transaction; None if a later value has already replaced it."""
 
     @abstractmethod
     def abandon(self) -> None:
@@ -177,15 +177,15 @@ class Loading:
         self._at = replica.log_start
         self._until = replica.high_watermark
         self._newest: OrderedDict[bytes, bytes] = OrderedDict()
-        """A plain dict finds its first key only behind all that were taken out."""
+        """An OrderedDict, because a plain dict must skip all removed entries to find its first key."""
         self._take_up_open = take_up_open
         self._open: dict[int, dict[bytes, OpenValue]] = {}
         """By producer id."""
 
     def go_on(self, budget: int) -> tuple[int, bool]:
-        """Work off about `budget` bytes; returns what was used up, and whether that was all.
+        """Process about `budget` bytes. Return the amount used, and whether loading is complete.
 
-        :raises DamagedLog, OSError: the log cannot be read; tell the replica.
+        :raises DamagedLog, OSError: the log cannot be read; report that to the replica.
         """
         if self._at < self._until:
             return self._read(budget), False
@@ -195,7 +195,7 @@ class Loading:
             used += ROW_COST + len(value)
             try:
                 self._take_up(key, value)
-            except DecodeError as bad:  # a client may have written here; the rest must not suffer
+            except DecodeError as bad:  # a client may have written it; keep loading the rest
                 self._warn(bad)
         if not self._newest:
             self._take_up_transactions()
@@ -251,7 +251,7 @@ class Loading:
     def _gather(self, chunk: Buffer, at: int, header: Header) -> None:
         try:
             records = read_records(chunk, at)
-        except InvalidBatch as bad:  # as it was produced, its checksum says: a client's doing
+        except InvalidBatch as bad:  # its checksum is valid, so a client produced it like this
             self._warn(bad)
             return
         for record in records:
@@ -309,15 +309,15 @@ class Shards(Generic[S]):
 
     @property
     def loading(self) -> bool:
-        """Is some shard led here not loaded yet?"""
+        """Whether any shard that this node leads is still loading."""
         return any(shard.alive and not shard.loaded for shard in self._shards.values())
 
     # ── leadership ──────────────────────────────────────────────────────────────────────────────────────────────────
 
     def follow(self, index: int, replica: Replica | None) -> bool:
-        """Take up the partition's shard if this node leads it now. Let it go if the leadership went elsewhere.
+        """Load the partition's shard if this node now leads it, or unload it if leadership has moved.
 
-        False: this node leads and may not answer yet, so ask again.
+        Returns False if this node leads but cannot serve yet; call again then.
         """
         shard = self._shards.get(index)
         if shard is not None and not (shard.alive and shard.replica is replica):
@@ -354,7 +354,7 @@ class Shards(Generic[S]):
             self._unread_shards.append(shard)
 
     def tick(self) -> None:
-        """Time passes: try again to load what could not be read."""
+        """Retry loading the shards that could not be read."""
         now = self.now()
         if now >= self._retry_at and self._unread_shards:
             self._retry_at = now + RETRY_S
@@ -366,7 +366,7 @@ class Shards(Generic[S]):
 
 
 LOOK_S = 1.0
-"""All partitions are looked at at least so often. Fifty of them, fifty times a second, would take more than a quiet node does."""
+"""The maximum interval between checks of all partitions. Checking fifty of them at every tick would dominate an idle node's CPU."""
 
 
 @lru_cache(maxsize=256)  # each transaction asks several times; a key may have 32 kB
@@ -381,7 +381,7 @@ def coordinating_partition(key: str, partitions: int) -> int:
 
 
 class LeadershipChanges(ReplicaListener):
-    """Notes whether somebody else may lead a partition of one topic than at the last look."""
+    """Records whether any partition of one topic may have changed leaders since the last check."""
 
     def __init__(self, topic: str) -> None:
         self._topic = topic
@@ -398,7 +398,7 @@ class LeadershipChanges(ReplicaListener):
 
 
 class CoordinatedTopic(ClusterListener, Generic[S]):
-    """An internal topic whose partitions are coordinators: which of its keys this node answers for.
+    """An internal topic whose partitions are coordinators: which of its keys this node serves.
 
     `tick` must be called every few tens of milliseconds.
     """
@@ -422,7 +422,7 @@ class CoordinatedTopic(ClusterListener, Generic[S]):
         replicas.listen(self._changes)
 
     def now(self) -> float:
-        """Seconds of a clock that only goes on."""
+        """Seconds on a monotonic clock."""
         return self._led.now()
 
     def place_of(self, key: str) -> tuple[int, GroupID] | None:
@@ -455,11 +455,11 @@ class CoordinatedTopic(ClusterListener, Generic[S]):
 
     @property
     def loading(self) -> bool:
-        """Is some shard led here not loaded yet?"""
+        """Whether any shard that this node leads is still loading."""
         return self._led.loading
 
     def tick(self) -> None:
-        """Take up shards whose leadership came here, let go of those that went, and let time pass for what is in them."""
+        """Load the shards that this node has come to lead, unload those that it no longer leads, and run their timers."""
         topic = self._cluster.topic(self.name)
         if topic is None:
             return

@@ -1,7 +1,7 @@
-"""ShareStates: what share groups have done with partitions, kept by whichever nodes lead the partitions of ``__share_group_state``.
+"""The persistent state of share partitions, stored by the leaders of the partitions of ``__share_group_state``.
 
-The leaders of partitions read and write these states, and the groups' coordinators begin and end them. Both ask here, and the question goes
-to the node that has the state.
+Partition leaders read and write these states, and group coordinators initialize and delete them. Both use this module,
+which forwards each request to the node that owns the state.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ class ShareStateShard(Shard):
         self.nbytes = 0
         """Approximate memory use in bytes."""
         self._flying: Counter[ShareKey] = Counter()
-        """How many changes of a state the log does not have yet."""
+        """The number of uncommitted changes of each state."""
 
     def take_up(self, key: bytes, value: bytes) -> None:
         self._keep(formats.read_key(key), formats.read_value(value))
@@ -56,7 +56,7 @@ class ShareStateShard(Shard):
         """Nothing is written here in transactions."""
 
     def abandon(self) -> None:
-        """Nobody waits for anything but a commit."""
+        """Do nothing: every waiter is waiting for a commit, which fails by itself."""
 
     def _keep(self, key: ShareKey, state: ShareState | None) -> None:
         self.nbytes -= _size(key, self.states.pop(key, None))
@@ -87,9 +87,10 @@ class ShareStateShard(Shard):
     # ── what is asked ───────────────────────────────────────────────────────────────────────────────────────────────
 
     def begin(self, key: ShareKey, state_epoch: int, start: Offset, *rows: Sequence[int]) -> Deferred[ShareState]:
-        """Let a group begin with a partition. If it has a state there already, that is replaced, and its leader hears of it.
+        """Initialize a group's state for a partition. An existing state is replaced, and the partition's leader learns
+        of that.
 
-        :param rows: the fields of the spans that it begins with.
+        :param rows: the fields of the initial spans.
         """
         known, now_ms = self.states.get(key), self.wall_ms()
         if known is None and self.nbytes > MAX_SHARD_BYTES:
@@ -115,7 +116,7 @@ class ShareStateShard(Shard):
         return self._store(key, known._replace(leader_epoch=leader_epoch))
 
     def replace(self, key: ShareKey, state: ShareState) -> Deferred[ShareState]:
-        """Store what a leader says. :raises ShareRefused: it may not write any more, or there is no state."""
+        """Store a leader's state. :raises ShareRefused: the leader is fenced, or there is no state."""
         known = self.known(key)
         if state.state_epoch != known.state_epoch:
             raise ShareRefused(errors.FENCED_STATE_EPOCH, f"the state has epoch {known.state_epoch} now")
@@ -128,13 +129,13 @@ class ShareStateShard(Shard):
         return self._store(key, state._replace(created_ms=known.created_ms, written_ms=self.wall_ms()))
 
     def forget(self, key: ShareKey) -> Deferred[ShareState]:
-        """The group has nothing to do with the partition any more."""
+        """Delete the group's state for the partition."""
         return self._store(key, None)
 
     # ── the log ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
     def _answer(self, key: ShareKey, state: ShareState) -> Deferred[ShareState]:
-        """Answer with a state that stands already, once the log has it and it is certain that this node still coordinates."""
+        """Respond with an unchanged state, once it is committed and this node is confirmed as the coordinator."""
         if self._flying[key]:
             return self._store(key, state)
 
@@ -177,11 +178,11 @@ FORM = (str, [[object]])
 AGAIN = frozenset((
     errors.COORDINATOR_LOAD_IN_PROGRESS, errors.COORDINATOR_NOT_AVAILABLE, errors.NOT_COORDINATOR,
 ))  # fmt: skip
-"""Answers that may be others in a moment."""
+"""The retriable error codes."""
 AGAIN_S = 0.1
 """Seconds between two tries: an election takes as long."""
 PATIENCE_S = 10.0
-"""Seconds for which a question is asked again, at most."""
+"""The maximum time for which a request is retried."""
 IN_ONE_CALL = 1_000
 """Rows in one call to a node."""
 StateRow = Sequence[Any]
@@ -190,7 +191,7 @@ StateResult = tuple[int, Any]
 
 
 class ShareStates(CoordinatedTopic[ShareStateShard]):
-    """Each request fails with `ShareRefused` if it is refused, or nobody can answer it now."""
+    """The interface to share states. Each request fails with `ShareRefused` if it is refused, or no coordinator is available."""
 
     def __init__(self, cluster: ClusterView, replicas: Replicas, links: Links, clock: DatedClock) -> None:
         shards = Shards(lambda index, replica: ShareStateShard(index, replica, clock), clock)
@@ -265,7 +266,7 @@ class ShareStates(CoordinatedTopic[ShareStateShard]):
         serve(CALL, self.here, FORM)
 
     def here(self, what: str, rows: Sequence[StateRow]) -> Deferred[list[StateResult]]:
-        """Answer for the states that this node has."""
+        """Serve a request for the states that this node owns."""
 
         async def answer() -> list[StateResult]:
             waits = [maybeDeferred(self._do, what, row) for row in rows]
@@ -310,7 +311,7 @@ def _refused(failure: Failure) -> StateResult:
 
 
 class ShareGroupStates:
-    """Lets share groups begin and end with partitions, for the coordinators of those groups. Both tell an error code for each, or 0."""
+    """Initializes and deletes share partition states for group coordinators. Both return an error code per partition, or 0."""
 
     log = Logger()
 
@@ -323,7 +324,7 @@ class ShareGroupStates:
         return self._ask("begin", [[*_key(group, row.place), group.epoch, row.start, *row.spans] for row in rows])
 
     def end(self, group: ShareGroup, places: Iterable[TopicIdPartition]) -> Deferred[list[int]]:
-        """The group has nothing to do with these partitions any more."""
+        """Delete the group's states for these partitions."""
         return self._ask("end", [[*_key(group, place)] for place in places])
 
     def _ask(self, what: str, rows: Sequence[StateRow]) -> Deferred[list[int]]:

@@ -60,8 +60,9 @@ class TransactionShard(Shard):
         """Records of complete transactions. They go in front of the next record."""
         self.rows: dict[str, Transaction] = {}
         self.ongoing: dict[str, float] = {}
-        """Ids with an open transaction, and when that has been open for too long. The wall clock, which somebody may set, does not count
-        while this node coordinates."""
+        """The IDs with an open transaction, and when each times out. While this node coordinates, the wall clock is not
+        used, since it may be set.
+        """
         self.ending: set[str] = set()
         """Ids whose transactions still need markers."""
         self._changing: set[str] = set()
@@ -95,7 +96,7 @@ class TransactionShard(Shard):
                 self.ending.add(name)
 
     def _left_ms(self, row: Transaction) -> int:
-        """How long a transaction may be open yet, that this coordinator has found or has seen begin."""
+        """The time left until a transaction times out, whether this coordinator loaded it or saw it begin."""
         return row.timeout_ms - min(max(self.wall_ms() - row.started_ms, 0), row.timeout_ms)
 
     def change(self, name: str, transition: Transition) -> Deferred[Transaction]:
@@ -123,9 +124,10 @@ class TransactionShard(Shard):
         return self._store(name, row).addCallback(lambda _none: row)
 
     def complete(self, name: str) -> None:
-        """All partitions of the id's transaction have their markers.
+        """Complete a transaction whose partitions all have their markers.
 
-        That counts at once. If its record is lost, so is every later one of the id, and the next coordinator only sends the markers again.
+        This takes effect immediately. If its record is lost, so are all later ones for the ID, and the next coordinator
+        merely resends the markers.
         """
         row = transitions.complete(self.rows[name], self.wall_ms())
         if not self._unwritten:
@@ -188,17 +190,17 @@ def _size(name: str, row: Transaction | None) -> int:
 
 ENTER_CALL = "enter_transaction"
 ENTER_S, ENTER_AGAIN_S = 2.0, 0.02
-"""Seconds for which a coordinator that cannot say yet is asked again, and between two questions."""
+"""Seconds for which an unready coordinator is retried, and the interval between attempts."""
 LOADING_S = 1.0
 """Seconds that a producer's request waits for its shard to load. After a retriable error, clients would wait at least half a second."""
 SETTLED_S = 0.5
 """Seconds that a new transaction waits for the previous one to complete, before its client gets a retriable error."""
 TRIES = 5
-"""Questions about one batch while markers come."""
+"""The maximum number of verifications of one batch while markers keep arriving."""
 AGAIN = frozenset((
     errors.COORDINATOR_LOAD_IN_PROGRESS, errors.COORDINATOR_NOT_AVAILABLE, errors.NOT_COORDINATOR, errors.CONCURRENT_TRANSACTIONS,
 ))  # fmt: skip
-"""Answers that may be others in a moment."""
+"""The retriable error codes."""
 MAX_TRANSACTION_TIMEOUT_MS = 900_000
 """transaction.max.timeout.ms: no transaction may be open for longer."""
 
@@ -218,7 +220,7 @@ class TransactionCoordinators(CoordinatedTopic[TransactionShard]):
         self._producer_ids = ProducerIds(lambda count: cluster.submit(AllocateProducerIds(cluster.me.node, count)))
 
     def serve_peers(self, serve: ServeCall) -> None:
-        """Answer other nodes: coordinators that end transactions here, and partitions whose producers have theirs here."""
+        """Register the peer calls: markers from other coordinators, and verifications from other partition leaders."""
         serve(MARKERS_CALL, self.markers.write, [MARKER_FORM])
         serve(ENTER_CALL, self._entered, (str, int, int, [(str, int)], bool))
 
@@ -252,7 +254,7 @@ class TransactionCoordinators(CoordinatedTopic[TransactionShard]):
         return False
 
     async def add(self, name: str, asker: ProducerEpoch, places: Iterable[TransactionPartition]) -> Transaction:
-        """The transaction has records in these partitions. Quick producers ask while their last one still gets its markers."""
+        """Add partitions to the transaction. Fast producers send this while their previous transaction is still getting its markers."""
         await self.shard(name).settle(name)
         now_ms = self._clock.wall_ms()
         return await self._change(name, lambda row, _id: transitions.add(row, asker, places, now_ms))
@@ -292,10 +294,11 @@ class TransactionCoordinators(CoordinatedTopic[TransactionShard]):
     async def admit(
         self, replica: Replica, place: TopicPartition, name: str, asker: ProducerEpoch, *, add: bool
     ) -> None:
-        """See that a partition that is led here may take a batch of the producer's transaction.
+        """Verify that a locally led partition may accept a batch of the producer's transaction.
 
-        A marker that comes while the coordinator is asked may end the transaction of which it spoke, and the batch would open one that
-        nobody ends. So the coordinator is asked again then.
+        A marker that arrives during the verification may end that transaction, and the batch would then open a hanging
+        one. So the verification is repeated in that case.
+
         :raises TransactionRefused: see `enter`.
         """
         ends = replica.producers.state.transactions.last_ends
@@ -323,7 +326,7 @@ class TransactionCoordinators(CoordinatedTopic[TransactionShard]):
     def _entered(
         self, name: str, producer_id: int, epoch: int, places: list[TransactionPartition], add: bool
     ) -> Deferred[int]:
-        """This node's answer: Kafka's code."""
+        """Handle a peer's verification request, and return a Kafka error code."""
 
         async def answer() -> int:
             asker, wanted = ProducerEpoch(producer_id, epoch), [(topic, index) for topic, index in places]
@@ -339,11 +342,12 @@ class TransactionCoordinators(CoordinatedTopic[TransactionShard]):
         return Deferred.fromCoroutine(answer())
 
     async def _confirm(self, shard: TransactionShard) -> None:
-        """Make sure that this node still coordinates, where it answers without a write to its log.
+        """Confirm that this node is still the coordinator, before a response that needs no write to its log.
 
-        If another node does, the producer may be in its next transaction: this one would call that committed, let a late batch in, or say
-        that the producer was fenced.
-        :raises TransactionRefused: another one may.
+        If another node is, the producer may be in its next transaction. This node would then report that one as
+        committed, admit a late batch, or report the producer as fenced.
+
+        :raises TransactionRefused: another node may be the coordinator.
         """
         try:
             await shard.replica.confirmed()
@@ -411,7 +415,7 @@ class Ending:
 
 
 class MarkerSender:
-    """Tells the partitions of decided transactions how those have ended, until each partition has its marker.
+    """Sends the markers of decided transactions, retrying until each partition has its own.
 
     The markers of many transactions for partitions that one node leads travel in one call. A transaction is complete when all its
     partitions have theirs. Partitions whose topics were deleted meanwhile need none.
@@ -438,7 +442,7 @@ class MarkerSender:
         self._soon = False
 
     def send(self, shard: TransactionShard, names: Iterable[str]) -> None:
-        """These transactions are decided: see that they end."""
+        """Start sending the markers of these decided transactions."""
         for name in names:
             known = self._endings.get((shard.index, name))
             if known is None or known.shard is not shard or known.row is not shard.rows[name]:
@@ -448,7 +452,7 @@ class MarkerSender:
                     self._clock.callLater(0, self._round)
 
     def tick(self, now: float) -> None:
-        """Time passes: try again what could not be sent."""
+        """Retry the markers that could not be sent."""
         if self._endings and now >= self._again_at and not self._soon:
             self._round()
 
@@ -506,7 +510,7 @@ class MarkerSender:
             self._complete(ending)
 
     def _find(self, missing: list[tuple[Ending, TransactionPartition]]) -> None:
-        """Their topics are deleted, or this node has not heard of them yet: the controller knows."""
+        """Ask the controller about unknown partitions: their topics are either deleted or not known here yet."""
         controller = self._cluster.controller
         if controller is None:
             return
@@ -528,7 +532,7 @@ class MarkerSender:
 
 
 LATE_S, EXPIRY_S = 10.0, 3600.0
-"""Seconds between two looks at whose transactions are open for too long, and at which ids are not used any more."""
+"""Seconds between checks for timed-out transactions, and between checks for expired IDs."""
 EXPIRY_MS = 7 * 24 * 3_600_000
 """transactional.id.expiration.ms: ids go so long after their last use."""
 PORTION = 1_000
@@ -536,7 +540,7 @@ PORTION = 1_000
 
 
 class TransactionShards(Shards[TransactionShard]):
-    """All transactional ids that this node coordinates, and what time does to them.
+    """All transactional ids that this node coordinates, with their timeouts and expiry.
 
     `sender` ends their transactions in the partitions.
     """
@@ -571,7 +575,7 @@ class TransactionShards(Shards[TransactionShard]):
             done.addErrback(lambda failure: failure.trap(TransactionRefused) and None)  # it is looked at again
 
     def _forget_old(self) -> Iterator[None]:
-        """Goes on a little at each step."""
+        """Delete expired IDs, a portion at each step."""
         for shard in self.all():
             names = iter(list(shard.rows))
             while some := list(islice(names, PORTION)):
@@ -601,16 +605,16 @@ class TransactionalOffsets(Protocol):
     """The store of offsets that are pending in open transactions."""
 
     def takes_markers(self, place: TopicPartition) -> bool:
-        """Does it know all that the partition holds, so that a marker may follow?"""
+        """Whether the partition's offsets are fully loaded, so that a marker may follow."""
 
     def transaction_ended(self, place: TopicPartition, producer_id: int, committed: bool) -> None:
-        """A marker is committed there."""
+        """Called when a marker is committed in the partition."""
 
 
 class MarkerWriter:
-    """Ends transactions in the partitions that this node leads, as their coordinators say.
+    """Writes coordinators' transaction markers to the partitions that this node leads.
 
-    Who asks again for a marker that is not committed yet waits for the same one.
+    A repeated request for a marker that is not committed yet waits for the same one.
     """
 
     def __init__(
@@ -661,7 +665,7 @@ class MarkerWriter:
 
 
 class MarkerCall:
-    """The markers that one call has asked for. It is answered when all have their codes, or after `RESPONSE_TIMEOUT_S`."""
+    """The markers of one peer call. It completes when all have their error codes, or after `RESPONSE_TIMEOUT_S`."""
 
     def __init__(self, rows: list[MarkerRow], clock: Clock) -> None:
         self.done: Deferred[list[int]] = Deferred()

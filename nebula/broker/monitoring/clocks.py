@@ -32,23 +32,23 @@ EVERY_S, ACCOUNT_S = 10.0, 50.0
 RESPONSE_TIMEOUT_S = 4.0
 """A slower response says too little about when the time was read."""
 UNKNOWN_MS = 1 << 42
-"""The doubt of a node that has heard nobody yet: more than the time since 1970."""
+"""The clock uncertainty of a node that has heard from no peer yet: more than the time since 1970."""
 
 
 def uptime() -> float:
-    """Seconds that go on while the machine sleeps, as its wall clock does."""
+    """Monotonic seconds that keep advancing while the machine is suspended, as its wall clock does."""
     return time.clock_gettime(getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC))
 
 
 class ClusterClock(NodeClock):
-    """A node's `DatedClock`. `look` is to be called about once a second."""
+    """A node's `DatedClock`. `tick` must be called about once a second."""
 
     def __init__(self, me: NodeName, reactor: Clock, monotonic: Callable[[], float], wall: Callable[[], float]) -> None:
         super().__init__(reactor, monotonic, wall)
         self._machine = machine_of(me)
         self._steady = uptime if monotonic is time.monotonic else monotonic
         self._zeros: dict[NodeName, float | None] = {}
-        """For each node that has answered: its time when the steady clock was 0. None if it does not tell."""
+        """For each node that has responded, its wall time when the steady clock was 0. None if it does not report its time."""
         self._votes: list[float] = []
         """The same for each other machine, sorted."""
         self._low, self._high = -math.inf, math.inf
@@ -81,7 +81,7 @@ class ClusterClock(NodeClock):
         return {self._machine: self.wall_s() - now, **others}
 
     def tick(self, links: Links, nodes: Collection[NodeName]) -> None:
-        """Ask those of the cluster's `nodes` for their time whose turn it is."""
+        """Request the time from those of `nodes` that are due."""
         now, zero = self.seconds(), self.wall_s() - self._steady()
         if abs(zero - self._own_zero) > ALIKE_S:  # the others may be set about now, too
             self._eager_until = now + EVERY_S
@@ -117,7 +117,9 @@ class ClusterClock(NodeClock):
             self._count()
 
     def _by_machine(self) -> dict[NodeName, float]:
-        """Of a machine's workers, the one that answered last counts: another may be away since before its clock was set."""
+        """The clock offset of each machine, from the worker that responded last: another may have been down since
+        before the clock was set.
+        """
         newest_last = sorted(self._zeros.items(), key=lambda each: self._due.get(each[0], -math.inf))
         return {machine_of(name): zero for name, zero in newest_last if zero is not None}
 

@@ -1,5 +1,4 @@
-"""Health: is this node alive, and is it ready? A node is ready when it has joined, and its replicas have all that their leaders had
-when they were asked."""
+"""Liveness and readiness. A node is ready when it has joined, and its replicas have everything that their leaders had when asked."""
 
 from __future__ import annotations
 
@@ -23,10 +22,10 @@ from nebula.errors.words import counted
 from nebula.model import GroupID, NebulaError, NodeName, Offset, Voter
 
 GRACE_S = 1.0
-"""Seconds for a replica to get to where its leader was. Under load some records are always on their way, and that is no lag."""
+"""Seconds for a replica to reach its leader's earlier position. Under load some records are always in flight, which is not lag."""
 STEP_S = 0.05
 UNITS = 1
-"""Work of a look at one replica. It takes longer than that, but a node that starts has few turns to spare."""
+"""The work units of checking one replica. It really takes longer, but a starting node has few reactor turns to spare."""
 LOST_DISK = "a new disk; the old one has the vote"
 FIRST_WARNING_S = 5.0
 WARN_EVERY_S = 60.0
@@ -35,7 +34,7 @@ SHOWN = 5
 
 
 class Health:
-    """Answers /healthz, /readyz, and the supervisor."""
+    """Serves /healthz, /readyz, and the supervisor's checks."""
 
     log = Logger()
 
@@ -71,7 +70,7 @@ class Health:
         self._disk_failed = True
 
     def samples(self) -> Iterator[Sample]:
-        """Whether the node is ready, and what has no leader."""
+        """Metrics: readiness, and partitions without a leader."""
         yield "nebula_ready", (), float(self._cluster.caught_up and not self._stopping)
         unled, reached = Counter[str](), set[Voter | None]()
         for group, replica in self._replicas.groups.items():
@@ -169,8 +168,9 @@ class Health:
         return replica is not None and replica.end.offset < goal
 
     async def _unfit(self) -> list[tuple[GroupID, str]]:
-        """Replicas of this node that do not count yet, with their names. Their partitions have one voter less than it seems. If the next
-        node were stopped now, they might lose their majority."""
+        """This node's replicas that do not count as voters yet, with their names. Their partitions have one voter fewer
+        than it seems, and could lose their majority if another node were stopped.
+        """
         node, controller = self._cluster.me.node, self._replicas.groups.get(CONTROLLER)
         found: list[tuple[GroupID, str]] = []
         if (
@@ -233,8 +233,9 @@ class Health:
         ]
 
     async def _led(self, groups: Iterable[GroupID], deadline: float) -> None:
-        """Wait until all of them have a leader, or until the deadline. What has one is not looked at again: while a node starts there may
-        be thousands without, for long."""
+        """Wait until all these groups have a leader, or until the deadline. A group with a leader is not checked again:
+        a starting node may have thousands without one, for a long time.
+        """
         waiting, pace = list(groups), Pace(Turns(self._clock))
         while waiting:
             group = waiting[-1]
@@ -267,7 +268,7 @@ class Health:
     async def _ask(
         self, asks: dict[NodeName, list[GroupID]], goals: dict[GroupID, Offset]
     ) -> dict[NodeName, NebulaError]:
-        """Add what the leaders answer to `goals`. Returned are those that do not answer, and why."""
+        """Add the leaders' responses to `goals`. Return the leaders that did not respond, with the errors."""
         silent: dict[NodeName, NebulaError] = {}
         for leader, groups in asks.items():
             try:

@@ -37,7 +37,7 @@ MAX_PROBLEMS_PER_KIND = 20
 """The maximum number of problems of one kind that a node reports."""
 LOOK_S = 10.0
 FILLS = 0.9
-"""From here on a disk is said to fill up."""
+"""The disk usage from which a disk counts as filling up."""
 PACE_S, LEAST_PACE_S, FULL_SOON_S = 3 * 3600, 3600, 12 * 3600
 """The pace at which a disk fills is that of the last three hours, and is believed after one. Half a day's warning is enough."""
 UNREAD_S = 300.0
@@ -81,7 +81,7 @@ def unread(group: AnyGroup, lags: Sequence[PartitionLag], now_ms: int) -> str | 
 
 
 class HealthChecks:
-    """Those of one node. `look` is to be called about once a second."""
+    """The health checks of one node. `tick` must be called about once a second."""
 
     def __init__(
         self,
@@ -95,7 +95,7 @@ class HealthChecks:
         certificates: Callable[[], Iterable[OwnCertificates]],
         room: Callable[[], tuple[int, int]],
     ) -> None:
-        """`room` gives the free bytes of the disk, and all."""
+        """`room` returns the disk's free and total bytes."""
         self._clock = clock
         self._cluster = cluster
         self._replicas = replicas
@@ -112,7 +112,7 @@ class HealthChecks:
         """When each was first seen. Followers note it too, so that a new leader knows."""
 
     def tick(self) -> None:
-        """Note what is judged by how long it lasts."""
+        """Sample the conditions that are judged by their duration."""
         self._clock.tick(self._links, self._cluster.state.nodes)
         now = self._clock.seconds()
         if now >= self._next:
@@ -155,7 +155,7 @@ class HealthChecks:
             yield "nebula_certificate_left_seconds", (), round(min(ends) - self._clock.wall_ms() / 1000)
 
     def refusals(self) -> list[str]:
-        """Why no client gets through one of the node's listeners, for /readyz."""
+        """The reasons why a listener rejects all clients, for /readyz."""
         now = self._now()
         return [
             f"the certificate in {own.place} has ended: clients refuse it"

@@ -199,7 +199,7 @@ class MetricsSnapshot:
         self.histograms: list[tuple[str, Labels, list[tuple[str, int]], float]] = []
 
     async def take(self, source: NodeSource, rest: Callable[[], Awaitable[object]]) -> None:
-        """Take them, with a rest after each SLICE."""
+        """Collect the samples, yielding to the reactor after each SLICE."""
         for number, (name, labels, value) in enumerate(source.samples(), 1):
             if isinstance(value, int | float):
                 self.values.append((name, labels, value))

@@ -57,7 +57,7 @@ class NodeSource(Protocol):
         """Empty, or why it does not work."""
 
     def ready(self) -> Deferred[list[str]]:
-        """What is missing; empty when it is ready. Never fails."""
+        """Fire with the reasons why the node is not ready; empty if it is. Never fails."""
 
     def samples(self) -> Iterable[tuple[str, Labels, float | Durations]]:
         """(metric, label values, value); a distribution for a histogram."""

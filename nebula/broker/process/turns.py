@@ -29,7 +29,7 @@ AT_ONCE = 64
 
 
 class TurnEndHooks:
-    """What the broker adds to a Twisted reactor: a monotonic clock, and hooks that the reactor runs at the end of each turn.
+    """The broker's additions to a Twisted reactor: a monotonic clock, and hooks that run at the end of each iteration.
 
     Rules: A hook runs before the reactor next waits for anything, wherever it was registered, in a timed call too. A hook that raises is
     logged and does not stop the others. Hooks that register hooks cannot keep the reactor from its sockets.

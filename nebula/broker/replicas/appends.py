@@ -44,7 +44,7 @@ CommitCallback = Callable[[Offset, Exception | None], None]
 
 
 class CommitWaiters:
-    """The publishes that wait for their place in a log to be committed, in log order.
+    """The writes that wait for their log position to be committed, in log order.
 
     They need no bound of their own: each stands for a batch that Raft accepted, and Raft refuses batches once too many bytes are
     uncommitted.
@@ -68,14 +68,14 @@ class CommitWaiters:
             row.insert(bisect_right(row, end, key=itemgetter(0)), (end, done, value))
 
     def advance(self, commit: Position) -> None:
-        """Make the calls whose place is at or before `commit`, in log order."""
+        """Run the callbacks whose position is at or before `commit`, in log order."""
         row = self.row
         while row and row[0][0] <= commit:
             _, done, value = row.popleft()
             done(value, None)
 
     def drop(self, place: Position, make_error: Callable[[], Exception]) -> None:
-        """Fail the calls whose place is at or before `place`, in log order."""
+        """Fail the callbacks whose position is at or before `place`, in log order."""
         row = self.row
         while row and row[0][0] <= place:
             _, done, value = row.popleft()
@@ -108,11 +108,13 @@ class StrictWaiters(CommitWaiters):
 
 
 MAX_WAITS = 1000
-"""DeleteRecords that wait for one partition's followers; each costs a connection its next answer already."""
+"""The maximum number of DeleteRecords requests waiting for one partition's followers. Each already delays its
+connection's responses.
+"""
 
 
 class TooManyWaits(NebulaError):
-    """So many calls wait for this partition's log to begin later that one more is refused."""
+    """Too many requests are already waiting for this partition's log start to advance."""
 
     code = "NEB-2110"
 
@@ -145,7 +147,7 @@ class LogStartAgreement:
         return bool(self._waits)
 
     def advance(self, raft: RaftNode) -> None:
-        """Answer the calls that waited for a majority."""
+        """Complete the requests whose log start a majority has reached."""
         if self._waits and raft.lead is not None:
             agreed = raft.lead.agreed_start
             over = [done for offset, done in self._waits if offset <= agreed]
@@ -230,7 +232,7 @@ class ReplicaProducers:
         producer for at least that long, and the next leader recognises its retries. The records' timestamps cannot be used: a producer
         may send records of last year.
         """
-        self.state.transactions.commit(high)  # it is asked for that only where somebody reads
+        self.state.transactions.commit(high)  # otherwise this happens only on reads
         self.state.transactions.aborted.forget(self._log.log_start)
         marks, before = self._marks, 0
         while marks and now - marks[0][0] >= after:

@@ -44,11 +44,11 @@ from nebula.raft.leader import majority
 from nebula.raft.messages import AppendReply
 
 SleepQuestion = tuple[GroupID, int, tuple[int, int], int]
-"""A group as its leader sees it: number, term, end, where the log shall start."""
+"""A leader's view of a group: its ID, term, end, and desired log start."""
 LOOK_S = 0.25
 """Seconds between two attempts to make awake groups dormant. A group is idle if nothing was appended for so long."""
 AT_ONCE = 500
-"""Groups of one question: some 30 kB, and a few milliseconds on either side."""
+"""Groups per peer call: about 30 kB, and a few milliseconds on each side."""
 
 
 class Dormancy:
@@ -95,7 +95,7 @@ class Dormancy:
 
     @property
     def has_work(self) -> bool:
-        """Do groups wait for an election, or nodes for a greeting? Each tick takes some of them."""
+        """Whether any groups are waiting for an election, or nodes for a greeting. Each tick handles some."""
         return bool(self._greetings or self.election_queue)
 
     # ── who is there ────────────────────────────────────────────────────────────────────────────────────────────────
@@ -143,7 +143,7 @@ class Dormancy:
     # ── who is back ─────────────────────────────────────────────────────────────────────────────────────────────────
 
     def met(self, voter: Voter, opening: bool = False) -> None:
-        """A node was met, perhaps with another disk than before: then it leads nothing any more, and will never say so."""
+        """Handle a node's hello. If its disk has changed, it has lost all its leaderships and will never report that."""
         self._presence.met(voter, opening)
         self.election_queue.lost(voter.node)
         self.greet(voter.node)
@@ -279,7 +279,7 @@ class Dormancy:
         return self._others.call(voter.node, "rest", [list(self._replicas.me), list(map(sleep_question, replicas))])
 
     def asked(self, leader: Voter, rows: Iterable[Any]) -> list[GroupID]:
-        """Answer a leader's question with the groups that must stay awake, because this node sees them in another state."""
+        """Respond to a leader with the groups that must stay awake, because this node sees them in another state."""
         return [row[0] for row in rows if not self._agrees(leader, *row)]
 
     def _agrees(self, leader: Voter, group: GroupID, term: int, end: Any, start: int) -> bool:
@@ -324,18 +324,20 @@ ABREAST = 100
 stall the reactor.
 """
 UNLED = 300
-"""Groups awake without a leader, whoever woke them, or with a new one here that has not got them to sleep yet. Beyond that no more are
-woken: what they say to each other must not take longer than their timeouts, and a node that hardly runs keeps all of them awake."""
+"""The limit on awake groups that have no leader, or a new local leader that has not made them dormant yet. Beyond it no
+more are woken: their messages must not take longer than their timeouts, and an overloaded node keeps them all awake.
+"""
 TRICKLE = 10
-"""Elections begun here whatever others do."""
+"""The number of elections that this node starts regardless of load."""
 AWAKE = 50
 """While this node opens its replicas, no more elections are begun than keep so many groups awake: they would hold it up, and most of the
 other nodes open theirs at the same time."""
 LATE_S, SLOWER = 0.3, 0.8
-"""Seconds between two ticks after which a node holds fewer elections at a time, and by how much: an election takes several turns, and
-where they are long its timeouts are missed."""
+"""The tick interval beyond which a node reduces its concurrent elections, and the factor. An election takes several
+reactor turns, and misses its timeouts if these are slow.
+"""
 SILENT = 2.0
-"""Election timeouts more that a node is waited for whose process may run."""
+"""Extra election timeouts to wait for a silent node whose process may still be running."""
 WITH_TRAFFIC = 0.25
 """Election timeouts that a steady group with traffic waits for a silent leader, and for a voter whose turn comes first. The other
 followers have noticed the silence by then."""
@@ -373,7 +375,7 @@ class ElectionQueue:
         self._yielded: set[GroupID] = set()
         """Groups that were left to a voter whose turn comes first. This happens once for each."""
         self._abreast = float(ABREAST)
-        """How many elections this node is up to at the moment."""
+        """The number of concurrent elections that this node can currently handle."""
         self._ticked = clock()
         self._standing: dict[GroupID, float] = {}
         """Groups that were woken for an election, and until when it counts as in progress."""
@@ -470,7 +472,7 @@ class ElectionQueue:
                 room -= 1
 
     def _is_others_turn(self, replica: Replica) -> bool:
-        """Should this replica wait? Yes without a majority, and once for a voter that is to stand first."""
+        """Whether this replica should wait: always without a majority, and once for a voter that should stand first."""
         raft, group = replica.raft, replica.group
         there = self._reachable(replica)
         if len(there) < majority(len(raft.voters)):

@@ -1,4 +1,4 @@
-"""ReplicaEnvironment: what replicas stand on. Real in a node, simulated in a test."""
+"""The dependencies of replicas: real in a node, simulated in a test."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ CallPeer = Callable[[NodeName, str, Any], Deferred[Any]]
 
 
 ServeCall = Callable[[str, Callable[..., Any], Any], None]
-"""Registers who answers a call of other nodes: its name, what answers it, and the form of its parameters (`network/peer_calls.py`)."""
+"""Registers a peer call: its name, its handler, and the schema of its parameters (`network/peer_calls.py`)."""
 
 
 class Hello(TypedDict):
@@ -34,7 +34,7 @@ class Hello(TypedDict):
     incarnation: str
     """Of its disk."""
     cluster: str
-    """Empty until it belongs to one."""
+    """The cluster ID; empty until the node belongs to one."""
     voters: list[list[str]]
     """The controller's first voters, as (node, incarnation), if the node was one of them."""
     members: list[NodeName]
@@ -45,11 +45,11 @@ class Hello(TypedDict):
     raft: NotRequired[int]
     """Raft's port, on the same host."""
     run: NotRequired[str]
-    """Of its process: another one each time that the node starts."""
+    """The ID of the node's process, which changes at each start."""
     said: NotRequired[int]
-    """How many hellos the process has said, with this one."""
+    """The sequence number of this hello within the process."""
     twin: NotRequired[str]
-    """Said to a process that is refused: where the one is that is listened to under the same name."""
+    """Sent to a refused process: the address of the accepted one with the same name."""
     full: NotRequired[bool]
     """Its disk is full: it does not want to lead."""
     opening: NotRequired[bool]
@@ -70,14 +70,14 @@ class ReplicaLinks(Protocol):
 
     def send(self, to: Voter, group: GroupID, message: Any) -> None: ...
     def flush(self) -> None:
-        """Let everything leave that was sent since the last call."""
+        """Flush everything that was sent since the last call."""
 
     def connected(self, voter: Voter) -> bool:
-        """Is this node connected to the one with this disk?"""
+        """Whether the voter's node is connected and has the voter's disk."""
 
     def call(self, name: NodeName, method: str, params: Any) -> Deferred[Any]: ...
     def beat(self) -> None:
-        """Tell every peer that this node lives."""
+        """Send a node-level heartbeat to every peer."""
 
 
 class Syncer(Protocol):
@@ -99,10 +99,10 @@ class ReplicaEnvironment:
     """Sync rounds of the journal of terms and votes; nobody's vote waits for a large write."""
     at_turn_end: Callable[[Callable[[], None]], None]
     clock: Callable[[], float]
-    """Seconds of a clock that only goes on."""
+    """Seconds on a monotonic clock."""
     rng: random.Random
     stirred: Callable[[], None] = lambda: None
-    """Something has begun that needs ticks: the next one must not wait as long as on an idle node."""
+    """Called when something needs ticks, so that the next one comes sooner than on an idle node."""
     space: DiskSpace = field(default_factory=Unlimited)
     background: Background = field(default_factory=ImmediateBackground)
     """For files that nobody waits for."""

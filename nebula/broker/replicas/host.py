@@ -1,7 +1,7 @@
-"""ReplicaHost: the replicas of one disk, with all that carries them, put together once.
+"""Assembles the replicas of one disk and everything that drives them.
 
-The node, the simulator, the tests and the benchmarks build this same host. They differ in the environment that it has: a real disk and
-sockets, or simulated ones. So what is simulated is what runs, joints included.
+The node, the simulator, the tests and the benchmarks all build this host, and differ only in its environment: a real
+disk and sockets, or simulated ones. So the simulation covers the production code, including its wiring.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ TICKED_EASILY, MAX_TICK_S = 200, 0.05
 """Where more groups are awake, they are ticked less often: a tick of a thousand takes some milliseconds. At most this long
 between two ticks: heartbeats are late by half their interval then, and elections by a twentieth of their timeout."""
 TICK_CALM, TICK_IDLE = 0.1, 0.2
-"""At most so long where all is well, and where all partitions sleep too: groups and transactions go by the same ticks."""
+"""The maximum tick interval on a healthy node, and when all partitions are dormant too. Groups and transactions use the same ticks."""
 
 UNREACHED = 2.0
 """Election timeouts without a majority in reach until this node gives up the sleeping groups that it leads."""
@@ -104,11 +104,11 @@ class ReplicaHost:
         self.doubted_leaders.tick()
 
     async def hand_over(self, clock: Clock) -> None:
-        """Before a stop: transfer every leadership that a node which is there can take, and wait until others lead.
+        """Before shutdown, transfer every leadership that a live node can take, and wait until others lead.
 
-        All that was published here is committed before, so its clients are answered. A transfer that was given up is begun again. Sleeping
-        groups are woken by it, so they go as fast as others fall asleep. If there are very many, the last find a leader when this node
-        has ended (`dormancy.py`).
+        All local writes are committed first, so their clients get responses. An abandoned transfer is restarted.
+        Transfers wake dormant groups, so these go only as fast as others become dormant. If there are very many, the
+        last ones elect a leader after this node has exited (`dormancy.py`).
         """
         deadline, active = clock.seconds() + HAND_OVER_S, self.replicas.active
         while clock.seconds() < deadline:
@@ -131,7 +131,9 @@ class ReplicaHost:
         self.presence.died(name)
 
     def gossip_lost(self, name: NodeName) -> None:
-        """Gossip takes `name` for dead. On a busy machine it loses datagrams: a node that is heard lives."""
+        """Handle gossip's report that `name` is dead. Gossip loses datagrams on a busy machine, so a node that is still
+        heard counts as alive.
+        """
         if not self.presence.hears(name):
             self.died(name)
 
@@ -212,7 +214,7 @@ class DoubtedLeaders:
 
 
 PATIENCE_S = 0.3
-"""A node that has not answered by then may hang: the groups wake, and find out."""
+"""A node that has not responded by then may be hung, so the groups wake to find out."""
 
 
 @dataclass(eq=False)
@@ -222,7 +224,7 @@ class Confirmation:
     replica: Replica
     term: Term
     missing: int
-    """So many voters must still agree."""
+    """The number of voters that must still agree."""
     waits: list[Deferred[None]]
     until: float
 

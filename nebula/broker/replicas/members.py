@@ -57,7 +57,7 @@ class Members:
 
     @property
     def may_stand(self) -> bool:
-        """May this replica be elected at all? Not while its disk has less than it once promised."""
+        """Whether this replica may be elected. It may not while its disk has less than it once acknowledged."""
         return self._raft.elector.eligible
 
     def progress(self, voter: Voter) -> Position:
@@ -65,7 +65,7 @@ class Members:
         return self._raft.progress(voter)
 
     def has_caught_up(self, voter: Voter) -> bool:
-        """Does `voter` have all that is committed?"""
+        """Whether `voter` has all committed entries."""
         return self._raft.progress(voter) >= self._raft.commit
 
     def silence(self, voter: Voter) -> float:
@@ -105,7 +105,7 @@ class Members:
 
     @property
     def transferring(self) -> bool:
-        """Is leadership being handed to another voter?"""
+        """Whether a leadership transfer is in progress."""
         return self._raft.lead is not None and self._raft.lead.target is not None
 
     def keep_leadership(self) -> None:
@@ -120,7 +120,7 @@ class Members:
         self._touch()
 
     def stand(self) -> None:
-        """Ask for votes now; whoever hears a leader refuses."""
+        """Start an election now. Voters that are in contact with a leader refuse."""
         self._wake()
         self._raft.campaign()
         self._touch()

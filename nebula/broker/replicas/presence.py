@@ -19,7 +19,7 @@ from nebula.raft import RaftSettings
 from nebula.raft.leader import majority
 
 LATE_BEATS = 3
-"""Heartbeat intervals between two looks of this node, after which it does not judge others by what it has read so far."""
+"""If this node's own tick is more heartbeat intervals late than this, it does not judge others by what it has read so far."""
 PresenceChanged = Callable[[set[NodeName], set[NodeName]], None]
 """Called with the nodes that have fallen silent and those that are back."""
 
@@ -34,7 +34,7 @@ class Presence:
         self._heartbeat = settings.heartbeat
         self._looked = clock()
         self._late = False
-        """At the last look this node itself was late: what others said may lie in its buffers."""
+        """Whether this node itself was late at the last tick, so that peers' messages may be unread."""
         self._watchers: list[PresenceChanged] = []
         self.silent: set[NodeName] = set()
         self._disks: dict[NodeName, str] = {}
@@ -54,7 +54,7 @@ class Presence:
         (self.opening.add if opening else self.opening.discard)(voter.node)
 
     def tick(self) -> None:
-        """Called at each heartbeat of this node: who has fallen silent, and who is back?"""
+        """Update which nodes are silent and which are back. Called at each heartbeat of this node."""
         now = self._clock()
         late, self._looked = now - self._looked > LATE_BEATS * self._heartbeat, now
         self._late = late and not self._late
@@ -75,25 +75,25 @@ class Presence:
     # ── questions ───────────────────────────────────────────────────────────────────────────────────────────────────
 
     def hears(self, name: NodeName) -> bool:
-        """Has `name` said anything within the last election timeout?"""
+        """Whether `name` has sent anything within the last election timeout."""
         return self._clock() - self._links.heard.get(name, float("-inf")) <= self._timeout
 
     def there(self, name: NodeName) -> bool:
-        """Was `name` heard since this node's start, and is it not silent?"""
+        """Whether `name` has been heard from since this node started, and is not silent."""
         return name not in self.silent and name in self._links.heard
 
     def may_be_busy(self, name: NodeName) -> bool:
-        """Is `name` silent, without evidence that its process has ended?"""
+        """Whether `name` is silent without evidence that its process has exited."""
         return name in self.silent and self._links.heard.get(name, float("-inf")) > float("-inf")
 
     def lives(self, voter: Voter) -> bool:
-        """May this voter still be there? Not if its node is silent, or has come back with another disk."""
+        """Whether this voter may still be alive: its node is not silent, and has not returned with another disk."""
         return voter.node not in self.silent and self._disks.get(voter.node, voter.incarnation) == voter.incarnation
 
     def reaches_majority(self, me: Voter, voters: Collection[Voter]) -> bool:
-        """Are so many of `voters` reached that with this node, `me`, they are a majority?"""
+        """Whether this node, `me`, and the reachable `voters` form a majority."""
         return sum(voter == me or self.reached(voter) for voter in voters) >= majority(len(voters))
 
     def reached(self, voter: Voter) -> bool:
-        """Is the node with this disk there and connected?"""
+        """Whether the voter's node is connected, is not silent, and has the voter's disk."""
         return voter.node not in self.silent and self._links.connected(voter)

@@ -66,7 +66,7 @@ class Repairs:
                 self.begin(group, name, path, mark)
 
     def __contains__(self, group: GroupID) -> bool:
-        """Is `group` under repair, or due for it? Then nobody else may open its log."""
+        """Whether `group` is being repaired or scheduled for repair. Nothing else may open its log then."""
         return group in self._withdraw
 
     def __len__(self) -> int:

@@ -53,7 +53,7 @@ class ReplicaListener:
     """Each method does nothing unless it is overridden. `Replicas.listen` registers a listener for all replicas of a node."""
 
     def opened(self, replica: Replica) -> None:
-        """The replica is one of this node's now."""
+        """Called when a replica is opened on this node."""
 
     def closing(self, replica: Replica) -> None:
         """The replica's log is about to be closed: whatever uses its files must end now."""
@@ -62,16 +62,16 @@ class ReplicaListener:
         """The replica sees another leader, or another term, than `before`: (term, leader)."""
 
     def members_changed(self, replica: Replica) -> None:
-        """Others vote in the replica's group than before."""
+        """Called when the voters of the replica's group change."""
 
     def start_lags(self, replica: Replica) -> None:
-        """The replica's log begins before the place where its group wants it to. Repeated until it does not."""
+        """Called repeatedly while the replica's log starts before its group's desired start."""
 
     def appended(self, replica: Replica) -> None:
         """Records were appended to the replica's log. Only `Replicas` hears of this."""
 
     def rested(self, replica: Replica) -> None:
-        """Nothing is expected to happen to the replica: it needs no ticks (see `dormancy.py`)."""
+        """Called when the replica becomes dormant and needs no ticks (see `dormancy.py`)."""
 
     def woken(self, replica: Replica) -> None:
         """The replica needs ticks again."""
@@ -82,7 +82,7 @@ class ReplicaListener:
 
 
 class Replica(ReplicaState):
-    """Clients' calls use `append` (see `Appends`) and `read`; the drain calls `carry_out`."""
+    """One replica of a Raft group. Client requests use `append` (see `Appends`) and `read`; the drain calls `carry_out`."""
 
     def __init__(
         self,
@@ -103,7 +103,9 @@ class Replica(ReplicaState):
         self._listener = listener or ReplicaListener()
         self._machine: StateMachine | None = None
         self.unusual = True
-        """Something else has happened than the events of `SteadyState`, or is waited for: the drain has to look at everything."""
+        """Whether something other than the events of `SteadyState` has happened or is pending, so that the drain must
+        do a full pass.
+        """
         self.steady_state = SteadyState(self, drain)
         self.members = Members(raft, self.refresh, self.wake, self.touch)
         self.appends = Appends(self, drain)
@@ -142,7 +144,7 @@ class Replica(ReplicaState):
 
     @property
     def serving(self) -> bool:
-        """This replica may answer reads (durability rule 6): it was elected, and there is no reason to doubt that it leads still."""
+        """Whether this replica may serve reads (durability rule 6): it was elected, and its leadership is not in doubt."""
         return self._raft.serving and not self.stopped and not self._doubted
 
     @property
@@ -198,7 +200,7 @@ class Replica(ReplicaState):
 
     @property
     def awaited(self) -> float:
-        """The offset whose commit somebody in Python waits for first."""
+        """The lowest offset whose commit Python code is waiting for."""
         return 0 if self._watchers or self.raft.announce_commits else self.appends.awaited
 
     def unwatch(self, wake: Callable[[], None]) -> None:
@@ -224,11 +226,11 @@ class Replica(ReplicaState):
         self._reads_changed()
 
     def prefer(self, first: bool) -> None:
-        """Is this replica the one that should lead, if nobody does?"""
+        """Set whether this replica is the preferred leader when the group has none."""
         self.first_choice = first
 
     def admit(self, configs: Mapping[str, str]) -> Admission:
-        """Read what the topic lets in from its configs, and remember it in `admission` until they change."""
+        """Parse the topic's admission rules from its configs, and cache them in `admission` until they change."""
         self.admission = Admission.of(configs)
         if self.place is not None and self.place.topic in INTERNAL:  # the generic way refuses it
             self.admission = self.admission._replace(plain=False)
@@ -272,7 +274,7 @@ class Replica(ReplicaState):
 
     @property
     def cuts(self) -> int:
-        """How often a part of the log was given up since it was opened: what was read before may be something else now."""
+        """The number of truncations since the log was opened. After one, data that was read earlier may have changed."""
         return self.raft.cuts
 
     # ── what the node feeds in ──────────────────────────────────────────────────────────────────────────────────────
@@ -335,7 +337,7 @@ class Replica(ReplicaState):
         self._drain.mark(self)
 
     def step_down(self) -> None:
-        """Lead no more. A replica that sleeps goes on sleeping."""
+        """Give up leadership. A dormant replica stays dormant."""
         self.raft.become_follower(self.raft.term, None)
         self.recheck()
 
@@ -469,7 +471,7 @@ class Replica(ReplicaState):
         self._drain.mark(self)
 
     def _leadership(self) -> None:
-        """Report changes of leader and members, and fail the publishes that this replica accepted as leader of an earlier term."""
+        """Report changes of leader and members, and fail the writes that this replica accepted as leader of an earlier term."""
         raft = self.raft
         if self._led_term >= 0 and not (raft.lead is not None and raft.term == self._led_term):
             self._led_term = -1
@@ -576,7 +578,7 @@ class SteadyState:
         self._drain = drain
 
     def follow(self, sender: Voter, message: Append) -> bool:
-        """Write an append that just continues the log. False: there is more to it."""
+        """Write an append that simply continues the log. Return False if it needs the general path."""
         replica, drain = self._replica, self._drain
         following = replica.raft.following
         if replica.unusual or following is None or following.leader != sender or drain.stopped:
@@ -599,7 +601,7 @@ class SteadyState:
         return True
 
     def acknowledged(self, sender: Voter, message: AppendReply) -> None:
-        """A follower says how much it has on disk."""
+        """Handle a follower's acknowledgement of what it has on disk."""
         raft = self._replica.raft
         lead = raft.lead
         if lead is not None and message.term == raft.ballot.term:
@@ -648,7 +650,7 @@ class SteadyState:
 
 
 class Appends:
-    """The replica that leads accepts clients' batches here, and answers each when it is committed."""
+    """Accepts clients' batches on the leader, and acknowledges each when it is committed."""
 
     def __init__(self, replica: Replica, drain: Drain) -> None:
         self._replica = replica
@@ -736,7 +738,7 @@ class Appends:
         return self._replica.raft.lead is not None and self._replica.raft.lead.full
 
     def reserve(self, reserved: bool) -> None:
-        """Keep the room that the next commit makes for the publishes in the backlog, or open it to all."""
+        """Reserve the space that the next commit frees for batches under back-pressure, or open it to all."""
         if self._replica.raft.lead is not None:
             self._replica.raft.lead.reserve(reserved)
             self._drain.detach(self._replica)
@@ -747,16 +749,16 @@ class Appends:
 
     @property
     def awaited(self) -> float:
-        """Where the first batch ends that somebody waits for."""
+        """The end offset of the first batch that has a waiter."""
         return self._waiters.row[0][0].offset if self._waiters.row else math.inf
 
     def fail(self) -> None:
-        """Fail all publishes that wait: leadership is lost, and their clients ask the next leader."""
+        """Fail all pending writes: leadership is lost, and their clients retry at the next leader."""
         self._waiters.fail()
         self.strict.fail()
 
     def advance(self, commit: Position) -> None:
-        """Answer the publishes before `commit`."""
+        """Acknowledge the writes before `commit`."""
         if self._waiters.row:
             self._waiters.advance(commit)
         if self.strict.row and self._replica.raft.lead is not None:

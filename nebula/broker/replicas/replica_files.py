@@ -113,7 +113,7 @@ class ReplicaFiles:
         self._marks = SyncMarks(environment.disk, self._layout.marks)
 
     def exist(self, group: GroupID, name: str) -> bool:
-        """Has this node a log of `group`, whole or not?"""
+        """Whether this node has a log of `group`, complete or not."""
         return log_exists(self._disk, self._layout.log(group, name))
 
     def here(self) -> Iterator[tuple[GroupID, TopicPartition]]:

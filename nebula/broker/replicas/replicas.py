@@ -1,4 +1,4 @@
-"""Replicas: all replicas of a node. They are opened and deleted as the controller says, and time passes for them here."""
+"""All replicas of a node. They are opened and deleted as the controller decides, and are ticked here."""
 
 from __future__ import annotations
 
@@ -33,19 +33,21 @@ from nebula.storage.disk import is_full
 from nebula.storage.log import SEGMENT_BYTES
 
 CHECKPOINT_BYTES = 1 << 20
-"""Written since the last checkpoint before the next is worth its two fsyncs: what a start then reads at most, nearly."""
+"""Bytes written between checkpoints, which cost two fsyncs each. This is roughly the most that a start has to read."""
 DORMANT_PAUSE = 1.5
 """Election timeouts that this process may pause before it doubts that it still leads its idle groups. Their followers wait longer than
 that. Steady groups with traffic elect sooner, so they are doubted after any pause of more than one timeout."""
 AWAKE_PAUSE = 2.0
 """Election timeouts after which every group that is awake has held an election, if the other nodes are well."""
 LATE_S, EXCUSED = 0.05, 0.8
-"""A tick that comes later than this says that the node is behind with everything else too. Not all of it is excused: where
-every tick is late, a leader that is really gone must still be missed, if five times later."""
+"""A tick later than `LATE_S` shows that the node is behind with everything. Only the fraction `EXCUSED` of the delay is
+discounted: if every tick is late, a dead leader must still be detected, though five times later.
+"""
 CROWD, CROWD_BEAT = 300, 4
-"""More groups awake than this, and each leader beats this many times less often: a thousand groups that were all woken at
-once (their node came back, they are new) must not take so much of a busy machine that they never get to sleep again. Four
-heartbeats are less than half an election timeout."""
+"""With more than `CROWD` groups awake, leaders send heartbeats `CROWD_BEAT` times less often. A thousand groups woken
+at once (they are new, or their node came back) must not load a busy machine so much that they never become dormant
+again. Four heartbeats are less than half an election timeout.
+"""
 MAX_AWAKE_GROUPS = 1000
 """While more groups are awake, candidates wake no other: they ask again, in order. Otherwise nodes that hardly get on with thousands of
 elections would have more and more of them."""
@@ -56,7 +58,7 @@ checkpoint's three small files. And it writes at most so many, for supervisors k
 CLOSED_AT_ONCE = 200
 """The number of dormant replicas closed immediately on deletion. The others only stop, and are closed when their files are removed."""
 VISITED = 1000
-"""Replicas of one lot of `Replicas.visit`. They have not been used for a while, and each takes some microseconds."""
+"""Replicas per batch of `Replicas.visit`. They have not been used for a while, and each takes a few microseconds."""
 CHECKPOINTS_PER_TICK = 8
 """At most so many at once: they wait in one line with other background work."""
 
@@ -102,7 +104,7 @@ class Replicas(ReplicaListener):
         self.leading: dict[GroupID, TopicPartition] = {}
         """The partitions that are led here."""
         self._to_save = Rounds(self.groups)
-        """Whose turn it is for a checkpoint: the first few, if they are always busy, must not starve the rest."""
+        """Rotates checkpoints among the replicas, so that a few busy ones cannot starve the rest."""
         self._unopened: dict[GroupID, str] = {}
         """Replicas that could not be opened, and the reason that was logged."""
         self.without_room: set[GroupID] = set()
@@ -119,7 +121,7 @@ class Replicas(ReplicaListener):
         self.opening = False
         """This node has just started, and `reopen` is not through."""
         self.pauses = 0
-        """How often this process was found not to have run for an election timeout."""
+        """The number of times that this process was found to have paused for an election timeout."""
         self.afterwards = drain.afterwards
         """For what opens or closes replicas: see `Drain.afterwards`."""
 
@@ -224,7 +226,7 @@ class Replicas(ReplicaListener):
         self.without_room.add(group)
 
     def on_disk(self, group: GroupID, name: str) -> bool:
-        """Has this node a log of `group`, open or not?"""
+        """Whether this node has a log of `group`, open or not."""
         return self._files.exist(group, name)
 
     def reopen(self) -> Iterator[GroupID]:
@@ -304,7 +306,7 @@ class Replicas(ReplicaListener):
         down, and refuses the requests that were queued meanwhile like any late request. Where it is not, the others are asked first: a
         busy machine has such pauses, and elections of all that it leads would be the next one.
 
-        Returned is whether there was a pause; then time has passed for all replicas.
+        Returns whether there was a pause; if so, all replicas have been ticked.
         """
         now, timeout = self._clock(), self._settings.election_timeout
         pause = now - self._ticked
@@ -330,7 +332,7 @@ class Replicas(ReplicaListener):
         return self._ticked + self._settings.election_timeout
 
     def tick(self, late: float = 0.0) -> None:
-        """Let time pass for all replicas that are awake.
+        """Tick all replicas that are awake.
 
         :param late: by how many seconds this tick comes later than it was due. This node did not listen in that time, so it is no
             evidence against a leader. On a busy machine such elections would make it busier still.
@@ -351,17 +353,17 @@ class Replicas(ReplicaListener):
 
     @property
     def is_changing(self) -> bool:
-        """Are replicas being opened or visited, or files deleted?"""
+        """Whether replicas are being opened or visited, or files are being deleted."""
         return self.opening or bool(self._removal or self._visits)
 
     @property
     def disk_full(self) -> bool:
-        """Do the replicas of this node get no records, for want of room?"""
+        """Whether the disk is full, so that this node's replicas accept no records."""
         return self._drain.space.full
 
     @property
     def crowded(self) -> bool:
-        """Are so many groups awake that no more should be woken now?"""
+        """Whether so many groups are awake that no more should be woken now."""
         return self._settings is self._crowded
 
     def _pace(self) -> None:
@@ -453,7 +455,7 @@ class Replicas(ReplicaListener):
         return self._confirmed_asleep(replica)
 
     def has(self, replica: Replica) -> bool:
-        """Is `replica` still one of this node's?"""
+        """Whether `replica` still belongs to this node."""
         return self.groups.get(replica.group) is replica
 
     def damaged(self) -> int:
@@ -569,7 +571,7 @@ class Replicas(ReplicaListener):
 GROUPS, MESSAGES = 1000, 8
 """A topic with many partitions, and the last few messages for each."""
 BYTES = 16 << 20
-"""Memory for the records in all held messages: enough for the first publishes to a new topic. It needs a bound, because a node that comes
+"""Memory for the records in all held messages: enough for the first writes to a new topic. It needs a bound, because a node that comes
 back after partitions were made without it is sent up to 4 MiB for each at once."""
 
 EarlyMessage = tuple[Voter, RaftMessage]

@@ -1,4 +1,4 @@
-"""Rounds: looks at all replicas of a node in turn, some at a time, so that no look takes long where there are many thousands."""
+"""Visits a node's replicas round-robin, some at a time, so that no pass takes long even with many thousands."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from nebula.broker.replicas.replica import Replica
 from nebula.model import GroupID
 
 AT_ONCE = 500
-"""Most replicas in one look. Asking each a few questions takes some milliseconds for all of them."""
+"""The maximum number of replicas per pass, which takes a few milliseconds."""
 
 
 class Rounds:

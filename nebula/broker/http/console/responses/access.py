@@ -1,4 +1,4 @@
-"""What /api/rights, /api/users and /api/may answer."""
+"""The response types of /api/rights, /api/users and /api/may."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What /api/actions and /api/chaos answer."""
+"""The response types of /api/actions and /api/chaos."""
 
 from __future__ import annotations
 

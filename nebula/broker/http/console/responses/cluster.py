@@ -1,4 +1,4 @@
-"""What /api/cluster, /api/nodes, /api/stop and /api/timeline answer."""
+"""The response types of /api/cluster, /api/nodes, /api/stop and /api/timeline."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What /api/events answers, as a stream or at once."""
+"""The response types of /api/events, as a stream or at once."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What /api/groups, /api/groups/NAME and /api/transactions answer."""
+"""The response types of /api/groups, /api/groups/NAME and /api/transactions."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What all answers of the console's API have, and all lists."""
+"""The fields common to all responses of the console API, and to all lists."""
 
 from __future__ import annotations
 

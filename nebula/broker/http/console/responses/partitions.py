@@ -1,4 +1,4 @@
-"""What /api/map, /api/raft and /api/history answer."""
+"""The response types of /api/map, /api/raft and /api/history."""
 
 from __future__ import annotations
 

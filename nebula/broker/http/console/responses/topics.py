@@ -1,4 +1,4 @@
-"""What /api/topics and /api/topics/NAME answer."""
+"""The response types of /api/topics and /api/topics/NAME."""
 
 from __future__ import annotations
 

@@ -55,7 +55,7 @@ def names() -> list[str]:
 
 
 class EncodedFile(NamedTuple):
-    """What browsers get of a file."""
+    """A static file as it is served to browsers."""
 
     tag: bytes
     """Another one for each content."""
