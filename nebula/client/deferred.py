@@ -488,10 +488,11 @@ class LinkProtocol(Protocol):
         self._link.lost(reason)
 
 
-# A monotonic clock and timers for the Twisted client. Twisted's reactors use the system clock. If that is set back by
-# an hour, their timers stall for an hour, and a client's group members would be evicted. So the client uses the
-# monotonic clock, and a thread watches its next timer. The thread sleeps until shortly after the timer is due, and
-# wakes the reactor if it has not woken by itself.
+# A monotonic clock and timers for the Twisted client.
+#
+# Twisted's reactors use the system clock. If that is set back by an hour, their timers stall for an hour, and a
+# client's group members would be evicted. So the client uses the monotonic clock, and a thread watches its next timer.
+# The thread sleeps until shortly after the timer is due, and wakes the reactor if it has not woken by itself.
 
 LATE_S = 0.5
 """How late a timer may be before the reactor is woken: a busy reactor is late too."""

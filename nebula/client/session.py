@@ -219,11 +219,16 @@ class ClientSession(ClientHost):
         closed(self)
 
 
-# Forks, exit and signals. After a fork, the child has none of the parent's threads and must not touch its connections,
-# so a client starts over there, and work in progress stays with the parent. At exit, open clients flush and leave their
-# groups; the number of records still unsent is logged. On SIGTERM, a process would by default die immediately, and its
-# groups would wait for the session timeout. So its members leave first, and it then exits as it would have. A program
-# that handles the signal must close its clients itself.
+# Forks, exit and signals.
+#
+# After a fork, the child has none of the parent's threads and must not touch its connections, so a client starts over
+# there, and work in progress stays with the parent.
+#
+# At exit, open clients flush and leave their groups; the number of records still unsent is logged.
+#
+# On SIGTERM, a process would by default die immediately, and its groups would wait for the session timeout. So its
+# members leave first, and it then exits as it would have. A program that handles the signal must close its clients
+# itself.
 
 SIGNALS = ("SIGTERM", "SIGHUP")
 """The signals that terminate a process unless it handles them."""

@@ -40,30 +40,30 @@ PLAIN = {
     "confluent.key.schema.validation": "false",
     "confluent.value.schema.validation": "false",
 }
-"""Topics whose batches are stored as they come and acknowledged by a majority."""
+"""The configs of topics whose batches are stored unchanged and acknowledged by a majority."""
 
 
 class Admission(NamedTuple):
     """The topic configs that apply to incoming batches."""
 
     configs: Mapping[str, str]
-    """Those that this was read from."""
+    """The configs from which these rules were parsed."""
     plain: bool = False
-    """A batch that is in order is stored as it comes."""
+    """Whether a valid batch is stored unchanged."""
     max_bytes: int = 0
     before_ms: int = 0
     after_ms: int = 0
-    """How far a record's time may lie from the broker's clock."""
+    """How far a record's timestamp may differ from the broker's clock."""
     compacted: bool = False
     """Each record needs a key."""
     append_time: bool = False
-    """The broker says when a record was made."""
+    """Whether the broker sets the records' timestamps (LogAppendTime)."""
     codec: int | None = None
     """The compression codec for stored batches; None keeps the producer's."""
     level: int | None = None
-    """Of the codec; None for the library's choice."""
+    """The compression level; None for the library's default."""
     restoring: bool = False
-    """Only batches of a backup are taken."""
+    """Whether only batches from a backup are accepted."""
     schema_parts: tuple[str, ...] = ()
     """Which of "key" and "value" must name a registered schema."""
 
@@ -116,9 +116,8 @@ def _level(configs: Mapping[str, str], compression: str) -> int | None:
 NOTHING_KNOWN = Admission({})
 
 
-# compression.type at the door: a batch that is compressed otherwise than its topic wants is compressed anew.
-#
-# Only for topics that ask for a codec; with `producer`, the default, batches are kept byte for byte as they were sent.
+# Enforcing compression.type: a batch with another codec than its topic's is recompressed. With `producer`, the default,
+# batches are stored byte for byte as they were sent.
 
 CODECS = {"uncompressed": 0, "gzip": 1, "snappy": 2, "lz4": 3, "zstd": 4}
 LEVELS = {name: f"compression.{name}.level" for name in ("gzip", "lz4", "zstd")}
@@ -153,8 +152,9 @@ def _too_large(codec: int, size: str, max_bytes: int) -> RefusedBatch:
     return RefusedBatch("too_large", f"{size} bytes as {wanted}; max.message.bytes is {max_bytes}")
 
 
-# Per-record requirements: a key if the topic is compacted, and a timestamp within its bounds (gotchas 22, 23, 39). A
-# plausible batch header is trusted. Otherwise, or if the topic is compacted, the records are inspected: each rejected
+# Per-record requirements: a key if the topic is compacted, and a timestamp within its bounds (gotchas 22, 23, 39).
+#
+# A plausible batch header is trusted. Otherwise, or if the topic is compacted, the records are inspected: each rejected
 # one is reported, and the header gets the largest timestamp. Some clients leave that field at -1, but retention,
 # compaction and ListOffsets depend on it.
 
@@ -183,7 +183,7 @@ class TimestampRefused(RecordsRefused):
 
 
 def looks_at_records(rules: Admission, header: Header, now_ms: int) -> bool:
-    """Is each record of the batch looked at? That takes time: 2 us each."""
+    """Whether each record of the batch must be inspected, which takes 2 µs per record."""
     if rules.compacted or rules.append_time:
         return rules.compacted
     plausible = now_ms - rules.before_ms <= header.base_timestamp <= header.max_timestamp <= now_ms + rules.after_ms
@@ -235,7 +235,7 @@ def _check(
 
 
 def _moment(time_ms: int) -> str:
-    """A time as people read it, or what it is if no calendar has it: somebody gave nanoseconds."""
+    """Format a timestamp for a message, even if it is beyond the calendar, as when nanoseconds were given."""
     try:
         return f"{datetime.fromtimestamp(time_ms / 1000, UTC):%Y-%m-%d %H:%M:%S} UTC"
     except (ValueError, OverflowError, OSError):

@@ -45,7 +45,7 @@ class NeededOffsets(NamedTuple):
     """The offsets that consumer groups still need in one partition (`nebula.cluster.groups.offsets`)."""
 
     known: bool
-    """Have all coordinators answered?"""
+    """Whether all coordinators have responded."""
     live: Offset | None = None
     """The smallest offset that a live group has committed; None if no live group reads here."""
     every: Offset | None = None
@@ -91,14 +91,14 @@ class RetentionConfig(NamedTuple):
 
     @property
     def asks_groups(self) -> bool:
-        """Does the decision depend on what groups have consumed?"""
+        """Whether the decision depends on what groups have consumed."""
         return self.delete and (self.consumed or (self.groups and max(self.ms, self.bytes, self.segments) >= 0))
 
 
 def new_start(
     pieces: Sequence[SegmentSummary], high: Offset, now_ms: int, policy: RetentionConfig, needs: NeededOffsets
 ) -> Offset:
-    """Where the log shall begin: at the first piece's base if nothing is deleted. The last of `pieces` is the active segment."""
+    """The new log start: the first piece's base if nothing is deleted. The last of `pieces` is the active segment."""
     count = _ended(pieces, high)
     if not policy.delete or not count:
         return pieces[0].base
@@ -113,11 +113,11 @@ def new_start(
 def wants_roll(
     active: SegmentSummary, began_ms: int, log_start: Offset, high: Offset, now_ms: int, policy: RetentionConfig
 ) -> bool:
-    """Shall the active segment end now, because it is too old or nothing in it is needed any more?
+    """Whether to roll the active segment now, because it is too old or nothing in it is needed any more.
 
-    `began_ms` is the time of its first record, -1 if it has none. An old segment ends even if its last batches are not committed:
-    a follower of a busy topic nearly always has one batch whose commit it has not heard of yet. One that holds nothing but the markers of
-    elections stays: idle partitions have no other.
+    `began_ms` is the timestamp of its first record, or -1. An old segment rolls even if its last batches are
+    uncommitted: a follower of a busy topic nearly always has one batch whose commit it has not learned yet. A segment
+    with only term markers stays, since idle partitions have no other.
     """
     if active.base == active.end:
         return False
@@ -179,7 +179,7 @@ class CompactionConfig(NamedTuple):
 
     @property
     def limited(self) -> bool:
-        """Does the topic limit how long a record may stay uncompacted?"""
+        """Whether the topic limits how long a record may stay uncompacted."""
         return self.compact and self.max_lag_ms < INT64_MAX
 
     @classmethod
@@ -202,7 +202,7 @@ class CompactionGain(NamedTuple):
     dirty: float
     """The part of their bytes that was not compacted before, 0 to 1."""
     overdue: bool = False
-    """Has a record in that part been uncompacted for too long?"""
+    """Whether a record in that part has been uncompacted for too long."""
 
 
 def compaction_gain(
@@ -228,5 +228,5 @@ def compaction_gain(
 
 
 def is_due(found: CompactionGain, policy: CompactionConfig) -> bool:
-    """Would a compaction pass gain enough?"""
+    """Whether a compaction pass would gain enough."""
     return policy.compact and found.dirty > 0 and (found.overdue or found.dirty >= policy.ratio)

@@ -55,13 +55,13 @@ class RegisterNode:
     clients: tuple[tuple[str, int], ...] = ()
     """Where clients reach it: one address for each of its listeners. Empty stands for (host, port + 2000)."""
     wish: int = 0
-    """The node id that it asks for: n2 wants to be node 2. It gets another one if a node ever had that. 0: any."""
+    """The preferred node ID, such as 2 for n2; 0 for any. The node gets another if that ID was ever used."""
     raft: tuple[str, int] | None = None
     """Where Raft listens. None, as in old commands, stands for (host, port + 1000)."""
     founded: Level = 0
     """The level at which the cluster was founded, if this node was one of the founders. The first registration of all counts."""
     rack: str = ""
-    """Where the node stands; empty if nobody said so. Registrations have it from the third level on."""
+    """The node's rack; empty if none is set. Registrations include it from level 3 on."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,7 +92,7 @@ class RecreatePartition:
 
 @dataclass(frozen=True, slots=True)
 class FinalizeLevel:
-    """All nodes know this level (`nebula.levels`), and use it from now on. Whoever does not know it cannot read the log any more."""
+    """Finalize a level (`nebula.levels`) that all nodes support. Releases without it can no longer read the log."""
 
     level: Level
 
@@ -185,7 +185,7 @@ def decode(encoded: bytes) -> Command:
 
 
 def shown(encoded: bytes) -> str:
-    """A command for people: without what passwords are checked with, and whatever else its class does not show."""
+    """A command for display, without credentials or other fields that its class hides."""
     try:
         fields = json.loads(encoded)
         kind = _KINDS[fields["kind"]]

@@ -17,7 +17,7 @@ WORDS = {
     ".bytes": {"GiB": SIZES["g"], "MiB": SIZES["m"], "KiB": SIZES["k"]},
 }
 NO_LIMIT = str((1 << 63) - 1)
-"""How Kafka writes that there is none, where -1 does not say it."""
+"""Kafka's value for "no limit" where -1 does not mean that."""
 
 
 def plain_number(name: str, value: str) -> str:

@@ -16,7 +16,7 @@ T = TypeVar("T")
 
 
 def from_json(kind: type[T], given: Any) -> T:
-    """:raises ValueError, TypeError, AttributeError: it has not the form of this type."""
+    """Build a value of type `kind` from JSON. :raises ValueError, TypeError, AttributeError: the JSON does not match the type."""
     return _reader(kind)(given)  # type: ignore[arg-type]  # classes can be hashed
 
 

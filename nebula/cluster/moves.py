@@ -21,7 +21,7 @@ def asked(info: PartitionPlacement, replicas: tuple[NodeName, ...]) -> Partition
 
 
 def given_up(info: PartitionPlacement) -> PartitionPlacement:
-    """Go back to the replicas from before the reassignment. The nodes that it brought in have to leave."""
+    """Cancel a reassignment: return to the previous replicas, and mark the added nodes as leaving."""
     new = [name for name in (*info.target, *info.leaving) if name not in info.replicas]
     return replace(info, target=(), leaving=tuple(dict.fromkeys(new)))
 

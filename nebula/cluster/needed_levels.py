@@ -62,7 +62,7 @@ def needed_level(command: Command) -> Level:
 
 
 def _keeps_for_ever(command: Command) -> bool:
-    """Does it set a policy of cleanup that is empty?"""
+    """Whether the command sets an empty cleanup.policy."""
     if isinstance(command, CreateTopic | SetConfigs):
         return not command.configs.get("cleanup.policy", "delete").strip()
     return isinstance(command, EditConfigs) and any(

@@ -34,13 +34,13 @@ MAX_BYTES = 8 << 20
 """Memory for the producers of one partition: enough for 30,000 that write all the time, or 43,000 that wrote once. A snapshot
 of them has at most 4 MB, which are copied in two milliseconds. Above the limit the longest silent producers are forgotten."""
 ROOM = MAX_BYTES // 8
-"""Bytes that are freed at once when the memory is full. Freeing less would cost every new producer a walk through all."""
+"""Bytes freed at once when the memory is full. Freeing less would cost a full scan for every new producer."""
 NO_SEQUENCE = -1
 """The last sequence number of a producer that has written nothing in its epoch: it begins at 0."""
 TRANSACTIONS = -2
 """In a snapshot, the producer id of the rows that hold the transactions."""
 ROW_BATCHES = 255
-"""A row has no more: their number is a byte."""
+"""The maximum number of batches per row, since their count is one byte."""
 
 
 class ProducerError(NebulaError):
@@ -74,11 +74,11 @@ class CoordinatorFenced(NebulaError):
 
 
 class DuplicateBatch(NamedTuple):
-    """Says that a batch is a retry, and where its original is in the log."""
+    """The result for a retried batch: where its original is in the log."""
 
     base_offset: Offset
     end: Position
-    """Where the original ends. The retry is answered once that is committed."""
+    """The end of the original. The retry is acknowledged once that is committed."""
 
 
 class ActiveProducer(NamedTuple):
@@ -151,11 +151,11 @@ class ProducerState:
             )
 
     def expects(self, header: Header) -> bool:
-        """Is this batch known to be its producer's next?"""
+        """Whether this batch is known to be its producer's next."""
         return 0 < header.base_sequence == self.next_sequence(header.producer_id, header.producer_epoch)
 
     def in_transaction(self, number: int, epoch: int) -> bool:
-        """Has the producer a transaction open here, begun in this epoch?"""
+        """Whether the producer has an open transaction here that began in this epoch."""
         known = self.rows.get(number)
         return number in self.transactions.open and known is not None and PRODUCER.unpack_from(known)[1] == epoch
 
@@ -177,7 +177,7 @@ class ProducerState:
         )
 
     def append(self, header: Header, end: Position, ended: TransactionEnd | None = None) -> None:
-        """Remember a batch that was appended and ends at `end`. `ended`: what it says, if it ends a transaction."""
+        """Record an appended batch that ends at `end`. `ended` is its content if it is a transaction marker."""
         number = header.producer_id
         if ended is not None:
             self._end_transaction(header, end, ended)
@@ -366,13 +366,13 @@ ENDED_BYTES = 200
 
 
 class AbortedTransaction(NamedTuple):
-    """A transaction whose records do not count."""
+    """An aborted transaction in one partition."""
 
     producer_id: int
     first: Offset
     """Of its first record."""
     end: Offset
-    """Of the batch that ended it."""
+    """The offset of its abort marker."""
 
 
 class AbortedTransactions:
@@ -384,7 +384,7 @@ class AbortedTransactions:
     def __init__(self) -> None:
         self._producers, self._firsts, self._ends = (array("q") for _ in range(3))
         self._unstable = array("q")
-        """Where the oldest transaction began that was open behind each end: no later row begins before that."""
+        """For each marker, the first offset of the oldest transaction still open after it. No later row begins before that."""
 
     def __len__(self) -> int:
         return len(self._ends)
@@ -403,7 +403,7 @@ class AbortedTransactions:
         return self._ends[-1] + 1 if self._ends else 0
 
     def between(self, low: Offset, high: Offset) -> list[AbortedTransaction]:
-        """Those that overlap the offsets from `low` to before `high`, by their first offsets."""
+        """The transactions that overlap the offsets from `low` to before `high`, sorted by first offset."""
         found = []
         for number in range(bisect_left(self._ends, low), len(self._ends)):
             if self._firsts[number] < high:
@@ -424,7 +424,7 @@ class AbortedTransactions:
 
 
 class LastEnd(NamedTuple):
-    """The last end of a producer's transactions in a partition."""
+    """A producer's last transaction marker in a partition."""
 
     coordinator_epoch: int
     offset: Offset
@@ -451,11 +451,11 @@ class PartitionTransactions:
         return 32 * len(self.aborted) + ENDED_BYTES * len(self.last_ends)
 
     def add(self, producer_id: int, offset: Offset) -> None:
-        """A producer's batch at `offset` belongs to its transaction. With it that begins, unless it is open."""
+        """Record a producer's transactional batch at `offset`, which opens its transaction unless that is already open."""
         self.open.setdefault(producer_id, offset)
 
     def end(self, producer_id: int, offset: Offset, end: TransactionEnd) -> None:
-        """The log has the end of a producer's transaction at `offset`. There may be none: then nothing was written to this partition."""
+        """Record a producer's transaction marker at `offset`. There is no open transaction if it wrote nothing to this partition."""
         self.last_ends[producer_id] = LastEnd(end.coordinator_epoch, offset)
         first = self.open.pop(producer_id, None)
         if first is None:
@@ -481,7 +481,7 @@ class PartitionTransactions:
             ended.popleft()
 
     def forget(self, producer_id: int) -> None:
-        """The partition does not know the producer any more."""
+        """Drop the state of an expired producer."""
         self.last_ends.pop(producer_id, None)
 
     # ── saving ──────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -518,7 +518,7 @@ class PartitionTransactions:
 
 
 def _big_endian(numbers: array[int]) -> array[int]:
-    """The numbers with their bytes turned round, where the machine has the other order."""
+    """Convert the numbers between native and big-endian byte order."""
     if sys.byteorder == "little":
         numbers.byteswap()
     return numbers

@@ -70,7 +70,7 @@ class NodeInfo:
     raft: tuple[str, int] | None = None
     """Where its Raft listens, if the node said so when it registered."""
     rack: str = ""
-    """Where it stands; empty if nobody said so."""
+    """The node's rack; empty if none is set."""
 
     @property
     def client_addresses(self) -> tuple[tuple[str, int], ...]:
@@ -135,7 +135,7 @@ class ClusterState:
 
     @property
     def racks(self) -> dict[NodeName, str]:
-        """Where nodes stand that have said so."""
+        """The rack of each node that has one."""
         return {name: info.rack for name, info in self.nodes.items() if info.rack}
 
     @property
@@ -144,7 +144,7 @@ class ClusterState:
         return sorted(self.nodes.keys() - self.drained, key=lambda name: self.nodes[name].node_id)
 
     def finalized(self, level: Level) -> bool:
-        """Do all nodes know what belongs to this level (`nebula.levels`), and use it?"""
+        """Whether the cluster has finalized this level (`nebula.levels`), so that all nodes support and use it."""
         return self.level >= level
 
     def apply(self, command: bytes) -> Result:

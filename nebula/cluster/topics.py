@@ -24,7 +24,7 @@ _LEGAL = re.compile(r"[a-zA-Z0-9._-]+")
 
 
 class BadTopicName(NebulaError):
-    """The name is not legal for a topic, in Kafka neither."""
+    """The topic name is illegal, as it is in Kafka."""
 
     code = "NEB-1103"
 
@@ -98,7 +98,7 @@ class Topic:
 
 
 _VERSIONS = count(1)
-"""One for all managers: a snapshot puts another one into the place of the first."""
+"""A counter shared by all managers, because a snapshot replaces one manager with another."""
 
 
 class TopicManager:
@@ -115,7 +115,7 @@ class TopicManager:
         """How many partitions each node is to lead."""
         self._keys: dict[str, str] = {}
         self.version = next(_VERSIONS)
-        """Another number whenever a topic is made, is deleted or gets partitions."""
+        """A number that changes whenever a topic is created, is deleted or gains partitions."""
         for topic in topics:
             self.add(topic)
 

@@ -639,10 +639,15 @@ class LocalHealth:
             self.worse()
 
 
-# The membership table. Rules: 1. A new claim replaces the current one only if its weight is higher (`member.py`). A new
-# address needs a higher number. 2. An unknown member is not added as dead or left, because such entries would circulate
-# forever. 3. There are at most `most` entries. Dead and departed members are evicted for live ones; if there are none,
-# no member is added.
+# The membership table.
+#
+# Rules:
+#
+# 1. A new claim replaces the current one only if its weight is higher (`member.py`). A new address needs a higher
+#    number.
+# 2. An unknown member is not added as dead or left, because such entries would circulate forever.
+# 3. There are at most `most` entries. Dead and departed members are evicted for live ones; if there are none, no member
+#    is added.
 
 MAX_EVENTS = 4096
 """Events kept until the caller asks for them: enough for several changes of every member. The oldest go first."""

@@ -72,9 +72,7 @@ def checksummed(body: bytes) -> bytes:
 
 
 def checked_body(data: Buffer, what: str) -> bytes:
-    """Verify `checksummed` bytes and return the body. :raises DecodeError: they are corrupt; the message calls them
-    `what`.
-    """
+    """Verify `checksummed` bytes and return the body. :raises DecodeError: they are corrupt; the message calls them `what`."""
     body = bytes(data[4:])
     if len(data) < 4 or int.from_bytes(data[:4], "big") != crc32c(body):
         raise DecodeError(f"{what} whose checksum does not fit")

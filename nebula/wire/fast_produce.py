@@ -172,9 +172,7 @@ def _compact(frame: memoryview, at: int) -> int:
 
 
 def _answer(version: int, name: bytes) -> tuple[struct.Struct, bytes, bytes]:
-    """The response layout: its struct, and the bytes before and after the partition's numbers. `name` may be a topic
-    ID.
-    """
+    """The response layout: its struct, and the bytes before and after the partition's numbers. `name` may be a topic ID."""
     if version < FLEXIBLE:
         before = _INT.pack(1) + _SHORT.pack(len(name)) + name + _INT.pack(1)
         behind = (_INT.pack(0) + _SHORT.pack(-1) if version >= 8 else b"") + _INT.pack(0)

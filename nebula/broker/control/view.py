@@ -367,9 +367,10 @@ class UnreachableNodes:
         return name in self._since and self._clock() - self._since[name] >= UNREACHABLE_S and not self._there(name)
 
 
-# Short, bounded waits for a condition of the cluster, such as a topic existing or leaders being known. Clients request
-# metadata the moment a leader fails or a topic is created. An immediate response would be useless, and they would retry
-# only after a backoff that is longer than the election (librdkafka: 0.1 to 1 s).
+# Short, bounded waits for a condition of the cluster, such as a topic existing or leaders being known.
+#
+# Clients request metadata the moment a leader fails or a topic is created. An immediate response would be useless, and
+# they would retry only after a backoff that is longer than the election (librdkafka: 0.1 to 1 s).
 
 NOTICE_S = 0.05
 """How long to wait for a peer's liveness response. A live one responds in a millisecond or two."""

@@ -608,9 +608,10 @@ class GroupShards(Shards[GroupShard]):
         self._heard(row)
 
 
-# Sweeps delete obsolete group records from the log, a few at each tick. Offsets expire, topics are deleted, and groups
-# become empty. This may affect 10,000 groups at once, and each needs a batch in the log, so the work is spread over
-# many reactor turns.
+# Sweeps delete obsolete group records from the log, a few at each tick.
+#
+# Offsets expire, topics are deleted, and groups become empty. This may affect 10,000 groups at once, and each needs a
+# batch in the log, so the work is spread over many reactor turns.
 
 UNITS = 1_000
 """Units of work in one tick, each some 10 µs."""

@@ -129,13 +129,16 @@ def requests_paused(connection: KafkaConnection) -> Iterator[None]:
         connection.resume_requests(leave)
 
 
-# Recently rejected batches of idempotent producers, so that the batches after them get the same error. A producer has
-# up to five batches in flight, with consecutive sequence numbers. Once one is rejected, the later ones cannot be
-# accepted: they would precede it in the log, or the sequence check would find a gap. Reporting a gap would be wrong. On
-# OUT_OF_ORDER_SEQUENCE_NUMBER, librdkafka bumps the epoch for all its partitions and resends every batch whose outcome
-# is unknown, which creates duplicates. Also, no gap can be detected for a producer that is new to the partition. So a
-# batch that starts where a rejected one ended gets the same error, and the client resends all of them in order. A
-# resent batch does not start where the latest rejected one ended, so the rejections do not go on forever.
+# Recently rejected batches of idempotent producers, so that the batches after them get the same error.
+#
+# A producer has up to five batches in flight, with consecutive sequence numbers. Once one is rejected, the later ones
+# cannot be accepted: they would precede it in the log, or the sequence check would find a gap. Reporting a gap would be
+# wrong. On OUT_OF_ORDER_SEQUENCE_NUMBER, librdkafka bumps the epoch for all its partitions and resends every batch
+# whose outcome is unknown, which creates duplicates. Also, no gap can be detected for a producer that is new to the
+# partition. So a batch that starts where a rejected one ended gets the same error, and the client resends all of them
+# in order.
+#
+# A resent batch does not start where the latest rejected one ended, so the rejections do not go on forever.
 
 AGAIN = {
     errors.UNKNOWN_TOPIC_OR_PARTITION,
@@ -197,9 +200,7 @@ class RefusedBatches:
         self.rows[place, header.producer_id] = LatestRefusal(header.producer_epoch, following, answer, self._request)
 
     def behind(self, place: NamedPartition, header: Header) -> int:
-        """The error code for a batch that directly follows a rejected one; 0 for any other, which starts a new
-        sequence.
-        """
+        """The error code for a batch that directly follows a rejected one; 0 for any other, which starts a new sequence."""
         refused = self.rows.pop((place, header.producer_id), None)
         if refused is None:
             return 0

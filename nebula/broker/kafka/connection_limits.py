@@ -63,9 +63,7 @@ class ConnectionLimits:
         return iter(list(self._taken))
 
     def take(self, client: LimitedConnection, address: str) -> str:
-        """Admit `client`. Return the reason for a refusal, or an empty string. `address` is empty if the client has
-        none.
-        """
+        """Admit `client`. Return the reason for a refusal, or an empty string. `address` is empty if the client has none."""
         if self.closed:
             return self.closed
         if address and self._each[address] >= self.most_each:
@@ -98,12 +96,17 @@ class ConnectionLimits:
                 del self._each[address]
 
 
-# Closing idle and slow connections. A real client sends a request right after connecting, so one that sends none within
-# FIRST_S, or does not finish its TLS handshake, only occupies a slot. A client that vanishes behind a NAT or firewall
-# never closes its connection. Kafka closes it after ten minutes (`connections.max.idle.ms`), and every client can
-# reconnect. A client that is sending a request or receiving responses must transfer LEAST_BYTES within SLOW_S;
-# otherwise a few bytes a minute would hold megabytes forever. When unread responses exceed UNREAD_BYTES in total,
-# clients that read nothing for HURRY_S are closed too.
+# Closing idle and slow connections.
+#
+# A real client sends a request right after connecting, so one that sends none within FIRST_S, or does not finish its
+# TLS handshake, only occupies a slot.
+#
+# A client that vanishes behind a NAT or firewall never closes its connection. Kafka closes it after ten minutes
+# (`connections.max.idle.ms`), and every client can reconnect.
+#
+# A client that is sending a request or receiving responses must transfer LEAST_BYTES within SLOW_S; otherwise a few
+# bytes a minute would hold megabytes forever. When unread responses exceed UNREAD_BYTES in total, clients that read
+# nothing for HURRY_S are closed too.
 
 FIRST_S = 10.0
 """Seconds from the connection to the first whole request, a TLS handshake included."""
@@ -267,9 +270,11 @@ class RequestMemory:
                 self._seen[connection] = movement, since
 
 
-# Graceful shutdown: send all pending responses, then close the connections. Leadership has already been transferred
-# where possible, so most late requests only get a redirect, and the connections go idle. A client whose produce request
-# was accepted but not acknowledged would retry it, which creates duplicates without idempotence.
+# Graceful shutdown: send all pending responses, then close the connections.
+#
+# Leadership has already been transferred where possible, so most late requests only get a redirect, and the connections
+# go idle. A client whose produce request was accepted but not acknowledged would retry it, which creates duplicates
+# without idempotence.
 
 WAITS = frozenset(wire.NUMBERS[name] for name in ("Fetch", "JoinGroup", "SyncGroup"))
 """APIs that may wait for a long time. Shutdown does not wait for them: their clients retry on another node."""

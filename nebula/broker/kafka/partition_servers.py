@@ -83,9 +83,7 @@ class PartitionServers:
         )  # fmt: skip
 
     def nearby(self, replica: Replica, offset: Offset, rack: str) -> int:
-        """The ID of the preferred read replica for a consumer in `rack` at `offset`; `NOBODY` to stay with the leader,
-        `replica`.
-        """
+        """The ID of the preferred read replica for a consumer in `rack` at `offset`; `NOBODY` to stay with the leader, `replica`."""
         if rack == self._rack:
             return NOBODY
         nodes, members = self._cluster.state.nodes, replica.members

@@ -94,9 +94,7 @@ class SchemaTopic:
         return done
 
     def tell_all(self) -> Deferred[object]:
-        """Announce a write. Fires after TELL_S, or once all nodes have it, so that none rejects records with a new
-        schema.
-        """
+        """Announce a write. Fires after TELL_S, or once all nodes have it, so that none rejects records with a new schema."""
         others = [name for name in self._cluster.up() if name != self._cluster.me.node]
         told = [within(self._clock, TELL_S, self._peers.call(name, "schemas_changed", None)) for name in others]
         return DeferredList([self.catch_up(False), *told], consumeErrors=True).addCallback(lambda _outcomes: None)

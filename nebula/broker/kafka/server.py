@@ -50,9 +50,7 @@ FETCH = wire.NUMBERS["Fetch"]
 MAX_PENDING_RESPONSES = 256
 """Pending responses per connection before reading pauses; librdkafka pipelines far fewer."""
 MAX_PENDING_UNAUTHENTICATED = 8
-"""The limit before authentication. One read can hold 4,000 tiny requests; a reactor turn processes only this many per
-connection.
-"""
+"""The limit before authentication. One read can hold 4,000 tiny requests; a reactor turn processes only this many per connection."""
 
 
 def queued(transport: Any, which: int = TIOCOUTQ) -> int:
@@ -89,9 +87,7 @@ class ClientProtocol(FramedProtocol):
         self._appetite = FIRST_RESPONSE
         self.high_water = min(HIGH_WATER, 2 * FIRST_RESPONSE)
         self._held = 0
-        """The number of reasons to pause: batches under back-pressure (`apis/produce.py`), or a request that spans
-        reactor turns.
-        """
+        """The number of reasons to pause: batches under back-pressure (`apis/produce.py`), or a request that spans reactor turns."""
         self._large = False
         """The latest large request counts in the node's `RequestMemory`."""
         self._waits = False
@@ -150,9 +146,7 @@ class ClientProtocol(FramedProtocol):
 
     @property
     def gate(self) -> ConnectionAuthentication | None:
-        """The authentication state while the client must authenticate. It checks each frame before any other
-        processing.
-        """
+        """The authentication state while the client must authenticate. It checks each frame before any other processing."""
         return self._gate
 
     @gate.setter
@@ -195,9 +189,7 @@ class ClientProtocol(FramedProtocol):
         self.transport.abortConnection()
 
     def answer_limit(self) -> int:
-        """The maximum response size: twice the largest response that the client has read. A client that reads nothing
-        gets little.
-        """
+        """The maximum response size: twice the largest response that the client has read. A client that reads nothing gets little."""
         if 2 * self._largest > self._appetite and not (self._unsent or self.pending_bytes or queued(self.transport)):
             self._appetite = 2 * self._largest
             self.high_water = min(HIGH_WATER, 2 * self._appetite)
@@ -301,9 +293,7 @@ class ClientProtocol(FramedProtocol):
         return slot
 
     def _unsupported(self, unsupported: wire.UnsupportedVersion) -> None:
-        """Respond to ApiVersions with version 0 and error 35 (KIP-511). For any other API, close the connection, as
-        Kafka does.
-        """
+        """Respond to ApiVersions with version 0 and error 35 (KIP-511). For any other API, close the connection, as Kafka does."""
         if unsupported.api_key != API_VERSIONS:
             text = "{peer} asks for what is not served, its connection is closed: {error}"
             self.warnings.warn(self.log, "not served", text, peer=self._peer(), error=unsupported)
@@ -335,9 +325,7 @@ class ClientProtocol(FramedProtocol):
             self._server.sockets.offer(self)
 
     def _failed(self, failure: Failure, request: wire.Request) -> None:
-        """Close the connection after a bug, an undecodable request, or an error with acks=0, so that the client does
-        not hang.
-        """
+        """Close the connection after a bug, an undecodable request, or an error with acks=0, so that the client does not hang."""
         error = failure.value
         if isinstance(error, DecodeError) and self.open:
             return self.frame_error(error)

@@ -38,10 +38,11 @@ class Observer(ReplicaListener):
         health: Callable[[], Health],
         parts: Callable[[], Iterable[Callable[[], Iterable[Sample]]]],
     ) -> None:
-        """Whoever shows a node is attached before the node begins. So `health` and `parts` are asked for when somebody looks.
+        """The observer is attached before the node starts, so `health` and `parts` are evaluated on demand.
 
-        :param silence: seconds since a node was last heard.
-        :param parts: what gives samples. The node goes on between two of them, so each goes through copies of what may change.
+        :param silence: seconds since the last message from a node.
+        :param parts: the sources of samples. The node keeps running between two samples, so each source iterates over
+        copies.
         """
         self.events = EventLog(node)
         self._silence = silence
@@ -107,7 +108,7 @@ class Observer(ReplicaListener):
 
 
 class FirstPublish:
-    """Tells of the first record that a new leader commits, if it comes soon: for clients the change of leaders is over then."""
+    """Reports a new leader's first committed record, if it comes soon: for clients, that marks the end of the failover."""
 
     __slots__ = ("_began", "_end", "_events", "_replica", "_term")
 
@@ -131,7 +132,7 @@ EventKind = Literal["node", "raft", "gossip", "group", "console"]
 EVENTS = 1000
 """Events that are kept for those who connect later: enough for the failure of a node with some hundred groups, and what led to it."""
 MAX_TEXT = 200
-"""Characters. Clients choose names and causes, and may choose long ones."""
+"""The maximum length of a string in an event. Clients choose names and causes, which may be long."""
 
 
 class EventLog:
@@ -150,7 +151,7 @@ class EventLog:
         self._listeners: list[Callable[[Event], None]] = []
 
     def restore(self, events: list[Event]) -> None:
-        """Begin with events of an earlier life of this node, and count on from them."""
+        """Load the events of this node's earlier runs, and continue their numbering."""
         self.recent.extend(events)
         self._serial = max([self._serial, *(event["id"] for event in events)])
 

@@ -336,9 +336,11 @@ class Peers:
             protocol.transport.abortConnection()
 
 
-# Ordering of hellos. A node sends a hello on each connection, and again when something about it changes. Connections
-# may overtake each other, so the hello that was sent last wins, not the one that arrives last. Otherwise an empty node
-# could miss that its cluster has been created, and wait forever.
+# Ordering of hellos.
+#
+# A node sends a hello on each connection, and again when something about it changes. Connections may overtake each
+# other, so the hello that was sent last wins, not the one that arrives last. Otherwise an empty node could miss that
+# its cluster has been created, and wait forever.
 
 
 def numbered(hello: Callable[[], Hello]) -> Callable[[], Hello]:

@@ -235,9 +235,7 @@ class AssignedGroupApi:
         return ask
 
     def _topology(self, body: bodies.StreamsGroupHeartbeatRequest, caller: Caller) -> StreamsTopology | None:
-        """The member's topology. :raises GroupError: it names topics that are forbidden, or that the caller may not
-        describe.
-        """
+        """The member's topology. :raises GroupError: it names topics that are forbidden, or that the caller may not describe."""
         said = body["topology"]
         if said is None:
             return None

@@ -37,9 +37,7 @@ CREATE_S = 1.0
 START_S = 1.0
 """How long a response waits for a newly started node to load the cluster's metadata."""
 NOTHING: bodies.MetadataAnswer = {"brokers": [], "controller_id": -1, "topics": []}
-"""A response without brokers. librdkafka would never ask again after it, so a starting node sends it only to `ASKS_WHY`
-clients.
-"""
+"""A response without brokers. librdkafka would never ask again after it, so a starting node sends it only to `ASKS_WHY` clients."""
 ASKS_WHY = ("nebula",)
 """Clients that ignore an empty response, ask the node why it is waiting (DescribeCluster), and try another node."""
 WantedTopic = tuple[str | None, bytes | None]
@@ -372,12 +370,17 @@ def _elected(row: bodies.MetadataAnswerPartitions) -> bodies.DescribeTopicPartit
     return {**row, "eligible_leader_replicas": [], "last_known_elr": []}
 
 
-# A cache of each topic's encoded metadata. Rules: 1. The cluster view reports every change that affects a row: a new
-# leader or term (local or remote), new voters, a replica opened or closed. A replaced topic is detected by its
-# identity. 2. Every row depends on which nodes are up, which have disk space, and the node IDs: `fresh`, called once
-# per slice, clears the cache if these change. 3. Encoding a topic may take several slices, and any request continues
-# where the last one stopped. So many simultaneous requests, as after a leader failure, share one encoding. An entry
-# that is invalidated meanwhile is finished only for the requests already waiting for it.
+# A cache of each topic's encoded metadata.
+#
+# Rules:
+#
+# 1. The cluster view reports every change that affects a row: a new leader or term (local or remote), new voters, a
+#    replica opened or closed. A replaced topic is detected by its identity.
+# 2. Every row depends on which nodes are up, which have disk space, and the node IDs: `fresh`, called once per slice,
+#    clears the cache if these change.
+# 3. Encoding a topic may take several slices, and any request continues where the last one stopped. So many
+#    simultaneous requests, as after a leader failure, share one encoding. An entry that is invalidated meanwhile is
+#    finished only for the requests already waiting for it.
 
 METADATA = wire.NUMBERS["Metadata"]
 MAX_KEPT = 32 << 20

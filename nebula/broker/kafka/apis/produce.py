@@ -440,11 +440,15 @@ def _told(code: int, version: int) -> int:
     return errors.INVALID_PRODUCER_EPOCH if code == errors.PRODUCER_FENCED else code
 
 
-# Back-pressure. A leader accepts a limited number of uncommitted bytes (`raft.leader.MAX_UNCOMMITTED`). Further batches
-# are queued here and appended as commits free up space. Meanwhile their connection's later requests are not processed,
-# which preserves order and lets TCP slow the client down. Other connections are unaffected. A queued batch is rejected
-# only if this node loses leadership, if nothing is committed for STILL_S (there is no quorum), or if the request times
-# out. Each connection has at most one queued request, and `connection_limits.py` limits their total memory.
+# Back-pressure.
+#
+# A leader accepts a limited number of uncommitted bytes (`raft.leader.MAX_UNCOMMITTED`). Further batches are queued
+# here and appended as commits free up space. Meanwhile their connection's later requests are not processed, which
+# preserves order and lets TCP slow the client down. Other connections are unaffected.
+#
+# A queued batch is rejected only if this node loses leadership, if nothing is committed for STILL_S (there is no
+# quorum), or if the request times out. Each connection has at most one queued request, and `connection_limits.py`
+# limits their total memory.
 
 STILL_S = 5.0
 """Seconds without a commit after which queued batches are rejected. A leader without a quorum steps down after a

@@ -37,10 +37,14 @@ from nebula.wire import bodies, errors
 if TYPE_CHECKING:
     from nebula.broker.kafka.connection import KafkaConnection
 
-# Share sessions (KIP-932): the partitions that a share group's member reads from this node. Rules: 1. A session belongs
-# to a group and a member. Epoch 0 opens it, it continues with 1, 2, 3 …, and epoch -1 closes it. A repeated request is
-# refused, because its acknowledgements would count twice. 2. When the session or its connection closes, the member's
-# acquired records are released. 3. A member that opens a new session keeps its records and may still acknowledge them.
+# Share sessions (KIP-932): the partitions that a share group's member reads from this node.
+#
+# Rules:
+#
+# 1. A session belongs to a group and a member. Epoch 0 opens it, it continues with 1, 2, 3 …, and epoch -1 closes it. A
+#    repeated request is refused, because its acknowledgements would count twice.
+# 2. When the session or its connection closes, the member's acquired records are released.
+# 3. A member that opens a new session keeps its records and may still acknowledge them.
 
 SESSIONS = 2_000
 """group.share.max.share.sessions: as many as Kafka lets a broker have."""
@@ -348,9 +352,7 @@ class ShareApi:
         }  # fmt: skip
 
     def member_of(self, body: Any) -> MemberKey:
-        """Identify the member. :raises CallRefused: the request lacks an ID, or some node does not support share groups
-        yet.
-        """
+        """Identify the member. :raises CallRefused: the request lacks an ID, or some node does not support share groups yet."""
         if not self.cluster.finalized(SHARE_GROUPS):
             text = "Some node of this cluster does not know share groups yet. Finish the upgrade first."
             raise CallRefused(errors.UNSUPPORTED_VERSION, text)

@@ -222,9 +222,7 @@ class Authenticator(ClusterListener):
         return next(iter(sorted(self._passwords(user))), next(iter(HASHES)))
 
     def by_certificate(self, connection: KafkaConnection) -> Proved | None:
-        """Identify the client by its certificate; None if it presented none. :raises CredentialsRejected: no rule maps
-        it to a user.
-        """
+        """Identify the client by its certificate; None if it presented none. :raises CredentialsRejected: no rule maps it to a user."""
         certificate = connection.certificate() if connection.certificate is not None else None
         return user_of(certificate, self._rules) if certificate is not None else None
 
@@ -238,9 +236,7 @@ class Authenticator(ClusterListener):
         self._authorizer.audit.login(AuthenticationClaim(f"User:{user}", address), mechanism)
 
     def credential_for(self, address: str, user: str, mechanism: str) -> SetCredential:
-        """Return the user's credential for an attempt from `address`. :raises CredentialsRejected: too many attempts
-        have failed.
-        """
+        """Return the user's credential for an attempt from `address`. :raises CredentialsRejected: too many attempts have failed."""
         if self._failures.too_many(address, self._tried(user)):
             raise CredentialsRejected("it has failed too often, and has to wait", user)
         return self.credential(user, mechanism)
@@ -274,10 +270,12 @@ class Authenticator(ClusterListener):
         return cluster.caught_up
 
 
-# Mapping client certificates to users. A rule is written like the name itself, with ``{user}`` as the placeholder:
-# ``CN={user},OU=services`` or ``DNS={user}.clients.example``. Each part of a rule must fully match one name of the
-# certificate, and a certificate that matches no rule is rejected. Rules see names as parsed by `cryptography`, never as
-# text in which a comma could be part of a name.
+# Mapping client certificates to users.
+#
+# A rule is written like the name itself, with ``{user}`` as the placeholder: ``CN={user},OU=services`` or
+# ``DNS={user}.clients.example``. Each part of a rule must fully match one name of the certificate, and a certificate
+# that matches no rule is rejected. Rules see names as parsed by `cryptography`, never as text in which a comma could be
+# part of a name.
 
 SUBJECT = {
     "CN": x509.NameOID.COMMON_NAME, "OU": x509.NameOID.ORGANIZATIONAL_UNIT_NAME, "O": x509.NameOID.ORGANIZATION_NAME,
@@ -642,9 +640,7 @@ class Checks:
         self._waiting = 0
 
     def compute(self, function: Callable[[], T]) -> Deferred[T]:
-        """Run `function` as a background job. :raises CredentialsRejected: (through the Deferred) too many jobs are
-        pending.
-        """
+        """Run `function` as a background job. :raises CredentialsRejected: (through the Deferred) too many jobs are pending."""
         if self._waiting >= MAX_PENDING_PASSWORDS:
             return fail(CredentialsRejected("too many passwords wait to be checked"))
         outcome: Deferred[T] = Deferred()

@@ -75,9 +75,7 @@ class BearerExchange:
         self._refused: CredentialsRejected | None = None
 
     def answer(self, token: bytes) -> Reply:
-        """Handle the client's token, or its acknowledgement of an error. :raises CredentialsRejected: authentication
-        has failed.
-        """
+        """Handle the client's token, or its acknowledgement of an error. :raises CredentialsRejected: authentication has failed."""
         if self._refused is not None:
             raise self._refused
         try:

@@ -41,6 +41,4 @@ class Reply(NamedTuple):
 
 class Exchange(Protocol):
     def answer(self, token: bytes) -> Reply | Deferred[Reply]:
-        """Reply to the client's next token. :raises CredentialsRejected: (possibly through the Deferred) authentication
-        has failed.
-        """
+        """Reply to the client's next token. :raises CredentialsRejected: (possibly through the Deferred) authentication has failed."""
