@@ -203,8 +203,11 @@ class AlertTests(SynchronousTestCase):
         ):  # fmt: skip
             self.assertIn(sentence, said)
 
+        cluster.kill("n3", signal.SIGKILL)  # a running node would keep its valid certificate
         self.certify(days=-1)
+        cluster.restart("n3")
         eventually("n3 is not ready", lambda: "has ended: clients refuse it" in cluster.page("n3", "/readyz"))
+        eventually("n3 knows its topics", lambda: 'topic="orders"' in cluster.page("n3", "/metrics"))
         for name in ("n1", "n2"):
             cluster.kill(name, signal.SIGKILL)
         eventually("nobody leads", lambda: 'without_leader{topic="orders"}' in cluster.page("n3", "/metrics"))
