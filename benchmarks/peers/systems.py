@@ -83,9 +83,11 @@ class PeerSystem:
         return [process.pid for process in self._processes]
 
     def spawn(self, *command: object) -> subprocess.Popen[bytes]:
-        """Start a process. What it says goes into a file."""
+        """Start a process, with its output in a file. It gets a session, like a node of Nebula: the scheduler shares time by sessions."""
         with open(self._log(len(self._processes)), "ab") as log:
-            process = subprocess.Popen([*self.wrapper, *map(str, command)], cwd=self.folder, stdout=log, stderr=log)
+            process = subprocess.Popen(
+                [*self.wrapper, *map(str, command)], cwd=self.folder, stdout=log, stderr=log, start_new_session=True
+            )
         self._processes.append(process)
         return process
 
