@@ -38,6 +38,8 @@ class WorkflowTests(BrowserTestCase):
 
     def press(self, name: str) -> None:
         self.page.get_by_role("button", name=name, exact=True).last.click()
+        if name.endswith("…"):  # its dialog is loaded on demand, and may have a button with the name of one on the page
+            self.page.locator("dialog[open]").wait_for()
 
     def check_view(self, name: str) -> None:
         """The view is accessible in both themes, and fits a phone."""
