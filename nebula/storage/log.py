@@ -2,13 +2,11 @@
 
 It is put together from parts. Each part owns its state, and no other changes it:
 
-    chain.py               segments and their files: writing, cutting, replacing
+    chain.py               segments and their files: writing, reading, truncating, replacing
     outline.py             what is known without the records: start, terms, memberships
     durability.py          how much of the log is on this disk, and how much on a quorum
     checkpoint_writer.py   how much the next start need not read
-    chain.py             reads for Raft and for clients
-    log.py           moving the start, and deleting old segments
-    log.py          replacing segments by smaller ones
+    this module            moving the start, deleting old segments, and replacing segments by smaller ones
 
 Rules:
 
