@@ -100,6 +100,13 @@ class Ring:
     def size(self) -> int:
         return self.end - RING_START
 
+    @property
+    def is_half_full(self) -> bool:
+        """Whether half of the usable space is in use. Space that is added while the frames wrap around is usable only after a release."""
+        if self.used and self.head <= self._tail:
+            return self.used >= self._tail - self.head
+        return 2 * self.used >= self.size > 0
+
     def free_extent(self, wanted: int) -> tuple[int, int]:
         """Return the position and the size of the free space for the next frame. It may be smaller than `wanted`."""
         if self.used and self.head <= self._tail:
@@ -338,7 +345,7 @@ class NodeJournal:
 
     def checkpoint_if_half_full(self) -> None:
         """Begin a checkpoint and let the ring grow, if half of it is in use."""
-        if 2 * self.ring.used >= self.ring.size > 0 and not self._checkpointing:
+        if self.ring.is_half_full and not self._checkpointing:
             self._wanted_bytes = max(self._wanted_bytes, min(GROWTH_FACTOR * self.ring.size, self._settings.max_bytes))
             self.checkpoint()
             self._grow()

@@ -18,7 +18,7 @@ from nebula.model import START, GroupID, Position, StartRefused, Voter
 from nebula.raft import messages
 from nebula.records.entries import Entry, Run
 from nebula.storage import DamagedLog
-from nebula.storage.journal import JournalSettings
+from nebula.storage.journal import JournalSettings, Ring
 from nebula.storage.journal_format import BLOCK_BYTES, ENTRY, HEADER_POSITIONS, RING_START, encode_frame
 from nebula.storage.journal_replay import JournalContents
 from nebula.storage.layout import LogLayout, NodeLayout
@@ -350,6 +350,21 @@ def _raises(number: int) -> Callable[..., None]:
         raise OSError(number, "by this test")
 
     return fail
+
+
+class RingTests(SynchronousTestCase):
+    def test_growth_while_the_frames_wrap_around(self) -> None:
+        """If this failed, a ring that has just grown would have no space for a frame and begin no checkpoint, so turns would bypass it."""
+        ring = Ring()
+        ring.end += 8 * BLOCK_BYTES
+        ring.take(RING_START, 6 * BLOCK_BYTES)
+        ring.take(ring.head, 2 * BLOCK_BYTES)
+        ring.release(RING_START + 6 * BLOCK_BYTES, 6 * BLOCK_BYTES)
+        ring.take(ring.free_extent(BLOCK_BYTES)[0], BLOCK_BYTES)
+        ring.end += 100 * BLOCK_BYTES
+        self.assertFalse(ring.is_half_full)
+        ring.take(ring.head, 2 * BLOCK_BYTES)
+        self.assertTrue(ring.is_half_full)
 
 
 class CrashTests(JournalTestCase):
