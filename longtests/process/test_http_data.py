@@ -147,7 +147,7 @@ class HttpDataTests(SynchronousTestCase):
         """If this failed, a pattern or a value of a few bytes would hold the node, or the registry for good."""
         nulls = self.port.register(f"{self.topic}-value", {"type": "array", "items": "null"}).json["id"]
         self.port("POST", self.records, framed(nulls, b"\xfe" + b"\xff" * 7 + b"\x7f"))
-        self.port.register("slow", closed() | {"patternProperties": {"(a+)+$": {}}}, schemaType="JSON")
+        self.port.register("slow", closed() | {"patternProperties": {"^(a|aa)+$": {}}}, schemaType="JSON")
         with ThreadPoolExecutor(2) as pool:
             endless = pool.submit(
                 self.port.register, "slow", closed(**{"a" * 60 + "!": {"type": "string"}}), schemaType="JSON"
