@@ -10,6 +10,8 @@ from twisted.trial.unittest import SynchronousTestCase
 DOCS = Path(__file__).resolve().parents[1] / "docs"
 
 IN_A_HEADING = {
+    "latency": "performance.md",
+    "throughput": "performance.md",
     "ACL": "permissions.md",
     "at-least-once": "reliability.md",
     "authentication": "logins.md",
@@ -38,6 +40,7 @@ IN_A_HEADING = {
 """Terms that name the subject of a page or a section. The manual's search ranks a match in a heading first."""
 
 IN_THE_TEXT = {
+    "p99": "performance.md",
     "high watermark": "concepts.md",
     "ISR": "glossary.md",
     "under-replicated": "glossary.md",
