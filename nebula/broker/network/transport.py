@@ -212,6 +212,8 @@ class FramedProtocol(Protocol):
             transport.attach(self)
         else:
             self._writer = _StockWriter(self, transport)
+        if isinstance(transport, TLSProtocol) and isinstance(transport.transport, tcp.Connection):
+            tune_socket(transport.transport.socket)
         super().makeConnection(transport)  # type: ignore[no-untyped-call]
 
     def dataReceived(self, data: bytes) -> None:

@@ -6,7 +6,9 @@ import json
 import socket
 from collections.abc import Callable
 from typing import Any
+from unittest import mock
 
+from twisted.internet import tcp
 from twisted.internet.defer import Deferred
 from twisted.internet.protocol import ClientFactory, Protocol
 from twisted.internet.ssl import optionsForClientTLS
@@ -16,8 +18,8 @@ from twisted.trial.unittest import TestCase
 from nebula.broker.control.securing import NotJoined, ask
 from nebula.broker.network.peer_frames import LENGTH
 from nebula.broker.network.peers import Peers, raft_factory
-from nebula.broker.network.tls import TLSFactory
-from nebula.broker.network.transport import connect_tcp, listen_tcp
+from nebula.broker.network.tls import TLSFactory, TLSProtocol
+from nebula.broker.network.transport import FramedProtocol, connect_tcp, listen_tcp
 from nebula.broker.replicas.environment import Hello
 from nebula.broker.trust.authority import host_name
 from nebula.broker.trust.node_trust import NodeTrust
@@ -163,3 +165,12 @@ class SecuredLinksTests(TestCase):
         self.patch(Guest, "replace", replace)
         self.kind = Guest
         self.assertIn(b"voters", await self.call("n2", NodeTrust("n2", OURS).towards("n1")))
+
+
+class SocketOptionTests(TestCase):
+    def test_no_delay(self) -> None:
+        """If this failed, Nagle's algorithm would hold back responses and replication on TLS connections for tens of milliseconds."""
+        with socket.socket() as sock:
+            transport = mock.Mock(TLSProtocol, transport=mock.Mock(tcp.Connection, socket=sock))
+            FramedProtocol().makeConnection(transport)
+            self.assertTrue(sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY))
