@@ -278,7 +278,12 @@ class SimulatedCluster:
         """Did a deleted topic of the same name get this record? A node that is cut off goes on with one whose only replica it has, and
         clients name topics, not their ids."""
         now = self.leader(topic.name, partition)
-        return now is not None and any(
+        if now is None:
+            return False
+        folder = NodeLayout(DATA).log(now.group, now.name)
+        if any(self._has(voter.node, voter.incarnation, folder, value) for voter in now.raft.voters):
+            return False  # the deleted topic did not acknowledge it, and the client has sent it again
+        return any(
             self._has(member.name, member.node.identity.incarnation, NodeLayout(DATA).log(group, former.name), value)
             for member in self.members.values()
             if member.node is not None
