@@ -153,4 +153,5 @@ class FigureEight(Plot):
         self.nodes["n1"].crash()
         self.nodes["n5"].start()
         self.cuts.clear()
+        self.speak_only("n2")  # it has the longest log, and would stand at once and win
         self.elect("n5")
