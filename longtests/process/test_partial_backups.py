@@ -14,7 +14,6 @@ from unittest import mock
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.backup.batches import placed
 from nebula.backup.catalog import Catalog
 from nebula.backup.checking import checked
 from nebula.backup.cluster_access import ClusterAccess
@@ -22,6 +21,7 @@ from nebula.backup.making import chosen, thin_out
 from nebula.backup.places import BackupDirectory
 from nebula.backup.restoring import WHILE_FILLED
 from nebula.broker.coordinators.consumer_groups import Coordinators
+from nebula.client.core.committed_batches import placed
 from nebula.cluster.shares.partition import StoredSpan
 from nebula.errors.client import InvalidReplication, InvalidRequest, TimedOut
 from nebula.levels import FOURTH

@@ -12,7 +12,6 @@ ends of the partitions, and none is restored beyond them.
 
 - `catalog`: the catalog and its form as JSON.
 - `places`: where a backup is kept: a directory, or one tar file.
-- `batches`: what is changed in batches on their way into a backup, and on their way back.
 - `cluster_access`: the calls that a client is asked for.
 - `making`, `restoring`: both ways.
 - `state_writer`: writes configs, positions of groups, users, ACLs and quotas into a cluster.

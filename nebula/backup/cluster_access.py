@@ -7,11 +7,11 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from typing import Any, NamedTuple, TypeVar
 
-from nebula.backup.batches import epoch_at
 from nebula.client import GroupRow, NebulaClient
 from nebula.client.core.admin import BROKER, GROUP, SET, TOPIC, Config
 from nebula.client.core.apis import ALTER_CONFIGS, ALTER_SHARE_OFFSETS, DESCRIBE_SHARE_OFFSETS, LIST_GROUPS, PRODUCE
 from nebula.client.core.commits import CommittedOffset, CoordinatorForOutsiders, commit
+from nebula.client.core.committed_batches import epoch_at
 from nebula.client.core.loop import Loop
 from nebula.client.core.offsets import COMMITTED, EARLIEST, LATEST, Fetched, fetch_batches, list_offsets
 from nebula.client.core.positions import whole

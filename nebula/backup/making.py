@@ -11,13 +11,13 @@ from datetime import UTC, datetime
 from itertools import islice
 from typing import TypeVar
 
-from nebula.backup.batches import epoch_at, kept
 from nebula.backup.catalog import BackupFailed, Catalog, KeptCommit, KeptTopic
 from nebula.backup.cluster_access import LAST_TRY_S, ClusterAccess, is_transient, side_by_side
 from nebula.backup.places import Place
 from nebula.client import GroupRow, Node
 from nebula.client.core.acls import Acl
 from nebula.client.core.admin import Config
+from nebula.client.core.committed_batches import epoch_at, kept
 from nebula.client.core.positions import whole
 from nebula.client.core.starts import start_of
 from nebula.cluster.config_edits import topic_defaults

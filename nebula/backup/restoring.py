@@ -10,7 +10,6 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple
 
-from nebula.backup.batches import kept, placed
 from nebula.backup.catalog import BackupFailed, Catalog, KeptTopic
 from nebula.backup.checking import Gap, uncovered, whole_batches
 from nebula.backup.cluster_access import ClusterAccess, ShareProgress, side_by_side
@@ -18,6 +17,7 @@ from nebula.backup.making import INHERITED, RESTORING, chunks
 from nebula.backup.places import Place
 from nebula.backup.state_writer import StateWriter
 from nebula.client.core.commits import CommittedOffset
+from nebula.client.core.committed_batches import kept, placed
 from nebula.client.core.positions import whole
 from nebula.cluster.config_edits import topic_defaults
 from nebula.cluster.shares.partition import StoredSpan

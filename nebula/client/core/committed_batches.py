@@ -1,7 +1,7 @@
-"""Batches on their way into a backup, and on their way back.
+"""Committed batches on their way into another cluster, through a backup or a mirror.
 
-A backup has no producers and no transactions: another cluster gives the same producer ids to others. So batches lose their producer, and
-those of aborted transactions are left out.
+The other cluster gives the same producer ids to other producers. So batches lose their producer, and those of aborted transactions are left
+out.
 """
 
 from __future__ import annotations
