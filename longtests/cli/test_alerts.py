@@ -168,6 +168,9 @@ class AlertTests(SynchronousTestCase):
 
         client.publish("orders", "k", "v")
         client.create_topic("copy", partitions=1, configs={"nebula.restoring": "true"})
+        client.alter_group_configs("workers", {"errors.deadletterqueue.topic.name": "dlq.missing"})
+        with client.consume("orders", group="workers", protocol="share") as jobs:
+            jobs.reject(next(jobs))
         with writer.transaction():
             writer.publish("bills", "k", "v")
             (row,) = eventually(
@@ -192,7 +195,7 @@ class AlertTests(SynchronousTestCase):
             )
             self.fire(self.series(), [
                 "NebulaWrongClock", "NebulaCertificateEnds", "NebulaDiskFillsUp", "NebulaTopicWaitsForRestore", "NebulaGroupUnread",
-                "NebulaGroupLag", "NebulaTransactionHangs", "NebulaLongTurns", "NebulaStalls",
+                "NebulaGroupLag", "NebulaTransactionHangs", "NebulaLongTurns", "NebulaStalls", "NebulaDeadLettersBlocked",
             ])  # fmt: skip
             code, said = self.doctor()
         self.assertEqual(code, 10, said)
@@ -200,6 +203,7 @@ class AlertTests(SynchronousTestCase):
             "The clock of n2 is 10 days ahead of the others.", "The certificate of n3 for nebula.example.org ends in 3 days",
             "The disk of n1 (95%) fills up.", "The topic copy takes no records", "The group billing stands still, and nobody reads",
             "readers of committed records wait in bills-0 at offset 0", "n3 answered nobody for 0.", "observer.Observer.alive",
+            "Create or reconfigure the topic dlq.missing",
         ):  # fmt: skip
             self.assertIn(sentence, said)
 

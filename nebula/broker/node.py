@@ -255,7 +255,8 @@ class NebulaNode(MultiService):
         """Set up monitoring: events, metrics and health checks."""
         self.replicas.listen(self.observer)
         self.troubles = troubles = HealthChecks(
-            self.clock, self.view, self.replicas, self.peers, self.coordinators, self.lag, self.long_turns,
+            self.clock, self.view, self.replicas, self.peers, self.coordinators, self.lag, self.broker.shares,
+            self.long_turns,
             lambda: self.listeners.own_certificates, lambda: (self.disk.free(self.data.path), self.disk.size(self.data.path)),
         )  # fmt: skip
         self.health = Health(

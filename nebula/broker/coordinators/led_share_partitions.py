@@ -135,6 +135,10 @@ class LedSharePartitions:
         key = GroupTopic(group, topic_id)
         return self._given_up_earlier.get(key, 0) + self._outcomes.get(key, Counter())[ShareOutcome.GIVEN_UP]
 
+    def blocked_dead_letters(self) -> list[LedSharePartition]:
+        """The partitions whose next dead letter cannot be written."""
+        return [led for led in self._led.values() if led.dead_letter_error and led.alive]
+
     def samples(self) -> Iterator[Sample]:
         """The metrics about share groups."""
         out = Counter[GroupTopic]()
@@ -198,6 +202,8 @@ class LedSharePartition:
         self._settings = settings
         self._write_letters = write_letters
         self._burying = False
+        self.dead_letter_error = ""
+        """The reason why the next dead letter cannot be written; empty if none is waiting."""
         self.machine: SharePartition | None = None
         """None until the state is read, and it is stored where the group begins."""
         self.ended = 0
@@ -232,6 +238,7 @@ class LedSharePartition:
             and self.machine.quiet
             and self._stored_version == self.machine.version
             and not self._writing
+            and not self._burying
         )
 
     # ── waiting for it ──────────────────────────────────────────────────────────────────────────────────────────────

@@ -10,7 +10,7 @@ from typing import NamedTuple
 from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 
-from nebula.broker.control.change_refusals import ClusterChangeRefused, NotCaughtUp, TopicNameTaken, UnknownTopic
+from nebula.broker.control.change_refusals import TopicNameTaken, UnknownTopic
 from nebula.broker.control.creation import TopicCreation
 from nebula.broker.control.links import Links
 from nebula.broker.control.view import ClusterView
@@ -24,7 +24,6 @@ from nebula.cluster.config_edits import LETTER_TOPICS, in_force
 from nebula.cluster.configs import effective
 from nebula.cluster.group_configs import LETTERS_ALLOWED
 from nebula.cluster.shares import RecordSpan
-from nebula.cluster.shares.partition import ShareOutcome
 from nebula.cluster.topics import INTERNAL, BadTopicName, Topic, validate_name
 from nebula.model import InvalidBatch, NebulaError, NotLeading, Offset, TopicPartition
 from nebula.raft import Overloaded
@@ -182,8 +181,8 @@ class DeadLetters:
     """Dead letters (KIP-1191): records that a share group gives up go to a topic that the group names.
 
     A letter's headers say where the record was, which group gave it up, and why. If the group asks for copies, the letter also has the
-    record's key, value and headers; if the topic refuses that copy, the letter goes without it. A letter waits while its topic is
-    unavailable. It is dropped, logged and counted only if the topic is missing or refuses every form of it.
+    record's key, value and headers; if the topic refuses that copy, the letter goes without it. While the topic is missing or
+    unavailable, or refuses even that, the letter waits and its record stays unsettled. Kafka drops such a letter.
     """
 
     log = Logger()
@@ -207,29 +206,23 @@ class DeadLetters:
                 while offset <= last and led.alive:
                     await self._write_one(led, target, offset, given_up.deliveries, copies.get(offset))
                     offset += 1
+                    led.dead_letter_error = ""
             except NebulaError as error:
-                if isinstance(error, ClusterChangeRefused) and not isinstance(error, NotCaughtUp):
-                    self._dropped(led, offset, given_up.end, error)
-                    return
-                self.log.warn(
-                    "the dead letter of share group {group} for offset {offset} of {name} is not written yet, and is retried: {error}",
-                    group=led.key.group,
-                    offset=offset,
-                    name=led.replica.name,
-                    error=error,
-                )
+                self._report(led, offset, error)
                 await pause(self._clock, RETRY_S)
+        led.dead_letter_error = ""
 
-    def _dropped(self, led: LedSharePartition, first: Offset, end: Offset, error: NebulaError) -> None:
-        led.outcomes[ShareOutcome.DEAD_LETTER_DROPPED] += end - first
-        self.log.error(
-            "share group {group} gave up the records {first} to {last} of {name}, and their dead letters cannot be written: {error}",
-            group=led.key.group,
-            first=first,
-            last=end - 1,
-            name=led.replica.name,
-            error=error,
-        )
+    def _report(self, led: LedSharePartition, offset: Offset, error: NebulaError) -> None:
+        """Keep the error for the health check, and log it unless it is the same as at the last attempt."""
+        if led.dead_letter_error != str(error):
+            led.dead_letter_error = str(error)
+            self.log.warn(
+                "the dead letter of share group {group} for offset {offset} of {name} cannot be written, and is retried: {error}",
+                group=led.key.group,
+                offset=offset,
+                name=led.replica.name,
+                error=error,
+            )
 
     async def _target(self, name: str) -> Topic:
         """The topic for the letters. :raises ClusterChangeRefused: there is none that takes them."""
@@ -247,7 +240,7 @@ class DeadLetters:
     async def _write_one(
         self, led: LedSharePartition, target: Topic, offset: Offset, deliveries: int, copy: Record | None
     ) -> None:
-        """:raises PublishFailed: the topic is unavailable."""
+        """:raises PublishFailed: the topic is unavailable. :raises InvalidBatch: it refuses the letter even without the copy."""
         place = led.replica.place
         topic = place.topic if place is not None else led.key.topic_id
         at_limit = deliveries >= led.settings.deliveries
@@ -272,10 +265,7 @@ class DeadLetters:
                 return
             except InvalidBatch as refused:
                 headers.append((PREFIX + "copy.error", str(refused)[:MAX_REASON_LENGTH].encode()))
-        try:
-            await self._publisher.publish(target.name, *bare, partition)
-        except InvalidBatch as refused:
-            self._dropped(led, offset, offset + 1, refused)
+        await self._publisher.publish(target.name, *bare, partition)
 
     def _copies(self, led: LedSharePartition, first: Offset, end: Offset) -> dict[Offset, Record]:
         """Some of the records, from the first on; none if the log cannot be read."""

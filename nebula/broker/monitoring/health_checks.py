@@ -22,6 +22,7 @@ from nebula.broker.control.links import Links
 from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.consumer_groups import AnyGroup, Coordinators
 from nebula.broker.coordinators.lag import LagWatch, PartitionLag
+from nebula.broker.coordinators.led_share_partitions import LedSharePartitions
 from nebula.broker.coordinators.transaction_coordinators import MAX_TRANSACTION_TIMEOUT_MS
 from nebula.broker.monitoring.clocks import ALIKE_S, ClusterClock
 from nebula.broker.monitoring.types import HealthProblem, ProblemKind
@@ -91,6 +92,7 @@ class HealthChecks:
         links: Links,
         groups: Coordinators,
         lag: LagWatch,
+        shares: LedSharePartitions,
         turns: StallProfiler,
         certificates: Callable[[], Iterable[OwnCertificates]],
         room: Callable[[], tuple[int, int]],
@@ -102,6 +104,7 @@ class HealthChecks:
         self._links = links
         self._groups = groups
         self._lag = lag
+        self._shares = shares
         self.turns = turns
         self._certificates = certificates
         self._room = room
@@ -141,7 +144,16 @@ class HealthChecks:
 
     def all(self) -> list[HealthProblem]:
         """All current health problems."""
-        kinds = self._ending, self._clocks, self._restores, self._hanging, self._disk, self._unread, self._standing
+        kinds = (
+            self._ending,
+            self._clocks,
+            self._restores,
+            self._hanging,
+            self._dead_letters,
+            self._disk,
+            self._unread,
+            self._standing,
+        )
         return [trouble for kind in kinds for trouble in islice(kind(), MAX_PROBLEMS_PER_KIND)]
 
     def samples(self) -> Iterator[Sample]:
@@ -214,6 +226,19 @@ class HealthChecks:
                 )
                 todo = "Find it with `nebula txn list`, and end it with `nebula txn abort`."
                 yield _trouble("transaction", str(place), text, todo)
+
+    def _dead_letters(self) -> Iterator[HealthProblem]:
+        for led in self._shares.blocked_dead_letters():
+            group = led.key.group
+            text = (
+                f"Share group {group} cannot write dead letters for {led.replica.name}: {led.dead_letter_error}. "
+                f"The partition stops delivering jobs once {led.settings.most_out:,} are unsettled."
+            )
+            todo = (
+                f"Create or reconfigure the topic {led.settings.letters_to}. "
+                "To discard the dead letters instead, remove errors.deadletterqueue.topic.name from the group."
+            )
+            yield _trouble("dead_letter", group, text, todo)
 
     def _disk(self) -> Iterator[HealthProblem]:
         (free, size), now = self._room(), self._clock.seconds()

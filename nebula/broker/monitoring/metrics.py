@@ -116,8 +116,8 @@ METRICS: dict[str, MetricInfo] = {
         "counter",
         ("group", "topic", "outcome"),
         "Records of a share group, by what happened to them: acquired by a member; accepted, released, rejected or renewed by it; expired, "
-        "for it did not answer in time; given_up, which is rejected or given out too often; dead_letter_dropped, if the dead letter "
-        "topic is missing or refused the letter. Reported by the partition's leader.",
+        "for it did not answer in time; given_up, which is rejected or given out too often. "
+        "Reported by the partition's leader.",
     ),
     "nebula_group_records_out": MetricInfo(
         "gauge", ("group", "topic"), "Records of a share group that its members work on."
@@ -136,7 +136,8 @@ METRICS: dict[str, MetricInfo] = {
     "nebula_trouble": MetricInfo(
         "gauge",
         ("kind", "about"),
-        "1 for each thing that `nebula doctor` wants somebody to see to: a clock, certificate, disk, restore, group, transaction or turn.",
+        "1 for each thing that `nebula doctor` wants somebody to see to: a clock, certificate, disk, "
+        "restore, group, transaction, dead_letter or turn.",
     ),
     "nebula_clock_ahead_seconds": MetricInfo(
         "gauge", (), "By how much the node's clock is ahead of those of a majority; 0 while they agree within 5 s."

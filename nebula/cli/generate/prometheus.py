@@ -42,6 +42,8 @@ ALERTS: tuple[tuple[str, str, str, str], ...] = (
      "Nobody reads for the group {{ $labels.about }}, and records wait. Start its consumers, or delete the group."),
     ("NebulaTransactionHangs", 'max by (about) (nebula_trouble{kind="transaction"})', "1m",
      "A transaction hangs, and readers of {{ $labels.about }} wait for it. `nebula txn list` names it, `nebula txn abort` ends it."),
+    ("NebulaDeadLettersBlocked", 'max by (about) (nebula_trouble{kind="dead_letter"})', "1m",
+     "Share group {{ $labels.about }} cannot write to its dead letter topic. Run `nebula doctor` for the reason."),
     ("NebulaLongTurns", 'nebula_trouble{kind="turn"}', "1m",
      "{{ $labels.about }} computed for half a second and answered nobody: it may lose its leadership. `nebula doctor` says on what."),
     ("NebulaBitRot", "nebula_log_damaged > 0", "5m",

@@ -63,8 +63,6 @@ class ShareOutcome(StrEnum):
     """Their member did not answer in time."""
     GIVEN_UP = "given_up"
     """Rejected, or given out as often as they may be."""
-    DEAD_LETTER_DROPPED = "dead_letter_dropped"
-    """Given up, and the dead letter topic is missing or refused the letter."""
 
 
 OUTCOMES = {
@@ -429,7 +427,7 @@ class SharePartition:
         return [span for span in self._spans if span.state is RecordState.ARCHIVING]
 
     def buried(self, letter: RecordSpan) -> None:
-        """The dead letters of these records are written, or cannot be."""
+        """The dead letters of these records are written, or the group no longer wants any."""
         for span in self._between(letter.first, letter.end):
             if span.state is RecordState.ARCHIVING:
                 self._set(span, lambda part: part._replace(state=RecordState.ARCHIVED))

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from nebula.broker.coordinators.lag import LagWatch
+from nebula.broker.coordinators.led_share_partitions import IDLE_S
 from nebula.broker.http.console.group_reports import GroupReports
 from nebula.cluster.commands import DeleteTopic
 from nebula.levels import SECOND
@@ -197,10 +198,6 @@ class CallsTests(ShareGroupTestCase):
         )
         self.assertEqual((first.value, bytes(second.value)), (None, b"two"))
         self.assertEqual(self.offsets("t"), [("t", 2, 1)])
-        self.config("errors.deadletterqueue.topic.name", "dlq.nowhere")
-        self.assertEqual(self.acknowledge("a", 3, (2, 2, [3])), [0])
-        self.node.step_on()
-        self.assertEqual(self.offsets("t"), [("t", 3, 0)])
 
     def reject_all(self, *values: str, **configs: str) -> None:
         """Reject jobs in a group that copies them to a dead letter topic with these configs."""
@@ -228,11 +225,33 @@ class CallsTests(ShareGroupTestCase):
         found = [(bytes(each.key), bytes(each.value)) for each in self.letters()]
         self.assertEqual(found, [(b"g:t:0:0", b"small"), (b"g:t:0:1", b"")])
 
-    def test_dropped_letters_are_counted(self) -> None:
-        """If this failed, a dead letter topic that refuses everything would stop the queue, or only the log would tell."""
+    def test_refused_letters_wait(self) -> None:
+        """If this failed, a topic that refuses every letter would lose them, or the operator could not choose to discard them."""
         self.reject_all("one", "two", max_message_bytes="70")
-        self.assertEqual(self.offsets("t"), [("t", 2, 0)])
-        self.assertIn(("nebula_group_records", ("g", "t", "dead_letter_dropped"), 2), list(self.node.shares.samples()))
+        self.assertEqual(self.offsets("t"), [("t", 0, 2)])
+        (blocked,) = self.node.shares.blocked_dead_letters()
+        self.assertIn("max.message.bytes", blocked.dead_letter_error)
+        self.config("errors.deadletterqueue.topic.name", "")
+        for _ in range(30):
+            self.node.step_on(0.1)
+        self.assertEqual((self.offsets("t"), self.node.shares.blocked_dead_letters()), ([("t", 2, 0)], []))
+
+    def test_missing_letter_topic(self) -> None:
+        """If this failed, jobs that are given up before their dead letter topic is created would leave no letter."""
+        self.config("errors.deadletterqueue.topic.name", "dlq.t")
+        self.beat("a", 0, ["t"])
+        self.publish("one", "two")
+        self.fetch("a", 0)
+        self.assertEqual(self.acknowledge("a", 1, (0, 1, [3])), [0])
+        for _ in range(40):  # until after an idle partition would have been evicted
+            self.node.step_on(IDLE_S / 30)
+        (blocked,) = self.node.shares.blocked_dead_letters()
+        self.assertIn("dlq.t", blocked.dead_letter_error)
+        self.node.create("dlq.t", 1, errors_deadletterqueue_group_enable="true")
+        for _ in range(30):
+            self.node.step_on(0.1)
+        self.assertEqual([bytes(dict(each.headers)["__dlq.errors.offset"]) for each in self.letters()], [b"0", b"1"])
+        self.assertEqual((self.offsets("t"), self.node.shares.blocked_dead_letters()), ([("t", 2, 0)], []))
 
     def test_letters_wait_for_their_topic(self) -> None:
         """If this failed, letters would be dropped while their topic is unavailable, or take the offsets of restored records."""
@@ -286,7 +305,7 @@ class CallsTests(ShareGroupTestCase):
         self.assertEqual(self.acknowledge("a", 1, (0, 3, [2, 1, 1, 3])), [0])
         counts = {labels[-1]: value for name, labels, value in node.shares.samples() if name == "nebula_group_records"}
         wanted = {"acquired": 5, "released": 1, "accepted": 2, "rejected": 1, "given_up": 1, "renewed": 0, "expired": 0}
-        self.assertEqual(counts, {**wanted, "dead_letter_dropped": 0})
+        self.assertEqual(counts, wanted)
         self.assertIn(("nebula_group_records_out", ("g", "t"), 1), [*node.shares.samples()])
         other = {"topic_id": self.topic_id, "partitions": [{"partition_index": 1, "acknowledgement_batches": []}]}
         self.fetch("b", 0, topics=[other])

@@ -27,9 +27,9 @@ class TroubleTests(SynchronousTestCase):
             serving=False, producers=SimpleNamespace(state=SimpleNamespace(transactions=self.open))
         )
         replicas = SimpleNamespace(by_name={TopicPartition("bills", 0): self.replica})
-        nothing = SimpleNamespace(rows=list, shards=list, lately=list)
+        nothing = SimpleNamespace(rows=list, shards=list, lately=list, blocked_dead_letters=list)
         self.troubles = HealthChecks(
-            clock, cluster, replicas, None, nothing, nothing, nothing, list, lambda: (self.free, 1000)
+            clock, cluster, replicas, None, nothing, nothing, nothing, nothing, list, lambda: (self.free, 1000)
         )
 
     def after(self, seconds: float, taken_each_hour: float = 0) -> list[str]:
