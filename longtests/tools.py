@@ -1,14 +1,18 @@
 """Programs from outside that tests use. A test without its program is skipped, and says how to install it.
 
-``python3 longtests/tools.py`` installs Debian's packages.
+``python3 longtests/tools.py`` installs Debian's packages and an S3 server.
 """
 
 from __future__ import annotations
 
+import fcntl
 import os
 import shutil
 import subprocess
+import sys
+import tempfile
 from collections.abc import Sequence
+from pathlib import Path
 from unittest import SkipTest
 
 PACKAGES = {
@@ -52,6 +56,34 @@ def install() -> None:
         subprocess.run([*quiet, *packages], check=True, stdout=subprocess.DEVNULL)
 
 
+def s3_server_program() -> Path:
+    """The path of `minio`, or of `moto_server` where conda-forge is not available. It is installed once for this machine."""
+    folder = Path(os.environ.get("NEBULA_S3_SERVER") or Path(tempfile.gettempdir()) / "nebula-s3-server")
+    folder.mkdir(parents=True, exist_ok=True)
+    installed = folder / "program"  # created last, so that an interrupted installation is repeated
+    with open(folder / "lock", "w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not installed.exists():
+            installed.unlink(missing_ok=True)
+            installed.symlink_to(_install_minio(folder / "minio") or _install_moto(folder / "moto"))
+    return installed.resolve()
+
+
+def _install_minio(prefix: Path) -> Path | None:
+    if shutil.which("micromamba") is None:
+        return None
+    shutil.rmtree(prefix, ignore_errors=True)
+    create = ["micromamba", "create", "-q", "-y", "-p", str(prefix), "-c", "conda-forge", "minio-server"]
+    failed = subprocess.run(create, stdout=subprocess.DEVNULL).returncode
+    return None if failed else prefix / "bin" / "minio"
+
+
+def _install_moto(prefix: Path) -> Path:
+    subprocess.run([sys.executable, "-m", "venv", "--clear", prefix], check=True)
+    subprocess.run([prefix / "bin" / "pip", "install", "-q", "moto[s3]>=5.1", "flask", "flask-cors"], check=True)
+    return prefix / "bin" / "moto_server"
+
+
 def need(program: str) -> None:
     """:raises SkipTest: the program is not installed."""
     if shutil.which(program) is None:
@@ -86,3 +118,4 @@ def judged(argv: Sequence[str], code: int, out: bytes, said: str, expect: int | 
 
 if __name__ == "__main__":  # also for a Python without any package, as CI's at its beginning
     install()
+    s3_server_program()
