@@ -161,6 +161,18 @@ def read_records(buf: Buffer, at: int = 0, max_bytes: int = MAX_RECORDS_BYTES) -
     return _parse(data, header.count, header.base_offset, header.base_timestamp)
 
 
+def timed_records(batch: Buffer) -> list[Record]:
+    """The records of a batch, for a lookup by time. A batch that cannot be decoded counts as one record with its largest timestamp.
+
+    Such a batch is a client's mistake: the broker does not decode records when they are produced.
+    """
+    try:
+        return read_records(batch)
+    except InvalidBatch:
+        header = read_header(batch)
+        return [Record(header.base_offset, header.newest_ms, None, None, ())]
+
+
 def _parse(data: bytes, count: int, base_offset: int, base_timestamp: int) -> list[Record]:
     """Read the records one after the other. Most numbers have one byte and are read in place, because a call costs more."""
     records: list[Record] = []

@@ -20,7 +20,7 @@ from nebula.records.batch import HEADER_SIZE, Header, crc_ok, newest_ms, read_he
 from nebula.records.compaction import is_filler, rest
 from nebula.records.control import TransactionEnd
 from nebula.records.entries import DATA, Entry, Run
-from nebula.records.record import Record, read_records
+from nebula.records.record import Record, timed_records
 from nebula.storage.disk import Directory, File, Syncable, is_full
 from nebula.storage.layout import SegmentFiles
 from nebula.storage.outline import Outline
@@ -575,10 +575,7 @@ class LogReader:
             mark = index.by_time(timestamp_ms)
             for batch in walk(file, mark.at, mark.place, segment.size):
                 if newest_of(batch) >= timestamp_ms and batch.end > start.position:
-                    try:
-                        records = read_records(file.pread(batch.header.size, batch.at))
-                    except InvalidBatch:  # a client's mistake: records are not read when they are published
-                        records = [Record(batch.before.offset, newest_of(batch), None, None, ())]
+                    records = timed_records(file.pread(batch.header.size, batch.at))
                     yield [record for record in records if record.offset >= start.log_start]
 
     def max_timestamp(self) -> tuple[int, Offset] | None:
