@@ -206,7 +206,7 @@ def attach_all(node: Any, reactor: Any) -> None:
     from nebula.broker.process.supervisor import Supervisor
     from nebula.workers.entry import is_supervised
 
-    node.attached.append(node.long_turns)
+    node.attached.append(node.stall_profiler)
     node.breaker = os.environ.get("NEBULA_CHAOS", "")
     if node.breaker:
         from nebula.broker.http.console.injected_faults import InjectedFaults

@@ -9,7 +9,7 @@ from longtests.docs.manual import Block, commands
 from longtests.docs.test_scaling import HEALTHY, PARTITIONS, RunbookCase, steps
 from longtests.upgrades.releases import RELEASES, MixedCluster, Release, run
 from nebula.backup.cluster_access import ClusterAccess
-from nebula.backup.making import Making
+from nebula.backup.making import BackupWriter
 from nebula.backup.places import place_at
 from nebula.client import NebulaClient
 from nebula.levels import THIRD
@@ -126,8 +126,8 @@ class DisasterTests(RecoveryCase):
         cluster.wipe(lost)
         cluster.restart(lost)
         with NebulaClient(self.bootstrap, timeout=5) as client:
-            making = Making(ClusterAccess(client), place_at(place))
-            making.look()
+            making = BackupWriter(ClusterAccess(client), place_at(place))
+            making.read_metadata()
         self.assertEqual(making.catalog.incomplete, [["scratch", "scratch-0 from offset 20 on (it has no leader)"]])
         self.assertEqual(making.catalog.topics["scratch"].partitions, [(0, 20), (0, 40), (0, 40)])
         self.observe(*steps("troubleshooting.md", "The only replica is lost"))

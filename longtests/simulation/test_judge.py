@@ -6,7 +6,7 @@ from contextlib import AbstractContextManager, ExitStack
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.coordinators.transaction_coordinators import Ending
+from nebula.broker.coordinators.transaction_coordinators import PendingMarkers
 from nebula.cluster.shares import partition
 from tests.mutants.catchers import alarm
 from tests.mutants.mutation import edited
@@ -30,7 +30,7 @@ class JudgeTests(SynchronousTestCase):
     def test_half_visible(self) -> None:
         """If this failed, nobody would notice that a committed transaction is aborted in one of its partitions."""
         lie = "row.status.committed and place[1] > 0"
-        self.check("torn", TRANSACTIONS, edited(Ending.marker, "row.status.committed", lie))
+        self.check("torn", TRANSACTIONS, edited(PendingMarkers.marker, "row.status.committed", lie))
 
     def test_lost(self) -> None:
         """If this failed, nobody would notice that a stored record counts as accepted when its worker gives it back."""

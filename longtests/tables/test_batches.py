@@ -17,7 +17,7 @@ from pyarrow import csv, parquet
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import native
-from nebula.errors import CorruptRecords, InvalidArgument, OddRecord
+from nebula.errors import CorruptRecords, InvalidArgument, RecordSchemaMismatch
 from nebula.model import TopicPartition
 from nebula.records.batch import CONTROL, CRC_FROM, HEADER_SIZE, LOG_APPEND_TIME, stamp
 from nebula.records.record import build_batch
@@ -177,7 +177,7 @@ class ShapeTests(SynchronousTestCase):
             values: list[Any] = [{"n": n % 100} for n in range(3000)]
             values[1234:1234] = odd
             how: dict[str, Any] = {"columns": {"n": "int8", "s": "text"}}
-            self.assertIn("offset 1234 of t-3: ", str(self.assertRaises(OddRecord, table_of, values, **how)))
+            self.assertIn("offset 1234 of t-3: ", str(self.assertRaises(RecordSchemaMismatch, table_of, values, **how)))
             self.assertEqual(table_of(values, **how, odd="skip")["n"].to_pylist(), [n % 100 for n in range(3000)])
             kept = table_of(values, **how, odd="keep")
             self.assertEqual(kept["_value"].to_pylist(), [None] * 1234 + odd + [None] * 1766)
@@ -191,7 +191,7 @@ class ShapeTests(SynchronousTestCase):
         ):  # fmt: skip
             shape = Shape("t")
             shape.find([raw_of([{"n": 1, "o": {"a": 1}}], b"k")])
-            self.assertIn(why, str(self.assertRaises(OddRecord, shape.rows, late)))
+            self.assertIn(why, str(self.assertRaises(RecordSchemaMismatch, shape.rows, late)))
             self.assertIsNone(shape.widened(late))
             self.assertEqual(len(shape.rows(late)), 1)
 
@@ -199,7 +199,9 @@ class ShapeTests(SynchronousTestCase):
         """If this failed, values whose names are data would take memory for rows times names."""
         table = table_of([{"by_user": {f"u{n}": n}} for n in range(500)])
         self.assertEqual(table["by_user"][499].as_py(), '{"u499":499}')
-        self.assertIn("1000 columns", str(self.assertRaises(OddRecord, table_of, [{f"u{n}": n} for n in range(1100)])))
+        self.assertIn(
+            "1000 columns", str(self.assertRaises(RecordSchemaMismatch, table_of, [{f"u{n}": n} for n in range(1100)]))
+        )
 
     def test_values_of_strangers(self) -> None:
         """If this failed, a value could end the program that makes a table, or change the rows of others."""

@@ -15,7 +15,7 @@ import pyarrow as pa
 from twisted.trial.unittest import SynchronousTestCase
 
 from longtests.tables.test_batches import raw_of, table_of, written
-from nebula.errors import OddRecord
+from nebula.errors import RecordSchemaMismatch
 from nebula.tables import json_reading, shapes
 from nebula.tables.shapes import Shape
 from nebula.tables.writing import TableWriter
@@ -101,7 +101,7 @@ class ReaderTests(SynchronousTestCase):
         ):
             self.assertEqual(column(kind, source, '""').to_pylist(), [wanted, None])
         for kind, source in (("int", '"1.5"'), ("float", '"1,5"'), ("float32", "1e40"), ("decimal(38,18)", "1e30")):
-            self.assertIn("its field 'a'", str(self.assertRaises(OddRecord, column, kind, source)))
+            self.assertIn("its field 'a'", str(self.assertRaises(RecordSchemaMismatch, column, kind, source)))
 
     def test_timestamps(self) -> None:
         """If this failed, a time would lose its last digits, or milliseconds would be read in another unit."""
@@ -115,12 +115,12 @@ class ReaderTests(SynchronousTestCase):
             found = column(kind, source)
             self.assertEqual((found.type.unit, found[0].value), (unit, count))
         for source in ('"2023-11-14T22:13:20.1234Z"', '"2026"', '"46351.5"', '"25.11.2026"'):
-            self.assertRaises(OddRecord, column, "timestamp[ms]", source)
+            self.assertRaises(RecordSchemaMismatch, column, "timestamp[ms]", source)
 
     def test_too_many_fields(self) -> None:
         """If this failed, the error for a record of 1,001 fields would blame the sample."""
         self.assertEqual(table_of([dict.fromkeys(map(str, range(1000)), 1)]).num_columns, 1000)
-        refused = self.assertRaises(OddRecord, table_of, [dict.fromkeys(map(str, range(1001)), 1)])
+        refused = self.assertRaises(RecordSchemaMismatch, table_of, [dict.fromkeys(map(str, range(1001)), 1)])
         self.assertIn("more than 1000 columns", str(refused))
 
 

@@ -26,7 +26,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from longtests.tables.test_batches import written
 from nebula.client import NebulaClient, aio, table_reading
 from nebula.client.core.acls import Acl
-from nebula.errors import InvalidArgument, NoSuchTopic, OddRecord, TablesMissing
+from nebula.errors import InvalidArgument, NoSuchTopic, RecordSchemaMismatch, TablesMissing
 from nebula.errors.extras import install_hint
 from nebula.testing import Broker
 from nebula.testing.processes import ProcessCluster
@@ -120,9 +120,10 @@ class ReadingTests(SynchronousTestCase):
         table = self.client.table("rare", until=900)
         self.assertEqual((table["n"][700].as_py(), table["note"].null_count), (0.5, 899))
         self.assertIn(
-            "offset 700 of rare-0", str(self.assertRaises(OddRecord, list, self.client.table_batches("rare")))
+            "offset 700 of rare-0",
+            str(self.assertRaises(RecordSchemaMismatch, list, self.client.table_batches("rare"))),
         )
-        self.assertIn("offset 900 of rare-0", str(self.assertRaises(OddRecord, self.client.table, "rare")))
+        self.assertIn("offset 900 of rare-0", str(self.assertRaises(RecordSchemaMismatch, self.client.table, "rare")))
         with mock.patch("logging.Logger.warning") as warned:
             self.assertEqual(sum(map(len, self.client.table_batches("rare", odd="skip"))), 1499)
         warned.assert_called_once_with("1 invalid record of rare left out")

@@ -23,7 +23,7 @@ class BackupFailed(NebulaError):
 
 
 @dataclass(frozen=True, slots=True)
-class KeptTopic:
+class CatalogTopic:
     id: str
     """In hex. Its chunks are filed under it, so a topic that was made again under the same name has others. A compacted topic is
     copied anew from time to time: behind its id stands when the copy was begun."""
@@ -37,7 +37,7 @@ class KeptTopic:
 
 
 @dataclass(frozen=True, slots=True)
-class KeptCommit:
+class CatalogOffset:
     """Where a group is in one partition."""
 
     topic: str
@@ -54,8 +54,8 @@ class Catalog:
     """When, in UTC; also the name of its file."""
     cluster: str
     """The cluster's id."""
-    topics: dict[str, KeptTopic] = field(default_factory=dict)
-    groups: dict[str, list[KeptCommit]] = field(default_factory=dict)
+    topics: dict[str, CatalogTopic] = field(default_factory=dict)
+    groups: dict[str, list[CatalogOffset]] = field(default_factory=dict)
     share_groups: dict[str, list[list[Any]]] = field(default_factory=dict)
     """Where each share group is: rows of topic, partition and start offset; then, if there are any, the fields of the `StoredSpan`s
     after the start."""
@@ -96,7 +96,7 @@ class Catalog:
             if form not in range(1, FORM + 1):
                 raise DecodeError(f"a backup's catalog of form {form}; this release of Nebula reads forms up to {FORM}")
             topics = {
-                name: KeptTopic(
+                name: CatalogTopic(
                     row["id"],
                     row["replicas"],
                     row["configs"],
@@ -105,7 +105,7 @@ class Catalog:
                 )
                 for name, row in fields.pop("topics").items()
             }
-            groups = {name: [KeptCommit(**row) for row in rows] for name, rows in fields.pop("groups").items()}
+            groups = {name: [CatalogOffset(**row) for row in rows] for name, rows in fields.pop("groups").items()}
             return cls(topics=topics, groups=groups, **fields)
         except (ValueError, KeyError, TypeError, AttributeError) as wrong:
             raise DecodeError(f"a damaged catalog: {wrong!r}") from wrong

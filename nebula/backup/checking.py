@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import NamedTuple
 
 from nebula.backup.catalog import BackupFailed
-from nebula.backup.making import KeptChunk, chunks, moments, readable
+from nebula.backup.making import ChunkName, chunks, moments, readable
 from nebula.backup.places import Place
 from nebula.model import InvalidBatch, Offset
 from nebula.records.batch import Header, crc_ok, walk
@@ -23,7 +23,7 @@ class Gap(NamedTuple):
     why: str
 
 
-def uncovered(row: Iterable[KeptChunk], at: Offset, end: Offset) -> Iterator[Gap]:
+def uncovered(row: Iterable[ChunkName], at: Offset, end: Offset) -> Iterator[Gap]:
     """The offsets from `at` to `end` for which a partition has no chunk."""
     for chunk in row:
         if at < min(chunk.first, end):
@@ -33,7 +33,7 @@ def uncovered(row: Iterable[KeptChunk], at: Offset, end: Offset) -> Iterator[Gap
         yield Gap(at, end, "their file is missing")
 
 
-def whole_batches(place: Place, chunk: KeptChunk, lost: Callable[[Gap], object]) -> Iterator[tuple[memoryview, Header]]:
+def whole_batches(place: Place, chunk: ChunkName, lost: Callable[[Gap], object]) -> Iterator[tuple[memoryview, Header]]:
     """Yield the intact batches of a chunk. `lost` is called with each gap between them."""
     behind, why = chunk.first, ""
     try:
@@ -61,15 +61,15 @@ def listed(faults: list[str]) -> str:
     return "; ".join(faults[:NAMED]) + (f"; and {len(faults) - NAMED:,} more" if len(faults) > NAMED else "")
 
 
-def checked(place: Place, told: Callable[[int], object]) -> int:
-    """Verify a backup and return its number of batches. `told` is called with the number of files just read.
+def checked(place: Place, on_progress: Callable[[int], object]) -> int:
+    """Verify a backup and return its number of batches. `on_progress` is called with the number of files just read.
 
     :raises BackupFailed: catalogs or batches are corrupt, chunks are missing, or there is no whole backup.
     """
     every, count = chunks(place.names()), 0
     faults: list[str] = []
     for catalog in readable(place, moments(place), faults):
-        told(1)
+        on_progress(1)
         for name, topic in catalog.topics.items():
             for number, (first, end) in enumerate(topic.partitions):
                 for gap in uncovered(every.get((topic.id, number), ()), first, end):
@@ -79,7 +79,7 @@ def checked(place: Place, told: Callable[[int], object]) -> int:
     for row in every.values():
         for chunk in row:
             count += sum(1 for _batch in whole_batches(place, chunk, lambda gap: faults.append(gap.why)))
-            told(1)
+            on_progress(1)
     if faults:
         raise BackupFailed(f"{listed(faults)}. What is whole can be restored. Begin another backup in a new place")
     return count

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple, TypeVar
 from nebula.client import GroupRow, NebulaClient
 from nebula.client.core.admin import BROKER, GROUP, SET, TOPIC, Config
 from nebula.client.core.apis import ALTER_CONFIGS, ALTER_SHARE_OFFSETS, DESCRIBE_SHARE_OFFSETS, LIST_GROUPS, PRODUCE
-from nebula.client.core.commits import CommittedOffset, CoordinatorForOutsiders, commit
+from nebula.client.core.commits import CommittedOffset, NonMemberCoordinator, commit
 from nebula.client.core.committed_batches import epoch_at
 from nebula.client.core.loop import Loop
 from nebula.client.core.offsets import COMMITTED, EARLIEST, LATEST, Fetched, fetch_batches, list_offsets
@@ -174,7 +174,7 @@ class ClusterAccess:
         self._run(
             lambda deadline: cluster.retried(
                 f"setting the offsets of group {group!r}",
-                lambda: commit(CoordinatorForOutsiders(cluster, group), offsets, deadline),
+                lambda: commit(NonMemberCoordinator(cluster, group), offsets, deadline),
                 deadline,
             )
         )
@@ -221,7 +221,7 @@ class ClusterAccess:
         cluster = self._core.cluster
 
         async def ask(deadline: float) -> dict[str, Any]:
-            coordinator = CoordinatorForOutsiders(cluster, group)
+            coordinator = NonMemberCoordinator(cluster, group)
 
             async def once() -> dict[str, Any]:
                 answer = await coordinator.call("main", api_key, body, cluster.timeout(deadline))

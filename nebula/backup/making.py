@@ -11,7 +11,7 @@ from datetime import UTC, datetime
 from itertools import islice
 from typing import TypeVar
 
-from nebula.backup.catalog import BackupFailed, Catalog, KeptCommit, KeptTopic
+from nebula.backup.catalog import BackupFailed, Catalog, CatalogOffset, CatalogTopic
 from nebula.backup.cluster_access import LAST_TRY_S, ClusterAccess, is_transient, side_by_side
 from nebula.backup.places import Place
 from nebula.client import GroupRow, Node
@@ -62,7 +62,7 @@ ID = 32
 """Digits of a topic's id."""
 
 
-class KeptChunk:
+class ChunkName:
     """One chunk's name, taken apart."""
 
     __slots__ = ("end", "first", "name", "partition", "topic")
@@ -72,12 +72,12 @@ class KeptChunk:
         self.name = f"topics/{topic}/{partition}/{first:020}-{end:020}.batches"
 
 
-def chunks(names: Iterable[str]) -> dict[tuple[str, int], list[KeptChunk]]:
+def chunks(names: Iterable[str]) -> dict[tuple[str, int], list[ChunkName]]:
     """The chunks of each partition, in order; by topic id and number."""
-    found: dict[tuple[str, int], list[KeptChunk]] = {}
+    found: dict[tuple[str, int], list[ChunkName]] = {}
     for name in names:
         if parts := CHUNK_NAME.fullmatch(name):
-            chunk = KeptChunk(parts[1], int(parts[2]), int(parts[3]), int(parts[4]))
+            chunk = ChunkName(parts[1], int(parts[2]), int(parts[3]), int(parts[4]))
             found.setdefault((chunk.topic, chunk.partition), []).append(chunk)
     for row in found.values():
         row.sort(key=lambda chunk: chunk.first)
@@ -121,7 +121,7 @@ def _set_at(configs: Mapping[str, Config], source: int) -> dict[str, str]:
     return {each.name: each.value for each in configs.values() if each.source == source and each.value is not None}
 
 
-class Making:
+class BackupWriter:
     """One backup. `notes` says what a person should know of it afterwards, and `catalog.incomplete` what could not be copied."""
 
     def __init__(self, cluster: ClusterAccess, place: Place, now: datetime | None = None) -> None:
@@ -143,7 +143,7 @@ class Making:
         self.left = 0
         """Offsets that are to be read."""
 
-    def look(self, topics: Collection[str] | None = None) -> None:
+    def read_metadata(self, topics: Collection[str] | None = None) -> None:
         """See what there is: groups first, then the ends of the partitions.
 
         :param topics: these alone, without users, ACLs, quotas and the cluster's configs; None: everything.
@@ -189,7 +189,7 @@ class Making:
                 if "compact" in topic.configs.get("cleanup.policy", usual)
             }
 
-    def _check_continues(self, topic: KeptTopic, place: TopicPartition, first: Offset, end: Offset) -> None:
+    def _check_continues(self, topic: CatalogTopic, place: TopicPartition, first: Offset, end: Offset) -> None:
         """Note a partition as diverged if it is shorter than its copy, or has another batch where the copy ends."""
         have = self._chunks.get((self._copies.get(topic.id, topic.id), place.partition))
         diverged = bool(have and have[-1].end > end)
@@ -204,7 +204,7 @@ class Making:
             self.catalog.diverged.append(key)
 
     def _span(
-        self, topic: KeptTopic, place: TopicPartition, span: tuple[Offset, Offset] | None
+        self, topic: CatalogTopic, place: TopicPartition, span: tuple[Offset, Offset] | None
     ) -> tuple[Offset, Offset]:
         """The offsets that the backup will have of a partition: `span`, or those of the previous backup if it cannot be copied."""
         if f"{topic.id}/{place.partition}" in self.catalog.diverged:
@@ -221,7 +221,7 @@ class Making:
         self.catalog.incomplete.append([place.topic, f"{place} from offset {end} on ({why})"])
         return first, end
 
-    def _previous_copy(self, topic: KeptTopic, place: TopicPartition) -> KeptTopic | None:
+    def _previous_copy(self, topic: CatalogTopic, place: TopicPartition) -> CatalogTopic | None:
         """The topic in the previous backup, if that has this partition of it."""
         previous = self._previous.topics.get(place.topic)
         same = previous is not None and previous.id[:ID] == topic.id[:ID] and place.partition < len(previous.partitions)
@@ -257,7 +257,7 @@ class Making:
         try:
             if group.kind != SHARE:
                 if commits := chosen(self._cluster.commits(group.name)):
-                    self.catalog.groups[group.name] = [KeptCommit(*place, *at) for place, at in commits]
+                    self.catalog.groups[group.name] = [CatalogOffset(*place, *at) for place, at in commits]
             elif positions := chosen(self._cluster.share_positions(group.name)):
                 self.catalog.share_groups[group.name] = [
                     [*place, at.start, *(at.spans or ())] for place, at in positions
@@ -331,7 +331,7 @@ class Making:
                 self.notes.append(f"without ACLs: {refused}")
             return None
 
-    def _topic(self, name: str) -> tuple[KeptTopic, dict[str, Config]] | None:
+    def _topic(self, name: str) -> tuple[CatalogTopic, dict[str, Config]] | None:
         """A topic without its offsets, and all its configs. None if it was deleted meanwhile, or is being restored itself."""
         info = self._client.describe_topic(name, offsets=False)
         configs = self._client.topic_configs(name)
@@ -347,9 +347,9 @@ class Making:
             self.notes.append(f"{name} is left out: it is being restored from a backup")
             return None
         replicas = max(len(part.replicas) for part in info.partitions)
-        return KeptTopic(info.id.hex(), replicas, own, [(0, 0)] * len(info.partitions)), configs
+        return CatalogTopic(info.id.hex(), replicas, own, [(0, 0)] * len(info.partitions)), configs
 
-    def _folder(self, name: str, topic: KeptTopic, configs: Mapping[str, Config]) -> str:
+    def _folder(self, name: str, topic: CatalogTopic, configs: Mapping[str, Config]) -> str:
         """Under which name a topic's chunks are filed: that of its earlier ones, unless it has to be copied anew.
 
         The record that deletes a key stays in a compacted topic for `delete.retention.ms`. A copy that is older may have the key, and
@@ -369,8 +369,8 @@ class Making:
         have = self._chunks.get((topic, number), ())
         return max(first, have[-1].end) if have else first
 
-    def read(self, told: Callable[[int], object]) -> None:
-        """Copy the records, and write the catalog. `told` is called with the number of offsets just read."""
+    def read(self, on_progress: Callable[[int], object]) -> None:
+        """Copy the records, and write the catalog. `on_progress` is called with the number of offsets just read."""
         for name, topic in list(self.catalog.topics.items()):
             try:
                 for number, (first, end) in enumerate(topic.partitions):
@@ -378,30 +378,30 @@ class Making:
                     if place in self._unread:
                         self._carry_over(topic, place)
                     elif (begin := self._begin(topic.id, number, first)) < end:
-                        topic.partitions[number] = self._partition(topic, place, first, begin, end, told)
+                        topic.partitions[number] = self._partition(topic, place, first, begin, end, on_progress)
             except NoSuchTopic:
                 self.notes.append(f"{name} was deleted meanwhile, and is left out")
                 del self.catalog.topics[name]
         self._place.write(f"catalogs/{self._made}.json", self.catalog.encode())
 
-    def _carry_over(self, topic: KeptTopic, place: TopicPartition) -> None:
+    def _carry_over(self, topic: CatalogTopic, place: TopicPartition) -> None:
         """Give a topic that is copied anew the earlier chunks of a partition that cannot be read."""
         previous = self._previous_copy(topic, place)
         begin = self._begin(topic.id, place.partition, 0)
         for chunk in self._chunks.get((previous.id, place.partition), ()) if previous is not None else ():
             if chunk.first >= begin:
                 self._place.write(
-                    KeptChunk(topic.id, place.partition, chunk.first, chunk.end).name, self._place.read(chunk.name)
+                    ChunkName(topic.id, place.partition, chunk.first, chunk.end).name, self._place.read(chunk.name)
                 )
 
     def _partition(
         self,
-        topic: KeptTopic,
+        topic: CatalogTopic,
         place: TopicPartition,
         first: Offset,
         at: Offset,
         end: Offset,
-        told: Callable[[int], object],
+        on_progress: Callable[[int], object],
     ) -> tuple[Offset, Offset]:
         """Copy a partition from `at` to `end`. Returns its first offset, which retention may have moved, and how far the copy reaches."""
         begun, data = at, bytearray()
@@ -411,7 +411,7 @@ class Making:
             except NoSuchTopic:
                 raise
             except ClientError as failed:
-                self._keep(KeptChunk(topic.id, place.partition, begun, at), data)
+                self._keep(ChunkName(topic.id, place.partition, begun, at), data)
                 low = self._cluster.offsets([place])[place][0] if isinstance(failed, OffsetOutOfRange) else at
                 if low <= at:
                     self._client.nodes()  # raises if the whole cluster is unreachable
@@ -419,7 +419,7 @@ class Making:
                         [place.topic, f"{place} from offset {at} on ({failed.text or failed.what})"]
                     )
                     return first, at
-                told(min(low, end) - at)  # the records were deleted before they were read
+                on_progress(min(low, end) - at)  # the records were deleted before they were read
                 begun = at = first = min(low, end)
                 continue
             size, behind = whole(fetched.data)
@@ -428,14 +428,14 @@ class Making:
             if (epoch := epoch_at(fetched.data[:size], end - 1)) is not None:
                 topic.epochs[str(place.partition)] = epoch
             if behind > at:
-                told(min(behind, end) - at)
+                on_progress(min(behind, end) - at)
                 at = min(behind, end)
             if len(data) >= CHUNK or at >= end:
-                self._keep(KeptChunk(topic.id, place.partition, begun, at), data)
+                self._keep(ChunkName(topic.id, place.partition, begun, at), data)
                 begun, data = at, bytearray()
         return first, end
 
-    def _keep(self, chunk: KeptChunk, data: bytearray) -> None:
+    def _keep(self, chunk: ChunkName, data: bytearray) -> None:
         if chunk.end > chunk.first:
             self._place.write(chunk.name, bytes(data))
         data.clear()

@@ -25,8 +25,8 @@ from nebula.broker.disk.offline import (
     UNDECIDED,
     NotALog,
     PartitionFiles,
-    judged_batches,
-    judged_records,
+    classified_batches,
+    classified_records,
     partitions,
 )
 from nebula.client.core.acls import KINDS, OPERATIONS, Acl
@@ -103,7 +103,7 @@ class Survivor:
         for files in (files for place, files in self.internal if place.topic == topic):
             newest = {
                 bytes(record.key or b""): record.value
-                for record, state in judged_records(files, files.start.log_start)
+                for record, state in classified_records(files, files.start.log_start)
                 if not state
             }
             yield from ((key, bytes(value)) for key, value in newest.items() if value is not None)
@@ -141,9 +141,9 @@ class Survivor:
 def _replayed(files: PartitionFiles) -> ClusterState | None:
     """The state that the controller's log leads to; None if a command in it is lost."""
     state = ClusterState.decode(files.start.snapshot) if files.start.snapshot else ClusterState()
-    for record, _state in judged_records(files, files.start.position.offset):
+    for record, _state in classified_records(files, files.start.position.offset):
         state.apply(bytes(record.value or b""))
-    return None if files.damage or files.quarantined else state
+    return None if files.corruptions or files.quarantined else state
 
 
 def _catalog(state: ClusterState) -> Catalog:
@@ -271,7 +271,7 @@ class Rescue:
             name = self.into(place).topic
             count = 0
             start = files.start.log_start
-            for _file, batch, batch_state in judged_batches(files, start):
+            for _file, batch, batch_state in classified_batches(files, start):
                 records = min(batch.header.count, batch.end.offset - start)
                 if batch_state not in self._states:
                     self.left_out[batch_state] += records
@@ -381,7 +381,9 @@ class Rescue:
                 topic, record.key, record.value, partition=partition, headers=record.headers, timestamp_ms=timestamp
             )
 
-        records = (record for record, state in judged_records(files, files.start.log_start) if state in self._states)
+        records = (
+            record for record, state in classified_records(files, files.start.log_start) if state in self._states
+        )
         while sent := [(record.offset, send(record)) for record in islice(records, AT_ONCE)]:
             for old, future in sent:
                 translation.published(old, future.result()["offset"])

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple
 
-from nebula.backup.catalog import BackupFailed, Catalog, KeptTopic
+from nebula.backup.catalog import BackupFailed, Catalog, CatalogTopic
 from nebula.backup.checking import Gap, uncovered, whole_batches
 from nebula.backup.cluster_access import ClusterAccess, ShareProgress, side_by_side
 from nebula.backup.making import INHERITED, RESTORING, chunks
@@ -44,7 +44,7 @@ COMPARED = 100
 """Offsets before a partition's end that are compared with the backup before a restore goes on there."""
 
 
-class Wish(NamedTuple):
+class TopicToRestore(NamedTuple):
     """A topic to restore."""
 
     name: str
@@ -53,7 +53,7 @@ class Wish(NamedTuple):
     """Its name in the cluster."""
 
 
-class Restoring:
+class Restorer:
     """One restoration. `notes` says what a person should know of it afterwards."""
 
     def __init__(
@@ -83,10 +83,10 @@ class Restoring:
         then = topic_defaults(self._catalog.defaults)
         self._inherited = {name: value for name, value in then.items() if name in INHERITED and here.get(name) != value}
 
-    def _own(self, wish: Wish) -> dict[str, str]:
+    def _own(self, wish: TopicToRestore) -> dict[str, str]:
         return {**self._inherited, **self._catalog.topics[wish.name].configs, **self._configs}
 
-    def look(self, wishes: list[Wish]) -> int:
+    def check_topics(self, wishes: list[TopicToRestore]) -> int:
         """Check that the topics can be restored, and return how many offsets they cover.
 
         :raises BackupFailed: one is not in the backup, or is in the cluster already.
@@ -112,7 +112,7 @@ class Restoring:
                 self.missing[f"what the backup could not copy: {what}"] = None
         return sum(end - first for wish in wishes for first, end in self._catalog.topics[wish.name].partitions)
 
-    def _are_full(self, wishes: list[Wish]) -> bool:
+    def _are_full(self, wishes: list[TopicToRestore]) -> bool:
         """Do the cluster's topics reach as far as those of the backup?"""
         for wish in wishes:
             wanted = self._catalog.topics[wish.name].partitions
@@ -129,11 +129,11 @@ class Restoring:
         mark = self._client.topic_configs(topic).get(RESTORING)
         return mark is not None and mark.value == "true"
 
-    def topics(self, wishes: list[Wish], told: Callable[[int], object]) -> None:
-        """Create the topics and fill them. `told` is called with the number of offsets just covered."""
+    def topics(self, wishes: list[TopicToRestore], on_progress: Callable[[int], object]) -> None:
+        """Create the topics and fill them. `on_progress` is called with the number of offsets just covered."""
         there, nodes = set(self._client.topics()), len(self._client.nodes())
 
-        def prepare(wish: Wish) -> None:
+        def prepare(wish: TopicToRestore) -> None:
             topic = self._catalog.topics[wish.name]
             count = len(topic.partitions)
             if wish.into in self._opened:
@@ -159,21 +159,26 @@ class Restoring:
         for wish in wishes:
             topic = self._catalog.topics[wish.name]
             for number, (first, end) in enumerate(topic.partitions if wish.into not in self._refused else ()):
-                self._partition(topic, TopicPartition(wish.into, number), first, end, told)
+                self._partition(topic, TopicPartition(wish.into, number), first, end, on_progress)
 
     def _partition(
-        self, topic: KeptTopic, place: TopicPartition, first: Offset, end: Offset, told: Callable[[int], object]
+        self,
+        topic: CatalogTopic,
+        place: TopicPartition,
+        first: Offset,
+        end: Offset,
+        on_progress: Callable[[int], object],
     ) -> None:
         at = self._resume(topic, place, first, end)
         tries = 0
         for _batch in self._batches(topic.id, place, first, min(at, end)):
             pass  # the interrupted command did not report the corruption in this range
-        told(max(0, min(at, end) - first))
+        on_progress(max(0, min(at, end) - first))
         while at < end:
             try:
                 for data, behind in self._requests(topic.id, place, first, at, end):
                     self._cluster.put_back(place, data)
-                    told(behind - max(at, first))
+                    on_progress(behind - max(at, first))
                     at, tries = behind, 0
             except ClientError as failed:  # some of it may be there
                 tries += 1
@@ -187,7 +192,7 @@ class Restoring:
         if first:
             self._client.delete_records(*place, first)
 
-    def _resume(self, topic: KeptTopic, place: TopicPartition, first: Offset, end: Offset) -> Offset:
+    def _resume(self, topic: CatalogTopic, place: TopicPartition, first: Offset, end: Offset) -> Offset:
         """The end of a partition that is being filled. The records just before it must be those of the backup.
 
         A change of the partition's members, as after the loss of a disk, takes an offset. The record of that offset is named as missing.
@@ -254,7 +259,7 @@ class Restoring:
                     if header.end_offset > at and header.base_offset < end:
                         yield batch, header.base_offset, header.end_offset
 
-    def open(self, wishes: list[Wish]) -> None:
+    def open(self, wishes: list[TopicToRestore]) -> None:
         """Give the topics their own configs: from now on they take records."""
         closed = [wish for wish in wishes if wish.into not in self._opened | self._refused]
         side_by_side(lambda wish: self._writer.open_topic(wish.into, self._own(wish), WHILE_FILLED), closed)

@@ -97,7 +97,7 @@ class NebulaNode(MultiService):
         self._begun = False
         self._threads: list[StoppableJobRunner] = []
         self.stalls = Stalls()
-        self.long_turns = StallProfiler(lambda call: reactor.callFromThread(call), self.clock.seconds)
+        self.stall_profiler = StallProfiler(lambda call: reactor.callFromThread(call), self.clock.seconds)
         self.observer = Observer(
             settings.node, lambda name: self.peers.silence(name), lambda: self.health, lambda: self._samples
         )
@@ -254,18 +254,18 @@ class NebulaNode(MultiService):
     def _observe(self) -> None:
         """Set up monitoring: events, metrics and health checks."""
         self.replicas.listen(self.observer)
-        self.troubles = troubles = HealthChecks(
+        self.health_checks = health_checks = HealthChecks(
             self.clock, self.view, self.replicas, self.peers, self.coordinators, self.lag, self.broker.shares,
-            self.long_turns,
+            self.stall_profiler,
             lambda: self.listeners.own_certificates, lambda: (self.disk.free(self.data.path), self.disk.size(self.data.path)),
         )  # fmt: skip
         self.health = Health(
-            self.view, self.replicas, self.peers, self.space, self.clock, self._awaited, troubles.refusals
+            self.view, self.replicas, self.peers, self.space, self.clock, self._awaited, health_checks.refusals
         )
         self._samples = (
             self.health.samples, self.stalls.samples, self.data.samples, ReplicaSamples(self.replicas).samples,
             self.gossip.samples, self.coordinators.samples, self.broker.shares.samples, self.lag.samples,
-            self.upkeep.samples, troubles.samples, self.long_turns.samples,
+            self.upkeep.samples, health_checks.samples, self.stall_profiler.samples,
             lambda: [("nebula_insecure", (), int(bool(open_to(self.settings, self.identity))))],
             self.broker.samples, self.drain.samples,
         )  # fmt: skip
@@ -278,7 +278,7 @@ class NebulaNode(MultiService):
         self.maintenance.serve_peers(serve)
         serve("lags", self.lag.here, [(str, int, int)])
         serve("time", self.clock.wall_s, None)
-        serve("transactions", partial(open_here, self.broker.transactions, self.troubles), None)
+        serve("transactions", partial(open_here, self.broker.transactions, self.health_checks), None)
         serve(queues.CALL, queues.QueueCounter(self.broker.shares, self.replicas, self.clock).count, queues.FORM)
         serve("ends", partial(ends, self.replicas), [int])
         serve("floors", self.consumed.here, [(int, [str])])
@@ -289,7 +289,7 @@ class NebulaNode(MultiService):
             NodeLayout(self.data.path).events, self.observer.events, self.data.background, self.searches,
             partial(led_by, self.replicas), self.system.time,
         )  # fmt: skip
-        gauges = Gauges(self.view, self.data, self.server, self.stalls, self.peers, self.gossip, self.troubles)
+        gauges = Gauges(self.view, self.data, self.server, self.stalls, self.peers, self.gossip, self.health_checks)
         known = about(self.settings, list(map(text_of, self.listeners.client_addresses or ())), self.fast_path_status)
         group_reports = GroupReports(self.coordinators, self.lag, self.wall_ms)
         traffic = TrafficHistory(self.replicas, self.server.timings[PRODUCE])
@@ -314,7 +314,7 @@ class NebulaNode(MultiService):
             reporter, group_reports, searcher, readers, self.calls, self.peers, self.broker.calls, self.publisher, cluster=self.view,
             identity=self.identity, settings=self.settings, authorizer=self.broker.authorizer, turns=self.broker.turns,
             wall_ms=self.broker.wall_ms,
-            hand_over=self.replicas.hand_over, tell=lambda what, text: self.observer.events.tell("console", what, cause=text),
+            hand_over=self.replicas.hand_over, tell=lambda what, text: self.observer.events.emit("console", what, cause=text),
             past=memory.past, chaos=Chaos(lambda: self.breaker),
         )  # fmt: skip
         self._notes = Repeated(self.clock, lambda _late: memory.flush(), lambda: 1.0)
@@ -400,7 +400,7 @@ class NebulaNode(MultiService):
             self.peers.introduce(name, *node.raft_address)
         if self.view.caught_up:
             self.replicas.checkpoint()
-        self.troubles.tick()
+        self.health_checks.tick()
         self.health.tick()
         self.upkeep.tick(self.view.caught_up)
 
@@ -408,8 +408,8 @@ class NebulaNode(MultiService):
         """All that was decided before this start is applied here: clients are welcome."""
         at = ", ".join(map(text_of, self.listeners.client_addresses or ()))
         self.log.info("{node} is ready: clients on {at}", node=self.identity.node, at=at)
-        self.observer.events.tell("node", "ready")
-        self.troubles.tick()
+        self.observer.events.emit("node", "ready")
+        self.health_checks.tick()
         if self._admin_password or self._first_password:
             self.broker.authenticator.make_first(self._admin_password or self._first_password)
         self.membership.become_current()
@@ -453,7 +453,7 @@ class NebulaNode(MultiService):
         self.health.stopping()
         self.console.stop()
         self.membership.stop()
-        self.observer.events.tell("node", "stopping")
+        self.observer.events.emit("node", "stopping")
         for each in self.attached:
             each.stopping()
         for outcome in self.listeners.close_clients():

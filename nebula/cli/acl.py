@@ -261,7 +261,7 @@ def check(user: str, operation: str, kind: str, name: str | None, host: str, bro
     answer = rules.answered(user, rules.Operation(OPERATIONS[deed]), about, name, verdict)
     click.echo(f"{'yes' if verdict.allowed else 'no'}: {answer}")
     if verdict.rule is not None:
-        click.echo(f"by the rule: {rules.told(verdict.rule)}")
+        click.echo(f"by the rule: {rules.describe_rule(verdict.rule)}")
     else:
         click.echo(f"{user} is a super user" if verdict.allowed else "no rule allows it")
     return 0 if verdict.allowed else UNHEALTHY

@@ -12,7 +12,7 @@ from nebula.cli.command_groups import LazyGroup
 from nebula.cli.output import counted, output_option, progress, show
 
 if TYPE_CHECKING:
-    from nebula.backup.restoring import Wish
+    from nebula.backup.restoring import TopicToRestore
 
 AT = "nebula.cli.backup:"
 COMMANDS = {
@@ -54,15 +54,15 @@ def create(place: str, topics: tuple[str, ...], keep: int, brokers: Any) -> None
     from nebula.backup.catalog import BackupFailed
     from nebula.backup.checking import listed
     from nebula.backup.cluster_access import ClusterAccess
-    from nebula.backup.making import Making, thin_out
+    from nebula.backup.making import BackupWriter, thin_out
     from nebula.backup.places import place_at
 
     where = place_at(place)
     with connect(brokers) as client, where.alone():
-        making = Making(ClusterAccess(client), where)
-        making.look(topics or None)
-        with progress("backing up", making.left) as told:
-            making.read(told)
+        making = BackupWriter(ClusterAccess(client), where)
+        making.read_metadata(topics or None)
+        with progress("backing up", making.left) as on_progress:
+            making.read(on_progress)
         thin_out(where, keep)
     for note in making.notes:
         click.echo(note, err=True)
@@ -135,17 +135,17 @@ def restore(
     from nebula.backup.cluster_access import ClusterAccess
     from nebula.backup.making import chosen
     from nebula.backup.places import place_at
-    from nebula.backup.restoring import Restoring
+    from nebula.backup.restoring import Restorer
 
     where = place_at(place)
     catalog = chosen(where, moment)
     wishes = _wishes(topics, list(catalog.topics))
     with connect(brokers) as client:
-        restoring = Restoring(ClusterAccess(client), where, catalog, parse_configs(configs))
+        restoring = Restorer(ClusterAccess(client), where, catalog, parse_configs(configs))
         if topics:
             restoring.without_defaults()
-        with progress("restoring", restoring.look(wishes)) as told:
-            restoring.topics(wishes, told)
+        with progress("restoring", restoring.check_topics(wishes)) as on_progress:
+            restoring.topics(wishes, on_progress)
         if not keep_closed:
             if not topics:
                 restoring.groups()
@@ -160,11 +160,13 @@ def restore(
         raise BackupFailed(f"{done}, except for {listed(list(restoring.missing))}")
 
 
-def _wishes(given: tuple[str, ...], every: list[str]) -> list[Wish]:
-    from nebula.backup.restoring import Wish
+def _wishes(given: tuple[str, ...], every: list[str]) -> list[TopicToRestore]:
+    from nebula.backup.restoring import TopicToRestore
 
     pairs = [each.partition("=") for each in given]
-    return [Wish(name, new or name) for name, _, new in pairs] or [Wish(name, name) for name in every]
+    return [TopicToRestore(name, new or name) for name, _, new in pairs] or [
+        TopicToRestore(name, name) for name in every
+    ]
 
 
 def parse_configs(given: tuple[str, ...]) -> dict[str, str]:
@@ -186,5 +188,5 @@ def check(place: str) -> None:
     from nebula.backup.places import place_at
 
     where = place_at(place)
-    with progress("checking", len(where.names()), "files") as told:
-        click.echo(f"{checked(where, told):,} batches in good order", err=True)
+    with progress("checking", len(where.names()), "files") as on_progress:
+        click.echo(f"{checked(where, on_progress):,} batches in good order", err=True)

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from nebula.cli.cluster import brokers_option, connect
-from nebula.cli.command_groups import NearGroup
+from nebula.cli.command_groups import SuggestingGroup
 from nebula.cli.output import output_option, progress, show_one
 
 if TYPE_CHECKING:
@@ -28,7 +28,7 @@ IN_FLIGHT = 20_000
 PERCENTILES = (50, 90, 99, 99.9, 99.99)
 
 
-@click.group(cls=NearGroup)
+@click.group(cls=SuggestingGroup)
 def bench() -> None:
     """Measure publishing, consuming and latency, with the Python client."""
 

@@ -35,7 +35,7 @@ HASTE_S = 1.5
 """How long a node is waited for while there are others to ask: longer than a busy one takes."""
 ELECTION_S = 4.0
 """How long a command waits for a leader before it reports that there is none: longer than an election takes."""
-TELLS_S = 2.0
+REPORT_TIMEOUT_S = 2.0
 """Longer than a live node takes to answer a question about itself."""
 PAGE = 500
 """Rows that a node tells of at once."""
@@ -234,7 +234,9 @@ def login() -> dict[str, str]:
     return {"user": user, "password": password}
 
 
-def told(client: NebulaClient, path: str, node: int | None = None, timeout: float | None = TELLS_S) -> Any:
+def fetch_report(
+    client: NebulaClient, path: str, node: int | None = None, timeout: float | None = REPORT_TIMEOUT_S
+) -> Any:
     """Fetch a report (`NebulaClient.report`) from the cluster or one node. None if it is unsupported, or this user is
     not authorized.
     """
@@ -250,7 +252,7 @@ def cluster_report(client: NebulaClient) -> Any:
     report = client.report("cluster")
     if report is None or reporter_id(report):
         return report
-    return first_answer(lambda node: told(client, "cluster", node.id, timeout=None), client.nodes()) or report
+    return first_answer(lambda node: fetch_report(client, "cluster", node.id, timeout=None), client.nodes()) or report
 
 
 def reporter_id(report: Any) -> int:
@@ -258,10 +260,12 @@ def reporter_id(report: Any) -> int:
     return next((row["id"] for row in report.get("nodes", ()) if row["node"] == report.get("seen_from")), 0)
 
 
-def told_rows(client: NebulaClient, path: str) -> tuple[float, list[dict[str, Any]]]:
+def fetch_report_rows(client: NebulaClient, path: str) -> tuple[float, list[dict[str, Any]]]:
     """Fetch all pages of a report's list, with its timestamp. There are no rows if the report is unavailable."""
     at, rows = 0.0, list[dict[str, Any]]()
-    while answer := told(client, f"{path}{'&' if '?' in path else '?'}rows={PAGE}&page={len(rows) // PAGE + 1}"):
+    while answer := fetch_report(
+        client, f"{path}{'&' if '?' in path else '?'}rows={PAGE}&page={len(rows) // PAGE + 1}"
+    ):
         at = answer["at"]
         rows += answer["rows"]
         if len(answer["rows"]) < PAGE:
@@ -310,7 +314,7 @@ def contact_error(address: tuple[str, int]) -> ClientError | None:
     from nebula.errors import ClientError
 
     try:
-        with plain([address], timeout=TELLS_S, first_contact=TELLS_S / 2) as client:
+        with plain([address], timeout=REPORT_TIMEOUT_S, first_contact=REPORT_TIMEOUT_S / 2) as client:
             client.nodes()
     except ClientError as error:
         return error
@@ -340,7 +344,9 @@ def is_nebula(client: NebulaClient, nodes: list[Node]) -> bool:
 
     pool = ThreadPoolExecutor(AT_ONCE)
     try:
-        for configs in as_completed([pool.submit(client.node_configs, node.id, timeout=TELLS_S) for node in nodes]):
+        for configs in as_completed(
+            [pool.submit(client.node_configs, node.id, timeout=REPORT_TIMEOUT_S) for node in nodes]
+        ):
             if not isinstance(configs.exception(), ClientError):  # these commands are needed most when nodes are down
                 return any(name.startswith("nebula.") for name in configs.result())
         return True

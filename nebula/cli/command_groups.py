@@ -20,7 +20,7 @@ ALIASES = {
 """Words that other tools have for our commands. They count in a group that has the command, and no command of their own name."""
 
 
-class NearGroup(click.Group):
+class SuggestingGroup(click.Group):
     """A group that knows the usual other names of its commands, and suggests the nearest command for a mistyped one."""
 
     def __init__(self, *args: Any, aliases: Mapping[str, str] = ALIASES, **attrs: Any) -> None:
@@ -51,7 +51,7 @@ def _help(ctx: click.Context, group: click.Group) -> tuple[str | None, click.Com
     ctx.exit()
 
 
-class LazyGroup(NearGroup):
+class LazyGroup(SuggestingGroup):
     """A group whose commands stand in a table: name → ("module:attribute", line of the help)."""
 
     def __init__(self, *args: Any, commands_at: Mapping[str, tuple[str, str]] | None = None, **attrs: Any) -> None:

@@ -9,11 +9,11 @@ from collections.abc import Iterable
 import click
 
 from nebula.addresses import text_of
-from nebula.cli.command_groups import NearGroup
+from nebula.cli.command_groups import SuggestingGroup
 from nebula.cli.output import output_option, show, show_one
 
 
-@click.group(cls=NearGroup)
+@click.group(cls=SuggestingGroup)
 def config() -> None:
     """List and explain the settings of nodes and topics."""
 

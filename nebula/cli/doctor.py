@@ -484,7 +484,7 @@ def _topics(client: Any) -> Iterator[Finding]:
             count += 1
             if each.leader < 0:
                 leaderless.append(f"{name}-{each.partition}")
-            elif len(each.in_step) < len(each.replicas):
+            elif len(each.isr) < len(each.replicas):
                 behind.append(f"{name}-{each.partition}")
     yield Finding("bad" if leaderless else "ok", "every partition has a leader", None, _some(leaderless, count))
     yield Finding("bad" if behind else "ok", "every replica is in step", None, _some(behind, count))

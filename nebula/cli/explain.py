@@ -11,7 +11,7 @@ import click
 
 from nebula.cli import names, replica_moves
 from nebula.cli.cluster import (
-    TELLS_S,
+    REPORT_TIMEOUT_S,
     brokers_option,
     cluster_report,
     connect,
@@ -20,7 +20,7 @@ from nebula.cli.cluster import (
     together,
     why_silent,
 )
-from nebula.cli.group_life import rebalances, trouble
+from nebula.cli.group_life import describe_problems, rebalances
 from nebula.cli.output import counted
 from nebula.cli.transactions import age, typed_name
 from nebula.errors.client import ClientError, InvalidGroup, NoSuchTopic, NotAuthorised, UnsupportedByBroker
@@ -69,7 +69,7 @@ def _topic(client: Any, topic: str, called: _Names) -> Iterator[str]:
     if len(partitions) == 1:
         yield from _partition(client, topic, 0, called)
         return
-    ill = [each for each in partitions if each.leader < 0 or set(each.replicas) - set(each.in_step)]
+    ill = [each for each in partitions if each.leader < 0 or set(each.replicas) - set(each.isr)]
     well = len(partitions) - len(ill)
     if well:
         which = f"{well} of {len(partitions)} partitions of {topic} are" if ill else f"{topic} is"
@@ -78,7 +78,7 @@ def _topic(client: Any, topic: str, called: _Names) -> Iterator[str]:
     if not ill and all(min(each.low, each.high) >= 0 for each in partitions):
         held = sum(each.high - each.low for each in partitions)
         yield f"It holds {counted(held, 'record')} in {counted(well, 'partition')}. `nebula explain {topic}-0` tells more of one."
-    late = {frozenset(each.replicas) - set(each.in_step) for each in ill}
+    late = {frozenset(each.replicas) - set(each.isr) for each in ill}
     if len(ill) > 1 and len(late) == 1 and all(each.leader >= 0 for each in ill):
         yield f"{len(ill)} of {len(partitions)} partitions of {topic} lack the same replicas. This is the first of them:"
         yield from _partition(client, topic, ill[0].partition, called)
@@ -117,11 +117,11 @@ def _partition(client: Any, topic: str, number: int, called: _Names) -> Iterator
             else (f"It holds no records; the next one gets offset {each.high}.")
         )
     yield from _held_up(client, TopicPartition(topic, number))
-    late = [node for node in each.replicas if node not in each.in_step]
+    late = [node for node in each.replicas if node not in each.isr]
     if late:
         gone = [node for node in late if node not in known]
         yield f"Behind or down: {called[late]}" + (f"; not registered as running: {called[gone]}." if gone else ".")
-        left = len(each.in_step) - needed
+        left = len(each.isr) - needed
         yield (
             f"{left} more may fail before publishing stops." if left > 0
             else "One more failure stops publishing: bring them back before you touch another node."
@@ -138,7 +138,7 @@ def _held_up(client: Any, place: TopicPartition) -> Iterator[str]:
     try:
         found = [
             each
-            for each in client.open_transactions(place.topic, timeout=TELLS_S)
+            for each in client.open_transactions(place.topic, timeout=REPORT_TIMEOUT_S)
             if each.partitions.get(place, -1) >= 0
         ]
     except (UnsupportedByBroker, NotAuthorised):
@@ -174,7 +174,7 @@ def _lost(client: Any, name: str) -> str:
 def _leaderless(each: Any, nodes: list[Any], needed: int, ours: bool, called: _Names) -> str:
     """Advice on how to get a leader for the partition."""
     if not ours:
-        return f"Start a node that was in step: {called[each.in_step]}."
+        return f"Start a node that was in step: {called[each.isr]}."
     mine = [node for node in nodes if node.id in each.replicas]
     reasons = together(why_silent, [(node.host, node.port) for node in mine])
     silent = [node.id for node, why in zip(mine, reasons, strict=True) if why is not None]
@@ -197,7 +197,7 @@ def _group(client: Any, name: str) -> Iterator[str]:
     yield f"Group {name} is {info.state}. {states.get(info.state, '')}".rstrip()
     portrait = client.group_portrait(name)
     if portrait is not None:
-        yield from trouble(portrait, {m.id: [str(place) for place in m.assignment] for m in info.members})
+        yield from describe_problems(portrait, {m.id: [str(place) for place in m.assignment] for m in info.members})
     if info.members and info.state == "Stable":
         idle = [m.client_id for m in info.members if not m.assignment]
         shared = f"{len(info.members)} members share the work by {info.assignor or 'their own rule'}."

@@ -17,7 +17,7 @@ SILENT_S = 10.0
 GroupDescription = Mapping[str, Any]
 
 
-def trouble(portrait: GroupDescription, reads: Mapping[str, Sequence[str]]) -> Iterator[str]:
+def describe_problems(portrait: GroupDescription, reads: Mapping[str, Sequence[str]]) -> Iterator[str]:
     """Members that seem to be dead, and what a rebalance waits for. `reads` has the partitions of each member."""
     names = {member["member"]: named(member) for member in portrait["members"]}
     if portrait["waits_s"] is not None:

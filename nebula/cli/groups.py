@@ -9,9 +9,9 @@ from typing import Any
 import click
 
 from nebula.cli import names
-from nebula.cli.cluster import brokers_option, connect, told_rows
+from nebula.cli.cluster import brokers_option, connect, fetch_report_rows
 from nebula.cli.command_groups import LazyGroup
-from nebula.cli.group_life import rebalances, trouble
+from nebula.cli.group_life import describe_problems, rebalances
 from nebula.cli.output import counted, output_option, show
 from nebula.cli.running import UNHEALTHY
 
@@ -87,7 +87,7 @@ def describe(name: str, with_configs: bool, brokers: Any, output: str) -> None:
     )
     show(rows, output, "no members")
     if told is not None:
-        for line in (*trouble(told, {row["member"]: row["reads"] for row in rows}), *rebalances(told)):
+        for line in (*describe_problems(told, {row["member"]: row["reads"] for row in rows}), *rebalances(told)):
             click.echo(line, err=True)
 
 
@@ -144,7 +144,7 @@ def _measured(client: Any, wanted: int) -> list[dict[str, Any]]:
     """The lag of the groups whose coordinators know it, if they can of as many as `wanted`. They measure it while somebody asks."""
     until = time.monotonic() + MEASURED_S
     while True:
-        _at, rows = told_rows(client, "groups")
+        _at, rows = fetch_report_rows(client, "groups")
         found = [
             {name: row[name] for name in ("group", "lag", "seconds", "partitions")}
             for row in rows

@@ -15,8 +15,8 @@ from nebula.broker.disk.offline import (
     UNDECIDED,
     PartitionFiles,
     batch_bytes,
+    classified_records,
     journal_notice,
-    judged_records,
     partitions,
 )
 from nebula.cli.cluster import brokers_option, connect
@@ -77,7 +77,7 @@ def _summary(files: PartitionFiles) -> dict[str, Any]:
 
 
 def _state(files: PartitionFiles) -> str:
-    if files.damage:
+    if files.corruptions:
         return "DAMAGED"
     if files.quarantined:
         return "waits for repair"
@@ -99,14 +99,14 @@ def verify(directory: str, output: str) -> int:
         for files in found:
             for _file, batch in files.batches(check=True):
                 done(batch.header.size)
-            bad = bad or bool(files.damage)
+            bad = bad or bool(files.corruptions)
             rows.append(_verdict(files))
     show(rows, output)
     return UNHEALTHY if bad else 0
 
 
 def _verdict(files: PartitionFiles) -> dict[str, Any]:
-    where = "; ".join(f"{d.segment} at byte {d.at}, behind {d.place}: {d.why}" for d in files.damage)
+    where = "; ".join(f"{d.segment} at byte {d.at}, behind {d.place}: {d.why}" for d in files.corruptions)
     return {"partition": files.name, "end": str(files.end), "state": _state(files), "where": where or None}
 
 
@@ -162,7 +162,7 @@ def _records(files: PartitionFiles, first: int) -> Iterator[dict[str, Any]]:
     from nebula.cluster.commands import shown
 
     commands = files.name.startswith(CONTROLLER)  # they hold what passwords are checked with
-    for record, state in judged_records(files, first):
+    for record, state in classified_records(files, first):
         value = shown(bytes(record.value or b"")) if commands else as_text(record.value)
         yield {
             "offset": record.offset, **({"state": state} if state else {}), "time": _time(record.timestamp),

@@ -12,7 +12,7 @@ from click.core import ParameterSource
 
 from nebula.addresses import text_of
 from nebula.cli import names, replica_moves
-from nebula.cli.cluster import ELECTION_S, brokers_option, connect, place_of, together, told, why_silent
+from nebula.cli.cluster import ELECTION_S, brokers_option, connect, fetch_report, place_of, together, why_silent
 from nebula.cli.command_groups import LazyGroup
 from nebula.cli.output import counted, output_option, show, show_one, slowly
 from nebula.cli.replica_moves import NamedNode, WantedReplicas, machines, racks
@@ -146,7 +146,7 @@ def _moves_off(client: Any, known: list[NamedNode], which: NamedNode, fewer: boo
 
 def _mark_drained(client: Any, known: list[NamedNode], which: NamedNode) -> bool:
     """Keep new replicas off the node. Return False if the cluster cannot do that, or this user may only reassign partitions."""
-    if (told(client, "levels", timeout=None) or {}).get("finalized", 0) >= FIFTH:
+    if (fetch_report(client, "levels", timeout=None) or {}).get("finalized", 0) >= FIFTH:
         with suppress(NotAuthorised):
             replica_moves.order(client, known, "drain", which.name)
             return True
@@ -246,7 +246,7 @@ def _bytes_to_copy(client: Any, now: WantedReplicas, moves: WantedReplicas) -> d
     """Estimate what each move copies. Moves that only reorder replicas are left out."""
     added = {place: len(set(goal) - set(now[place])) for place, goal in moves.items()}
     topics = sorted({place.topic for place in moves if added[place]})
-    reports = together(lambda topic: told(client, f"topics/{topic}", timeout=None) or {}, topics)
+    reports = together(lambda topic: fetch_report(client, f"topics/{topic}", timeout=None) or {}, topics)
     sizes = {
         (topic, row["partition"]): row["bytes"] or 0
         for topic, report in zip(topics, reports, strict=True)

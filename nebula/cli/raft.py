@@ -97,7 +97,7 @@ class Causes:
             yield self._line(bundle)
 
     def _line(self, bundle: Bundle) -> str:
-        told = bundle.told()
+        told = bundle.as_change()
         return f"{clock(told['ts'])}  {told['text']}"
 
 

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from nebula.cli import contexts
-from nebula.cli.cluster import TELLS_S, TIMES, brokers_option, connect, together
+from nebula.cli.cluster import REPORT_TIMEOUT_S, TIMES, brokers_option, connect, together
 from nebula.cli.command_groups import LazyGroup
 from nebula.errors.client import ClientError
 
@@ -130,7 +130,7 @@ def _order(client: Any, path: str, expelled: int | None) -> Secret:
     """Order it of one node. Returned is the new secret. :raises ClientError: no node takes the order."""
     from nebula.broker.trust.secret import successor
 
-    told = _standing(client, expelled, TELLS_S) or _standing(client, expelled, TIMES["timeout"])
+    told = _standing(client, expelled, REPORT_TIMEOUT_S) or _standing(client, expelled, TIMES["timeout"])
     if not told:
         raise click.ClickException("no node answers that could do it")
     known, begun = _names(told), _begun(path)
@@ -167,7 +167,7 @@ def _wait(brokers: Any, new: Secret, expelled: int | None) -> None:
         time.sleep(pause)
         try:
             with connect(brokers) as client:
-                told = _standing(client, expelled, TELLS_S)
+                told = _standing(client, expelled, REPORT_TIMEOUT_S)
                 waits = {name: why for said in told.values() for name, why in said["waits"].items()}
                 if not waits and _names(told) == {new.name}:
                     return

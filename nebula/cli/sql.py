@@ -14,7 +14,7 @@ import click
 from nebula.cli.cluster import brokers_option, connect
 from nebula.cli.output import cell, counted, printable
 from nebula.cli.records import parse_start
-from nebula.errors.client import OddRecord
+from nebula.errors.client import RecordSchemaMismatch
 from nebula.tables import FORMATS, need
 from nebula.text_files import UnclearText, decoded
 
@@ -110,7 +110,7 @@ def sql(
         question = SqlQuery(client, text, form, path, escape_formulas)
         try:
             question.answer(**how, thorough=thorough)
-        except OddRecord:  # perhaps only the sample was too small
+        except RecordSchemaMismatch:  # perhaps only the sample was too small
             if thorough or question.printed:
                 raise
             question.answer(**how, thorough=True)

@@ -9,7 +9,7 @@ from typing import Any
 import click
 
 from nebula.cli import names, replica_moves
-from nebula.cli.cluster import brokers_option, cluster_report, connect, place_of, told_rows
+from nebula.cli.cluster import brokers_option, cluster_report, connect, fetch_report_rows, place_of
 from nebula.cli.output import counted, output_option, show, show_one
 from nebula.cli.running import FAILED, UNHEALTHY
 from nebula.cluster.config_units import in_words, plain_number
@@ -88,7 +88,7 @@ def list_(internal: bool, brokers: Any, output: str) -> None:
 
 def _told(client: Any) -> dict[str, dict[str, Any]]:
     """The nodes' report on all topics, by name, with `ago`: the seconds since the last record. Empty if it is unavailable."""
-    at, rows = told_rows(client, "topics?internal=1")
+    at, rows = fetch_report_rows(client, "topics?internal=1")
     return {
         row["topic"]: row
         | {"ago": None if row.get("last_record") is None else max(0.0, round(at - row["last_record"], 1))}
@@ -113,7 +113,7 @@ def _row(info: Any, more: Mapping[str, Any]) -> dict[str, Any]:
         "per_s": more.get("published_per_s"),
         "last_record_s_ago": more.get("ago"),
         "leaderless": sum(1 for each in info.partitions if each.leader < 0),
-        "behind": sum(1 for each in info.partitions if len(each.in_step) < len(each.replicas)),
+        "behind": sum(1 for each in info.partitions if len(each.isr) < len(each.replicas)),
     }
 
 
@@ -146,7 +146,7 @@ def describe(name: str, with_configs: bool, brokers: Any, output: str) -> int:
             {
                 "partition": each.partition, "leader": nodes.get(each.leader, each.leader) if each.leader >= 0 else None,
                 "term": each.term, "replicas": [nodes.get(node, node) for node in each.replicas],
-                "in_step": [nodes.get(node, node) for node in each.in_step], "start": each.low if each.low >= 0 else None,
+                "in_step": [nodes.get(node, node) for node in each.isr], "start": each.low if each.low >= 0 else None,
                 "end": each.high if each.high >= 0 else None,
                 "records": each.high - each.low if min(each.low, each.high) >= 0 else None,
             }

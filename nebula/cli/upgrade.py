@@ -7,7 +7,7 @@ from typing import Any
 
 import click
 
-from nebula.cli.cluster import TELLS_S, brokers_option, connect, together
+from nebula.cli.cluster import REPORT_TIMEOUT_S, brokers_option, connect, together
 from nebula.cli.output import counted
 from nebula.errors.client import ClientError
 
@@ -24,7 +24,7 @@ def upgrade_levels(client: Any) -> dict[str, Any] | None:
 
     def ask(node: int | None) -> dict[str, Any] | None:
         try:
-            told = client.report("levels", node=node, timeout=TELLS_S)
+            told = client.report("levels", node=node, timeout=REPORT_TIMEOUT_S)
         except ClientError:
             return None
         # The first release responds with an error, and a node that is not registered yet does not know the cluster's level.

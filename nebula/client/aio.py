@@ -89,7 +89,7 @@ class AsyncioSession(ClientSession):
             for promise in promises:
                 promise.abandon(unwanted)
 
-        self.tell(start)
+        self.schedule(start)
         try:
             await future
         except asyncio.CancelledError:

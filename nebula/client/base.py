@@ -161,7 +161,7 @@ class BaseClient(Administration, SchemaMethods, Generic[RecordsT, FutureT, Block
             row = core.producer.prepared(*record)
         except ClientError as wrong:
             if not host.holds_back:  # the error goes to a Deferred, which the program may not look at
-                host.tell(core.producer.spoil, wrong)
+                host.schedule(core.producer.spoil, wrong)
             raise
         return host.published(lambda patience: core.publisher.one(topic, row, patience), _patience(timeout))
 
@@ -206,7 +206,7 @@ class BaseClient(Administration, SchemaMethods, Generic[RecordsT, FutureT, Block
         required(value, "publish_later")
         host = self._host.live
         core = host.core
-        host.guard()
+        host.delay_exit()
         if host.holds_back and (core.publisher or core.producer.held >= core.settings.buffer_bytes):
             await host.run(core.publisher.room_by, None)
         if self._tracer is None:
@@ -238,7 +238,7 @@ class BaseClient(Administration, SchemaMethods, Generic[RecordsT, FutureT, Block
             no more transactions.
         """
         host = self._host.live
-        host.guard()
+        host.delay_exit()
         if records is not None and not isinstance(records, BaseRecords):
             raise refused("records", records, "what `consume` has returned")
         steps = TransactionSteps(host, records, timeout)
@@ -321,7 +321,7 @@ class BaseClient(Administration, SchemaMethods, Generic[RecordsT, FutureT, Block
         given = reading(topic, partition, offset, until, until_end, group, dict(more))
         host = self._host.live
         if group is not None:
-            host.guard()
+            host.delay_exit()
         return await self._records(host, lambda deadline: host.core.consumer(topic, deadline, given), timeout)
 
     @call
@@ -440,12 +440,12 @@ def _handed_over(host: ClientHost, accept: Callable[..., object], topic: str, re
     """Hand a record to the core and return its future. A failure also fails its transaction, since the future may be ignored."""
     target, producer = host.target(topic), host.core.producer
     try:
-        host.tell(accept, topic, producer.prepared(*record), target)
+        host.schedule(accept, topic, producer.prepared(*record), target)
     except ClientError as error:
         target.refused(error)
         if producer.transactions is not None:
             with suppress(ClientClosed):
-                host.tell(producer.spoil, error)
+                host.schedule(producer.spoil, error)
     return target.future
 
 

@@ -229,27 +229,27 @@ class ReactorHost(ClientHost):
 
     @property
     def live(self) -> ReactorHost:
-        self.look()
+        self.update_clock()
         if self._trigger is None:
-            self.guard()
+            self.delay_exit()
         return self
 
-    def guard(self) -> None:
+    def delay_exit(self) -> None:
         if self._trigger is None:
             add = getattr(self.reactor, "addSystemEventTrigger", None)
             self._trigger = add("before", "shutdown", self._reactor_stops) if add is not None else ()
 
-    def tell(self, act: Callable[..., object], *args: Any) -> None:
+    def schedule(self, act: Callable[..., object], *args: Any) -> None:
         act(*args)
         self.soon()
 
     async def do(self, act: Callable[[], object]) -> None:
-        self.tell(act)
+        self.schedule(act)
 
     def ask(self, begin: Callable[[], Promise[T]], patience: float, unwanted: Callable[[T], object]) -> Deferred[T]:
-        self.look()
+        self.update_clock()
         promise = begin()
-        deferred: Deferred[T] = Deferred(lambda _deferred: self.tell(promise.abandon, unwanted))
+        deferred: Deferred[T] = Deferred(lambda _deferred: self.schedule(promise.abandon, unwanted))
         promise.then(lambda settled: _fire(deferred, settled))
         self.soon()
         return deferred
@@ -297,7 +297,7 @@ class ReactorHost(ClientHost):
     def warn(self, text: str) -> None:
         self.log.warn("{text}", text=text)
 
-    def look(self) -> None:
+    def update_clock(self) -> None:
         """Set the core's clock. Call this before any call that has a deadline: the clock stands still between turns.
 
         :raises MadeBeforeFork: the connections belong to the parent process.
@@ -376,7 +376,7 @@ class RecordTarget:
             self.future.callback(result)  # a Failure makes it fail
 
     def _cancel(self, _deferred: Deferred[Published]) -> None:
-        self._host.tell(self._host.core.publisher.withdraw, self._topic, self)
+        self._host.schedule(self._host.core.publisher.withdraw, self._topic, self)
 
 
 def _fire(deferred: Deferred[T], promise: Promise[T]) -> None:
@@ -420,21 +420,21 @@ class ReactorLink:
 
     def _tell_opened(self) -> None:
         if self._receiver is not None:
-            self._turns.look()
+            self._turns.update_clock()
             self._receiver.opened()
             self._turns.turn()
 
     def received(self, data: bytes) -> None:
         if self._receiver is not None:
             self._heard = True
-            self._turns.look()
+            self._turns.update_clock()
             self._receiver.received(data)
             self._turns.turn()
 
     def lost(self, why: Failure) -> None:
         receiver, self._receiver = self._receiver, None
         if receiver is not None:
-            self._turns.look()
+            self._turns.update_clock()
             receiver.lost(self._cause(why))
             self._turns.turn()
 

@@ -46,7 +46,7 @@ class ClientHost(ABC):
         """The host for a call that begins now, in this process."""
 
     @abstractmethod
-    def tell(self, act: Callable[..., object], *args: Any) -> None:
+    def schedule(self, act: Callable[..., object], *args: Any) -> None:
         """Schedule `act` in the core, ahead of all later calls. :raises ClientClosed: the core has stopped."""
 
     @abstractmethod
@@ -70,7 +70,7 @@ class ClientHost(ABC):
         """Let the core end as `Core.shut` does, and stop running it."""
 
     @abstractmethod
-    def guard(self) -> None:
+    def delay_exit(self) -> None:
         """From now on, delay the termination of the process until the core has shut down."""
 
     @abstractmethod

@@ -123,7 +123,7 @@ class ClientSession(ClientHost):
                     self._successor.close(0.0)
         return self._successor.live
 
-    def tell(self, act: Callable[..., object], *args: Any) -> None:
+    def schedule(self, act: Callable[..., object], *args: Any) -> None:
         if not self.thread.submit(act, *args):
             raise ClientClosed()
 
@@ -151,7 +151,7 @@ class ClientSession(ClientHost):
     async def shut(self, timeout: float | None) -> None:
         self.live.close(timeout)
 
-    def guard(self) -> None:
+    def delay_exit(self) -> None:
         finish_when_stopped()
 
     def leave_to_parent(self, between_turns: bool) -> None:

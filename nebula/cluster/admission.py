@@ -171,7 +171,7 @@ class RecordsRefused(RefusedBatch):
 
     def __init__(self, reason: str, text: str, problems: list[tuple[int, str]]) -> None:
         super().__init__(reason, text)
-        self.record_errors: list[bodies.ProduceAnswerRecordErrors] = [
+        self.record_errors: list[bodies.ProduceResponseRecordErrors] = [
             {"batch_index": number, "batch_index_error_message": problem} for number, problem in problems
         ]
 

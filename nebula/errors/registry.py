@@ -46,6 +46,7 @@ REGISTRY = parse(TEXT)
 BY_KAFKA = {number: entry for entry in REGISTRY.values() for number in entry.kafka}
 FORMER_NAMES = {
     "NEB-1210": "NotTheOnlyOne",
+    "NEB-1303": "DamagedLog",
     "NEB-2401": "BadQuestion",
     "NEB-2404": "LoginNeeded",
     "NEB-3108": "LoginExpected",

@@ -123,7 +123,7 @@ NEB-1301 StorageFailed kafka 56 again
 NEB-1302 UnsafePath
   what: A name would lead to a path outside the data directory.
   do: Choose a plain name. If a file on disk has this name, Nebula did not write it.
-NEB-1303 DamagedLog
+NEB-1303 CorruptLog
   what: The log on disk is damaged: bytes that were synced have changed or are gone.
   do: Check the disk. The node keeps what is intact and fetches the rest from the other replicas by itself, while it runs.
 NEB-1304 ReplicaBroken

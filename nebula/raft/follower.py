@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 class Follower:
     """Follower or learner in one term."""
 
-    __slots__ = ("_raft", "leader", "owed", "verified")
+    __slots__ = ("_raft", "leader", "reply_due", "verified")
 
     def __init__(self, raft: RaftNode, leader: Voter | None) -> None:
         self._raft = raft
@@ -28,7 +28,7 @@ class Follower:
         """The leader of the current term, once it was heard."""
         self.verified = raft.tail.start()
         """Up to here this log is known to equal the leader's."""
-        self.owed: int | None = None
+        self.reply_due: int | None = None
         """The heartbeat round to acknowledge; None if no acknowledgement is due."""
 
     def append(self, message: m.Append) -> None:
@@ -46,7 +46,7 @@ class Follower:
         self._take(prev, entries)
         self.verified = max(self.verified, message.run.end)
         self._commit(message.commit)
-        self.owed = max(self.owed or 0, message.round)
+        self.reply_due = max(self.reply_due or 0, message.round)
 
     def next_entry(self, message: m.Append) -> Entry | None:
         """Return the entry of a common-case append, to be written immediately: batches of this term that simply
@@ -67,7 +67,7 @@ class Follower:
         self.verified = end
         if message.commit > raft.commit:
             self._commit(message.commit)
-        self.owed = max(self.owed or 0, message.round)
+        self.reply_due = max(self.reply_due or 0, message.round)
         raft.elector.heard()
 
     def _reject(self, common: Position, message: m.Append) -> None:
@@ -134,12 +134,14 @@ class Follower:
             return False
         self.verified = max(self.verified, place)
         self._commit(place)
-        self.owed = self.owed or 0
+        self.reply_due = self.reply_due or 0
         return True
 
     def answer(self) -> None:
         """Acknowledge everything received in this reactor turn with one message."""
-        if self.owed is not None and self.leader is not None:
+        if self.reply_due is not None and self.leader is not None:
             raft = self._raft
-            raft.say(self.leader, m.AppendReply(raft.ballot.term, min(raft.persisted_end, self.verified), self.owed))
-        self.owed = None
+            raft.say(
+                self.leader, m.AppendReply(raft.ballot.term, min(raft.persisted_end, self.verified), self.reply_due)
+            )
+        self.reply_due = None

@@ -81,14 +81,16 @@ from nebula.storage.durability import SyncMarks
 from nebula.storage.layout import UnsafePath, partition_directory
 from nebula.storage.log import NebulaLog
 from nebula.storage.memory import MemoryLog
-from nebula.storage.segment import DamagedLog
+from nebula.storage.segment import CorruptLog
 
 __all__ = [
     "BallotJournal",
-    "DamagedLog",
+    "CorruptLog",
     "MemoryLog",
     "NebulaLog",
     "SyncMarks",
     "UnsafePath",
     "partition_directory",
 ]
+
+DamagedLog = CorruptLog  # deprecated name

@@ -27,7 +27,7 @@ from nebula.storage.outline import Outline
 from nebula.storage.sealed import Sealed
 from nebula.storage.segment import (
     NO_BATCH,
-    DamagedLog,
+    CorruptLog,
     FoundBatch,
     LastBatch,
     OpenSegment,
@@ -125,7 +125,7 @@ class Chain:
             return self.active
         try:
             return self._sealed.get(self.rows[number])
-        except DamagedLog as damage:
+        except CorruptLog as damage:
             self.report_corruption(str(damage))
 
     def locate(self, number: int, place: Position) -> tuple[int, FoundBatch | None]:
@@ -532,7 +532,7 @@ class LogReader:
                         size, place = mark.at - at, mark.place
                         break
                 size, place = size + width, batch.end
-        except DamagedLog:
+        except CorruptLog:
             # The only replica returns what it has read: no other replica could serve the records before the corruption.
             if not size or not self._outline.is_alone:
                 raise

@@ -12,7 +12,7 @@ Rules:
 
 1. `append` writes and never syncs. `truncate`, `reset` and `delete_before` are durable when they return.
 2. Appended entries count as persisted only after `synced`. Before that the checkpoint does not pass them.
-3. Corruption is never hidden by cutting it off: it raises `DamagedLog` and leaves a quarantine file for the next start.
+3. Corruption is never hidden by cutting it off: it raises `CorruptLog` and leaves a quarantine file for the next start.
 4. A method that changes more than the last segment first settles the log's background jobs.
 
 The package's docstring says what each kind of crash leaves behind.
@@ -44,7 +44,7 @@ from nebula.storage.recovery import Recovery
 from nebula.storage.rewriting import CompactionPlan, RewrittenSegment
 from nebula.storage.scrub import ScrubResult, scrub
 from nebula.storage.sealed import Sealed
-from nebula.storage.segment import DamagedLog, OpenSegment, Segment, transaction_end, walk
+from nebula.storage.segment import CorruptLog, OpenSegment, Segment, transaction_end, walk
 from nebula.storage.small_files import Cleaning, decode_start, encode_quarantine, encode_start, read_cleaning
 from nebula.storage.snapshots import Snapshots
 
@@ -150,7 +150,7 @@ class NebulaLog(Outlined):
         self.beginning.let_go()
         self._jobs.settle()
         if save:
-            with suppress(OSError, DamagedLog):  # the disk has failed or is corrupt; the next start will detect that
+            with suppress(OSError, CorruptLog):  # the disk has failed or is corrupt; the next start will detect that
                 self.checkpoint()
         self._chain.close()
 
@@ -240,13 +240,13 @@ class NebulaLog(Outlined):
 
         The only replica of a log cannot be repaired. So the next start reads no more of it than usual, and opens it if that is whole.
 
-        :raises DamagedLog: always.
+        :raises CorruptLog: always.
         """
         if not self.is_alone:
             places = [self._durability.persisted, self._checkpoints.claimed]
             place = max(places if self.quarantine is None else [*places, self.quarantine])
             self._files.disk.replace_file(self._files.layout.quarantine, encode_quarantine(place))
-        raise DamagedLog(f"{self._files.layout.directory}: {what}")
+        raise CorruptLog(f"{self._files.layout.directory}: {what}")
 
     report_damage = report_corruption  # its name in earlier releases
 
@@ -546,7 +546,7 @@ class LogStart:
         """Headers of the batches from the log's start up to `place`, and what the ends of transactions say, read with new descriptors.
 
         It may run on another thread, because these segments do not change.
-        :raises FileNotFoundError: they were deleted meanwhile. :raises DamagedLog: a chain is broken.
+        :raises FileNotFoundError: they were deleted meanwhile. :raises CorruptLog: a chain is broken.
         """
         rows = [segment for segment in self._chain.rows if segment.base < place]
         return _headers(self._files, rows, self._outline.start.position)
@@ -620,6 +620,6 @@ def _headers(
                 if end > start:
                     yield batch.header, transaction_end(file, batch)
             if end != segment.end:
-                raise DamagedLog(f"the segment at {segment.base} breaks off at {end}")
+                raise CorruptLog(f"the segment at {segment.base} breaks off at {end}")
         finally:
             file.close()

@@ -34,7 +34,7 @@ from nebula.storage.sealed import Sealed
 from nebula.storage.segment import (
     BLOCK,
     NO_BATCH,
-    DamagedLog,
+    CorruptLog,
     FoundBatch,
     OpenSegment,
     Segment,
@@ -102,7 +102,7 @@ class Recovery:
         return Outline(self._start, self.terms, self.configs)
 
     def run(self) -> None:
-        """Open the log. :raises DamagedLog: see rule 5. :raises OSError: what is here cannot be made durable."""
+        """Open the log. :raises CorruptLog: see rule 5. :raises OSError: what is here cannot be made durable."""
         for _ in self.steps():
             pass
 
@@ -202,9 +202,9 @@ class Recovery:
         file = self._files.open(last.base)
         try:
             if not _ends_with(file, last):
-                raise DamagedLog(f"the checkpoint's batch at {checkpoint.position} is not there")
+                raise CorruptLog(f"the checkpoint's batch at {checkpoint.position} is not there")
             index = self._sealed.stored(last) or rebuild(file, last)
-        except DamagedLog:
+        except CorruptLog:
             file.close()
             return False
         self.segments, self.active = rows, OpenSegment(file, index)
@@ -299,7 +299,7 @@ class Recovery:
         if self._known is not None and self.end < self._known:
             if self._is_alone():
                 self._drop_all()
-                raise DamagedLog(
+                raise CorruptLog(
                     f"{self._layout.directory} is damaged behind {self.end}. It had reached {self._known}, and there is no"
                     " other replica to fetch the rest from. Nothing was cut"
                 )

@@ -14,7 +14,7 @@ from nebula.records.control import ends_transaction
 from nebula.storage.disk import File
 from nebula.storage.ended_transactions import EndedTransactions
 from nebula.storage.layout import SegmentFiles
-from nebula.storage.segment import NO_BATCH, DamagedLog, FoundBatch, Segment, SparseIndex, note, walk
+from nebula.storage.segment import NO_BATCH, CorruptLog, FoundBatch, Segment, SparseIndex, note, walk
 from nebula.storage.small_files import Cleaning
 
 RewritingSteps = Generator[None, None, Any]
@@ -214,7 +214,7 @@ def _kept(plan: CompactionPlan, keys: KeyMap, header: Header, data: memoryview, 
 
 
 def _batches(file: File, segment: Segment) -> Generator[tuple[FoundBatch, memoryview], None, None]:
-    """Every batch of a segment with its bytes, after a check. :raises DamagedLog: a batch is corrupt."""
+    """Every batch of a segment with its bytes, after a check. :raises CorruptLog: a batch is corrupt."""
     end = segment.base
     for batch in walk(file, 0, segment.base, segment.size):
         data = file.pread(batch.header.size, batch.at)
@@ -223,7 +223,7 @@ def _batches(file: File, segment: Segment) -> Generator[tuple[FoundBatch, memory
         end = batch.end
         yield batch, memoryview(data)
     if end != segment.end:
-        raise DamagedLog(f"the segment at {segment.base} breaks off at {end}, not at {segment.end}")
+        raise CorruptLog(f"the segment at {segment.base} breaks off at {end}, not at {segment.end}")
 
 
 class SegmentWriter:

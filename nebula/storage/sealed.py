@@ -9,7 +9,7 @@ from nebula.model import Position
 from nebula.storage.background import LogJobs
 from nebula.storage.disk import write_cache
 from nebula.storage.layout import SegmentFiles
-from nebula.storage.segment import DamagedLog, OpenSegment, Segment, SparseIndex, rebuild
+from nebula.storage.segment import CorruptLog, OpenSegment, Segment, SparseIndex, rebuild
 
 
 class Sealed:
@@ -29,7 +29,7 @@ class Sealed:
         self._unwritten: dict[Position, bytes] = {}
 
     def get(self, segment: Segment) -> OpenSegment:
-        """A segment's file and index; opens it if it is not open. :raises DamagedLog: the file is gone, or its chain is broken."""
+        """A segment's file and index; opens it if it is not open. :raises CorruptLog: the file is gone, or its chain is broken."""
         found = self._open.get(segment.base)
         if found is None:
             found = self._open[segment.base] = self.load(segment)
@@ -43,7 +43,7 @@ class Sealed:
         try:
             file = self._files.open(segment.base)
         except FileNotFoundError as gone:
-            raise DamagedLog(f"the segment at {segment.base} is gone") from gone
+            raise CorruptLog(f"the segment at {segment.base} is gone") from gone
         try:
             index = self.stored(segment)
             if index is None:

@@ -27,7 +27,7 @@ FIRST_BLOCK = 8 << 10
 """Bytes that a walk reads first, and after a large batch. So reading a single header is cheap."""
 
 
-class DamagedLog(NebulaError):
+class CorruptLog(NebulaError):
     """Durable bytes of a log are corrupt. The partition stops, and its next start finds out how much is left."""
 
     code = "NEB-1303"
@@ -132,7 +132,7 @@ def prefix(file: File, index: SparseIndex, segment: Segment, place: Position) ->
 def rebuild(file: File, segment: Segment) -> SparseIndex:
     """Rebuild the index from the batches' headers, and set the segment's newest time.
 
-    :raises DamagedLog: the batches do not reach the segment's end.
+    :raises CorruptLog: the batches do not reach the segment's end.
     """
     index, newest = SparseIndex(segment.base), -1
     end = segment.base
@@ -140,19 +140,19 @@ def rebuild(file: File, segment: Segment) -> SparseIndex:
         index.add(batch.before, batch.at, newest)
         newest, end = max(newest, newest_of(batch)), batch.end
     if end != segment.end:
-        raise DamagedLog(f"the segment at {segment.base} breaks off at {end}, not at {segment.end}")
+        raise CorruptLog(f"the segment at {segment.base} breaks off at {end}, not at {segment.end}")
     segment.newest_ms = max(segment.newest_ms, newest)
     return index
 
 
 def transaction_end(file: File, batch: FoundBatch) -> TransactionEnd | None:
-    """Decode a transaction marker; None for any other batch. :raises DamagedLog: it cannot be read."""
+    """Decode a transaction marker; None for any other batch. :raises CorruptLog: it cannot be read."""
     if not ends_transaction(batch.header):
         return None
     try:
         return read_end(file.pread(batch.header.size, batch.at))
     except InvalidBatch as bad:
-        raise DamagedLog(f"the batch at offset {batch.before.offset}: {bad}") from bad
+        raise CorruptLog(f"the batch at offset {batch.before.offset}: {bad}") from bad
 
 
 class OpenSegment(NamedTuple):

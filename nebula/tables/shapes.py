@@ -19,7 +19,7 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from nebula.errors.client import InvalidArgument, OddRecord
+from nebula.errors.client import InvalidArgument, RecordSchemaMismatch
 from nebula.records.json_text import JsonNumber, fits_double
 from nebula.schemas import ParsedSchema, RegistryRefusal, UndecodableValue
 from nebula.schemas.values import BRANCH_KEY, NanosecondTime, decoded, framing, is_repeated
@@ -306,13 +306,13 @@ class Shape:
             return None
         try:
             return self._joined(raw, parts, odd)
-        except OddRecord:
+        except RecordSchemaMismatch:
             return None
 
     # ── converting ──
 
     def rows(self, raw: pa.RecordBatch) -> pa.Table:
-        """Records as a table with `schema`. :raises OddRecord: one does not fit, and should neither be skipped nor kept."""
+        """Records as a table with `schema`. :raises RecordSchemaMismatch: one does not fit, and should neither be skipped nor kept."""
         odd: dict[int, str] = {}
         return self._joined(raw, self._parts(raw, 0, odd, False) if self._fielded else [], odd)
 
@@ -427,7 +427,9 @@ class Shape:
             made.append(self._plain_column(raw["value"], "value", odd))
         if odd and self._odd == "error":
             row = min(odd)
-            raise OddRecord(f"offset {raw['offset'][row]} of {self._topic}-{raw['partition'][row]}: {odd[row]}")
+            raise RecordSchemaMismatch(
+                f"offset {raw['offset'][row]} of {self._topic}-{raw['partition'][row]}: {odd[row]}"
+            )
         errors = pa.array([odd.get(row) for row in range(len(raw))], TEXT) if odd else pa.nulls(len(raw), TEXT)
         if self._odd == "keep":
             made += [pc.if_else(errors.is_valid(), raw["value"], None), errors][not self._fielded :]

@@ -30,7 +30,7 @@ HTTP = {b"GET ", b"HEAD", b"POST", b"PUT ", b"DELE", b"OPTI", b"PATC", b"CONN", 
 """The first four bytes of HTTP requests, which belong on another port."""
 
 
-class SpeaksHTTP(DecodeError):
+class UnexpectedHTTP(DecodeError):
     """An HTTP client has connected to the wrong port."""
 
 
@@ -38,7 +38,7 @@ def no_frame(size: int, most: int) -> DecodeError:
     """The error for an invalid length prefix. It names the sender's protocol if that is recognizable."""
     began = LENGTH.pack(size)
     if began in HTTP:
-        return SpeaksHTTP("it speaks HTTP, and this port does not")
+        return UnexpectedHTTP("it speaks HTTP, and this port does not")
     if began.startswith(b"\x16\x03"):
         return DecodeError("it begins a TLS handshake, and this port has no TLS")
     return DecodeError(f"a frame of {size} bytes; allowed are 1 to {most}")

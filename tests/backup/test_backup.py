@@ -15,9 +15,9 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.backup.catalog import BackupFailed
 from nebula.backup.checking import checked
 from nebula.backup.cluster_access import ClusterAccess
-from nebula.backup.making import Making, catalogs, chosen, thin_out
+from nebula.backup.making import BackupWriter, catalogs, chosen, thin_out
 from nebula.backup.places import PART, BackupDirectory, BackupFile, place_at
-from nebula.backup.restoring import Restoring, Wish
+from nebula.backup.restoring import Restorer, TopicToRestore
 from nebula.client import NebulaClient
 from nebula.client.core.acls import Acl
 from nebula.client.core.admin import TopicCalls
@@ -41,17 +41,17 @@ def interrupted(_count):
 
 
 def back_up(client, place, topics=None, told=unheard, now=None):
-    making = Making(ClusterAccess(client), place, now)
-    making.look(topics)
+    making = BackupWriter(ClusterAccess(client), place, now)
+    making.read_metadata(topics)
     making.read(told)
     return making
 
 
 def put_back(client, place, wishes=None, told=unheard, configs=None):
     catalog = chosen(place, None)
-    wishes = wishes or [Wish(name, name) for name in catalog.topics]
-    restoring = Restoring(ClusterAccess(client), place, catalog, configs)
-    restoring.look(wishes)
+    wishes = wishes or [TopicToRestore(name, name) for name in catalog.topics]
+    restoring = Restorer(ClusterAccess(client), place, catalog, configs)
+    restoring.check_topics(wishes)
     restoring.topics(wishes, told)
     restoring.groups()
     restoring.access()
@@ -112,13 +112,13 @@ class BackupTests(SynchronousTestCase):
     def test_only_what_is_new(self):
         """Broken: a nightly backup would copy everything each time, or an older moment could not be restored."""
         self.fill("orders")
-        first = Making(ClusterAccess(self.client), self.place, datetime(2026, 1, 1, tzinfo=UTC))
-        first.look()
+        first = BackupWriter(ClusterAccess(self.client), self.place, datetime(2026, 1, 1, tzinfo=UTC))
+        first.read_metadata()
         first.read(unheard)
         before = {name: self.place.read(name) for name in self.place.names()}
         self.client.publish("orders", "k", "late", partition=0)
-        second = Making(ClusterAccess(self.client), self.place)
-        second.look()
+        second = BackupWriter(ClusterAccess(self.client), self.place)
+        second.read_metadata()
         self.assertEqual((first.left, second.left), (300, 1))
         second.read(unheard)
         new = set(self.place.names()) - set(before)
@@ -157,7 +157,9 @@ class BackupTests(SynchronousTestCase):
             put_back(self.other, self.place)
         self.assertEqual(records(self.other, "orders"), records(self.client, "orders"))
         with mock.patch.object(ClusterAccess, "put_back", side_effect=waits):
-            failed = self.assertRaises(BackupFailed, put_back, self.other, self.place, [Wish("orders", "again")])
+            failed = self.assertRaises(
+                BackupFailed, put_back, self.other, self.place, [TopicToRestore("orders", "again")]
+            )
         self.assertIn("again-0 takes no more records. `nebula doctor` says why", str(failed))
 
     def test_one_topic_under_another_name(self):
@@ -168,9 +170,9 @@ class BackupTests(SynchronousTestCase):
         self.assertIn("has a topic 'orders' already", str(text))
         self.assertIn(
             "no topic 'order'",
-            str(self.assertRaises(BackupFailed, put_back, self.client, self.place, [Wish("order", "x")])),
+            str(self.assertRaises(BackupFailed, put_back, self.client, self.place, [TopicToRestore("order", "x")])),
         )
-        put_back(self.client, self.place, [Wish("orders", "before")], configs={"retention.ms": "-1"})
+        put_back(self.client, self.place, [TopicToRestore("orders", "before")], configs={"retention.ms": "-1"})
         self.assertEqual(records(self.client, "before"), records(self.client, "orders"))
         self.assertEqual(self.client.topic_configs("before")["cleanup.policy"].value, "compact")
 
@@ -289,8 +291,8 @@ class BackupTests(SynchronousTestCase):
         for topic in ("a", "b"):
             self.fill(topic, 100)
         back_up(self.client, self.place)
-        real = Restoring.open
-        with mock.patch.object(Restoring, "open", lambda restoring, wishes: real(restoring, wishes[:1])):
+        real = Restorer.open
+        with mock.patch.object(Restorer, "open", lambda restoring, wishes: real(restoring, wishes[:1])):
             put_back(self.other, self.place)
         with mock.patch.object(TopicCalls, "ends", mock.AsyncMock(return_value=({}, {}))):  # as during an election
             put_back(self.other, self.place)

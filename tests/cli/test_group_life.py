@@ -6,7 +6,7 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.cli.group_life import rebalances, trouble
+from nebula.cli.group_life import describe_problems, rebalances
 
 
 def member(name: str, **more: Any) -> dict[str, Any]:
@@ -23,7 +23,7 @@ class GroupLifeTests(SynchronousTestCase):
         dead = member("cli-84", heard_s=31.0, connected=False, given_up_in_s=14.0)
         told = {"members": [member("cli-03"), dead], "waits_for": [], "waits_s": None, "rebalances": []}
         self.assertEqual(
-            list(trouble(told, {"cli-84-1f0c": ["orders-3", "orders-4"]})),
+            list(describe_problems(told, {"cli-84-1f0c": ["orders-3", "orders-4"]})),
             [
                 "cli-84 on 10.0.0.8 has been silent for 31 s and its connection is closed: the group goes on without it in 14 s, "
                 "if it stays silent. Until then nobody reads orders-3, orders-4."
@@ -41,7 +41,7 @@ class GroupLifeTests(SynchronousTestCase):
             ],
         }  # fmt: skip
         self.assertEqual(
-            list(trouble(told, {})),
+            list(describe_problems(told, {})),
             ["The rebalance waits for cli-e8 on 10.0.0.8: 36 s more at most. Until then nobody reads."],
         )
         self.assertEqual(

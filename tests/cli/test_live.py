@@ -179,7 +179,7 @@ class ReportTests(Live):
         `nebula raft -w` falls silent."""
         with NebulaClient.at(self.cluster.bootstrap) as client:
             for number in range(50):  # more than one string of Kafka's protocol holds
-                self.cluster.node.observer.events.tell("console", "test", cause=f"{number} " + "long" * 300)
+                self.cluster.node.observer.events.emit("console", "test", cause=f"{number} " + "long" * 300)
             told = await deferToThread(client.report, "cluster")
             self.assertEqual([node["node"] for node in told["nodes"]], ["n1"])
             self.assertEqual(await deferToThread(client.report, "ready", node=1), {"missing": []})

@@ -56,7 +56,7 @@ class Coordinator:
     def grown(self, group: Group, nbytes: int, client_host: str = "") -> None:
         """Nobody counts."""
 
-    def has_room(self, nbytes: int, client_host: str = "") -> bool:
+    def has_space(self, nbytes: int, client_host: str = "") -> bool:
         return True
 
     def group(self, name: str) -> Group:

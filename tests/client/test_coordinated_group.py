@@ -221,7 +221,7 @@ class CoordinatedGroupTests(SynchronousTestCase):
         second = self.member()
         self.world.run(2.0)
         self.assertEqual((len(first.positions), len(second.positions)), (4, 0))
-        first.note_committed(first.in_hand())
+        first.note_committed(first.uncommitted_offsets())
         first.leave_transaction()
         self.wait_for([2, 2], first, second)
 

@@ -7,7 +7,7 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.client.core.client import Consume
-from nebula.client.core.commits import CoordinatorForOutsiders
+from nebula.client.core.commits import NonMemberCoordinator
 from nebula.client.core.consumer import one_by_one
 from nebula.client.core.group import GroupConsumer
 from nebula.model import TopicPartition
@@ -346,7 +346,7 @@ class OutsiderTests(SynchronousTestCase):
     def test_connections(self) -> None:
         """Broken: whoever looks at a thousand groups logs in two thousand times, and keeps a thousand connections."""
         world, _coordinator = world_of()
-        found = [CoordinatorForOutsiders(world.core.cluster, name) for name in ("a", "b", "c")]
+        found = [NonMemberCoordinator(world.core.cluster, name) for name in ("a", "b", "c")]
         used = {
             world.call(each.connection(lane, world.core.deadline(None)))
             for each in found

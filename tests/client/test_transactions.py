@@ -276,7 +276,7 @@ class ReaderTests(SynchronousTestCase):
         take(world, reader, 5)
         begin(world)
         publish(world, "lost")
-        world.call(old._add_offsets(reader, reader.in_hand(), world.core.deadline(None)))
+        world.call(old._add_offsets(reader, reader.uncommitted_offsets(), world.core.deadline(None)))
         self.assertTrue(groups.unstable(("g", "stars", 0)))
         reader.close()
         world.core = Core(world.loop, world, world, list(world.nodes.values()), world.core.settings)

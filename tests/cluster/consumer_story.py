@@ -96,7 +96,7 @@ class Coordinator:
     def grown(self, group: ConsumerGroup, nbytes: int, client_host: str = "") -> None:
         self.nbytes += nbytes
 
-    def has_room(self, nbytes: int, client_host: str = "") -> bool:
+    def has_space(self, nbytes: int, client_host: str = "") -> bool:
         return True
 
     def records(self) -> dict[bytes, bytes]:

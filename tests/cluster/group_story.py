@@ -46,7 +46,7 @@ class World:
     def grown(self, group: Group, nbytes: int, client_host: str = "") -> None:
         """Nobody counts."""
 
-    def has_room(self, nbytes: int, client_host: str = "") -> bool:
+    def has_space(self, nbytes: int, client_host: str = "") -> bool:
         return True
 
 

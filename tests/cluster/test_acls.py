@@ -170,7 +170,7 @@ class SentenceTests(SynchronousTestCase):
                 "eve may do everything with topic a…",
             ),
         ):
-            self.assertEqual(module.told(made), sentence)
+            self.assertEqual(module.describe_rule(made), sentence)
 
 
 class RegisterTests(SynchronousTestCase):

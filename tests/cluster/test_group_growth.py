@@ -13,7 +13,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.assignors import ASSIGNORS, SERVER_ASSIGNORS, TopicSubscription
 from nebula.broker.coordinators.consumed_offsets import ConsumedRounds
 from nebula.broker.coordinators.lag import PartitionLag
-from nebula.broker.coordinators.led_share_partitions import Giving, Wanted
+from nebula.broker.coordinators.led_share_partitions import FetchLimits, RecordCollector
 from nebula.broker.http.console.group_reports import GroupReports
 from nebula.cluster.groups import Committed
 from nebula.cluster.groups.consumer import ConsumerGroup, ConsumerGroupSettings, ConsumerHeartbeat
@@ -174,7 +174,7 @@ class CoordinatorTests(SynchronousTestCase):
             batch = build_batch([(None, b"x", (), 0)], producer_id=7, producer_epoch=0, attributes=TRANSACTIONAL)
             data = b"".join(struct.pack(">q", 2 * number) + batch[8:] for number in range(size))
             aborted = [AbortedTransaction(7, 2 * number, 2 * number + 1) for number in range(size - 1)]
-            giving = Giving(SharePartition(0), "m", Wanted(1 << 20, 500), 0.0, ShareSettings())
+            giving = RecordCollector(SharePartition(0), "m", FetchLimits(1 << 20, 500), 0.0, ShareSettings())
 
             def take() -> None:
                 giving.take([data], Portion(0), aborted, 500)

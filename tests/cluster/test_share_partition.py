@@ -6,7 +6,7 @@ import random
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.cluster.shares import Answer, RecordState, SharePartition, ShareRefused, ShareSettings, StoredSpan
+from nebula.cluster.shares import AcknowledgeType, RecordState, SharePartition, ShareRefused, ShareSettings, StoredSpan
 from nebula.cluster.shares.partition import MemberAcknowledgements
 from nebula.wire import errors
 
@@ -33,9 +33,9 @@ class TestSharePartition(SynchronousTestCase):
         """The start would pass a record that nobody has handled."""
         partition = SharePartition(0)
         partition.acquire("a", 0, 4, 9, 0, SETTINGS)
-        answer(partition, "a", Answer.ACCEPT, 1, 2)
+        answer(partition, "a", AcknowledgeType.ACCEPT, 1, 2)
         self.assertEqual((partition.start, partition.settled), (0, 2))
-        answer(partition, "a", Answer.REJECT, 0, 0)
+        answer(partition, "a", AcknowledgeType.REJECT, 0, 0)
         self.assertEqual((partition.start, partition.settled), (3, 0))
 
     def test_lock_ends(self) -> None:
@@ -52,7 +52,7 @@ class TestSharePartition(SynchronousTestCase):
         """Long work would be done twice, though its member asks for more time."""
         partition = SharePartition(0)
         partition.acquire("a", 0, 2, 9, 0, SETTINGS)
-        answer(partition, "a", Answer.RENEW, 1, 1, now=20)
+        answer(partition, "a", AcknowledgeType.RENEW, 1, 1, now=20)
         partition.expire(30, SETTINGS)
         self.assertEqual(partition.acquire("b", 0, 2, 9, 30, SETTINGS), [(0, 1, 2)])
         self.assertEqual(partition.wake_at, 50)
@@ -61,7 +61,7 @@ class TestSharePartition(SynchronousTestCase):
         """A wrong answer would settle what another member works on, or half of a request would count."""
         partition = SharePartition(5)
         partition.acquire("a", 5, 8, 9, 0, SETTINGS)
-        answer(partition, "b", Answer.ACCEPT, 0, 4)  # settled long ago
+        answer(partition, "b", AcknowledgeType.ACCEPT, 0, 4)  # settled long ago
         for member, row, code in (
             ("b", MemberAcknowledgements(5, 5, [1]), errors.INVALID_RECORD_STATE),
             ("a", MemberAcknowledgements(7, 8, [1]), errors.INVALID_REQUEST),
@@ -80,7 +80,7 @@ class TestSharePartition(SynchronousTestCase):
             )
             self.assertEqual(refused.kafka_code, code, row)
         self.assertEqual(partition.start, 5)
-        answer(partition, "a", Answer.ACCEPT, 5, 7)
+        answer(partition, "a", AcknowledgeType.ACCEPT, 5, 7)
         self.assertEqual(partition.start, 8)
 
     def test_counted(self) -> None:
@@ -103,8 +103,8 @@ class TestSharePartition(SynchronousTestCase):
         """A fail-over would lose what was out, or give the same record up too early."""
         before = SharePartition(0)
         before.acquire("a", 0, 9, 9, 0, SETTINGS)
-        answer(before, "a", Answer.ACCEPT, 2, 3)
-        answer(before, "a", Answer.RELEASE, 5, 5)
+        answer(before, "a", AcknowledgeType.ACCEPT, 2, 3)
+        answer(before, "a", AcknowledgeType.RELEASE, 5, 5)
         after = SharePartition(before.start, before.stored())
         self.assertEqual(after.stored(), [StoredSpan(2, 4, 2, 0 + 1), StoredSpan(5, 6, 0, 1)])
         found = after.acquire("b", 0, 9, 99, 0, SETTINGS)
@@ -115,7 +115,7 @@ class TestSharePartition(SynchronousTestCase):
         partition = SharePartition(0)
         partition.acquire("a", 0, 9, 9, 0, SETTINGS)
         partition.trim(4)
-        answer(partition, "a", Answer.ACCEPT, 0, 8)
+        answer(partition, "a", AcknowledgeType.ACCEPT, 0, 8)
         self.assertEqual(partition.start, 9)
         partition.trim(100)
         self.assertEqual((partition.start, partition.next_offset(SETTINGS)), (100, 100))
@@ -128,7 +128,7 @@ class TestSharePartition(SynchronousTestCase):
         self.assertEqual(partition.next_offset(SETTINGS), 1014)
         partition.acquire("a", 1014, 1016, 99, 0, SETTINGS)
         self.assertEqual((partition.held, partition.next_offset(SETTINGS)), (21, None))
-        answer(partition, "a", Answer.RELEASE, 1003, 1003)
+        answer(partition, "a", AcknowledgeType.RELEASE, 1003, 1003)
         self.assertEqual(partition.next_offset(SETTINGS), 1003)
 
     def test_dead_letters(self) -> None:
@@ -150,7 +150,7 @@ class TestDelays(SynchronousTestCase):
     def setUp(self) -> None:
         self.partition = SharePartition(0)
         self.partition.acquire("a", 0, 1, 9, 0, SETTINGS)
-        self.partition.answer("a", [MemberAcknowledgements(0, 0, [Answer.RELEASE], 60_000)], 10, SETTINGS)
+        self.partition.answer("a", [MemberAcknowledgements(0, 0, [AcknowledgeType.RELEASE], 60_000)], 10, SETTINGS)
 
     def test_not_before_its_time(self) -> None:
         """If this failed, a job would come back at once, or never."""
@@ -166,7 +166,7 @@ class TestDelays(SynchronousTestCase):
         for at in range(1, 10 * SETTINGS.most_out):
             self.assertEqual(partition.next_offset(SETTINGS), at)
             partition.acquire("a", at, at + 1, 1, 20, SETTINGS)
-            answer(partition, "a", (Answer.ACCEPT, Answer.REJECT)[at % 2], at, at)
+            answer(partition, "a", (AcknowledgeType.ACCEPT, AcknowledgeType.REJECT)[at % 2], at, at)
         self.assertEqual((partition.start, len(partition.stored()), partition.held), (0, 2, 1))
 
     def test_next_leader(self) -> None:
@@ -189,7 +189,7 @@ class TestDelays(SynchronousTestCase):
                         self.assertLessEqual(due.pop(at), now)
                         self.assertEqual(row.deliveries, delays[at] + 1)
                         wait = rng.choice((0, 0, 3, 20)) if delays[at] < 2 else 0
-                        kind = Answer.RELEASE if wait else Answer.ACCEPT
+                        kind = AcknowledgeType.RELEASE if wait else AcknowledgeType.ACCEPT
                         partition.answer("a", [MemberAcknowledgements(at, at, [kind], wait * 1000)], now, SETTINGS)
                         if wait:
                             due[at], delays[at] = now + wait, delays[at] + 1
@@ -207,7 +207,9 @@ class TestDelays(SynchronousTestCase):
         self.partition.acquire("a", 1, 2, 9, 0, SETTINGS)
         for delay_ms in (-1, 24 * 3_600_000 + 1):
             with self.assertRaisesRegex(ShareRefused, "delay"):
-                self.partition.answer("a", [MemberAcknowledgements(1, 1, [Answer.RELEASE], delay_ms)], 0, SETTINGS)
+                self.partition.answer(
+                    "a", [MemberAcknowledgements(1, 1, [AcknowledgeType.RELEASE], delay_ms)], 0, SETTINGS
+                )
 
 
 class TestAtRandom(SynchronousTestCase):

@@ -243,10 +243,10 @@ class TopologyTests(StreamsStory):
             self.check(unequal, t=3, u=5),
             self.check(*COUNTS.subtopologies, t=3, log=4),
         ):
-            self.assertEqual(wrong.trouble.status, StreamsStatus.INCORRECTLY_PARTITIONED_TOPICS)
+            self.assertEqual(wrong.problem.status, StreamsStatus.INCORRECTLY_PARTITIONED_TOPICS)
             self.assertEqual(wrong.tasks, {})
         nowhere = self.check(part("0", "a", "b", "c", "d"))
-        self.assertEqual(nowhere.trouble.detail, "Source topics a, b, c and 1 additional topics are missing.")
+        self.assertEqual(nowhere.problem.detail, "Source topics a, b, c and 1 additional topics are missing.")
 
     def test_refused(self) -> None:
         """Broken: a topology that cannot run makes a group that nobody can use, or stops its coordinator."""

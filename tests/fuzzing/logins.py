@@ -18,7 +18,7 @@ from nebula.broker.http.console.search import asked
 from nebula.broker.http.console.tables import page_of
 from nebula.broker.kafka.auth.authentication import PlainExchange
 from nebula.broker.kafka.auth.bearer import BearerExchange, Verifier
-from nebula.broker.kafka.auth.exchange import CredentialsRejected, Proved, Reply
+from nebula.broker.kafka.auth.exchange import AuthenticatedUser, CredentialsRejected, Reply
 from nebula.broker.kafka.auth.passwords import credential
 from nebula.broker.kafka.auth.scram import BY_TOKEN, ScramExchange
 from nebula.cluster.access.users import SetCredential
@@ -46,9 +46,9 @@ class OneToken:
         """Its id is "t"."""
         return succeed(ALICE if token_id == "t" else None)
 
-    def proved(self, _token_id: str) -> Proved:
+    def proved(self, _token_id: str) -> AuthenticatedUser:
         """Whom it stands for."""
-        return Proved("alice")
+        return AuthenticatedUser("alice")
 
 
 class OneKey:

@@ -23,7 +23,15 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from nebula.testing.history.evidence import GroupReads, KnownRecord, Look, PartitionHistory, ReaderRun, View, Writer
+from nebula.testing.history.evidence import (
+    GroupReads,
+    KnownRecord,
+    Observation,
+    PartitionHistory,
+    ReaderRun,
+    View,
+    Writer,
+)
 from nebula.testing.history.judge import Violation, judge
 
 SEEN = {"end": "end offset", "start": "log start", "watermark": "high watermark", "commit": "committed offset"}
@@ -78,7 +86,7 @@ def _tell(history: PartitionHistory, known: dict[str, Writer], word: str, words:
     elif word == "doubtful":
         history.doubtful = {key.encode() for key in words}
     elif word in SEEN:
-        history.views = [*history.views, View(SEEN[word], "somebody", [Look(int(value)) for value in words])]
+        history.views = [*history.views, View(SEEN[word], "somebody", [Observation(int(value)) for value in words])]
     elif words[:1] == ["has"]:
         got = {record.offset for record in records(words[2:])}
         history.groups = [*history.groups, GroupReads(name, int(words[1]), got, int(since or 0))]

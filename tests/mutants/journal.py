@@ -77,7 +77,7 @@ JOURNAL = (
            NodeJournal.fence, "self._disk.sync_files([files.segment(base) for base, files in segments.items()])", "pass",
            (Test(f"{CRASHES}.test_during_a_truncation"),)),
     Mutant("journal 6: a log is repaired without a fence",
-           Replicas.give_up, "self._drain.with_room(replica.log.chain.fence)", "pass",
+           Replicas.give_up, "self._drain.retry_if_disk_full(replica.log.chain.fence)", "pass",
            (Test(f"{CRASHES}.test_a_replica_that_is_repaired"),)),
     Mutant("journal 6: a replica that returns has the generation of its former log",
            NodeJournal.next_generation, "default=0) + 1", "default=1)",

@@ -27,7 +27,7 @@ from nebula.broker.replicas.attached_replicas import AttachedReplicas
 from nebula.broker.replicas.dormancy import Dormancy
 from nebula.broker.replicas.drain import Drain
 from nebula.broker.replicas.fast_path import FastPath
-from nebula.broker.replicas.host import DoubtedLeaders
+from nebula.broker.replicas.host import UnconfirmedLeaders
 from nebula.broker.replicas.presence import Presence
 from nebula.broker.replicas.replica import Appends, Replica, SteadyState
 from nebula.broker.replicas.replicas import Replicas
@@ -112,7 +112,7 @@ ELECTIONS = (
            Replicas.step_down_after_pause, "pause <= timeout", "True",
            (Test("broker.replicas.test_pauses.PauseTests"),)),
     Mutant("a leader that others may have overtaken serves reads",
-           DoubtedLeaders.doubt, "replica.doubted = True", "pass",
+           UnconfirmedLeaders.doubt, "replica.doubted = True", "pass",
            (Test("broker.replicas.test_pauses.PauseTests.test_a_pause_of_a_busy_machine"),)),
     Mutant("a node that starts holds elections of what others lead",
            Dormancy.led_by, "voter.node == name", "False",

@@ -14,7 +14,7 @@ from nebula.records.batch import read_header, stamp, walk
 from nebula.records.compaction import is_filler
 from nebula.records.entries import DATA, Entry
 from nebula.records.record import build_batch, read_records
-from nebula.storage import DamagedLog, NebulaLog, rewriting
+from nebula.storage import CorruptLog, NebulaLog, rewriting
 from nebula.storage.rewriting import ENTRY_BYTES, RewritingSteps, make_map, rewrite
 from tests.interop.shared import spoiled
 from tests.simulator.disk import SimulatedFile
@@ -248,7 +248,7 @@ class PassTests(SynchronousTestCase):
     def test_a_damaged_segment(self) -> None:
         """Broken: rot is copied into the compacted log as if it were good, and the good replicas never repair it."""
         self.disk.damage(self.disk.files()[2], 80)
-        with self.assertRaises(DamagedLog):
+        with self.assertRaises(CorruptLog):
             compact(self.log)
 
     def test_a_log_that_is_cut_is_compacted_no_further(self) -> None:

@@ -10,7 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.model import START, DecodeError, InvariantBroken, Position
 from nebula.records.batch import crc_ok
 from nebula.records.entries import Entry, StartRecord
-from nebula.storage import DamagedLog, NebulaLog
+from nebula.storage import CorruptLog, NebulaLog
 from nebula.storage.segment import EVERY
 from tests.storage.world import (
     PATH,
@@ -397,7 +397,7 @@ class RotTests(SynchronousTestCase):
         disk.damage(disk.files()[1], 16)  # the magic of a header: a read finds it
         log = reopen(disk)
         self.assertIsNone(log.quarantine)
-        self.assertRaises(DamagedLog, content, log)
+        self.assertRaises(CorruptLog, content, log)
         again = reopen(disk)
         self.assertEqual(again.quarantine, entries[-1].end)
         self.assertTrue(joined(entries).startswith(content(again)))
@@ -408,7 +408,7 @@ class RotTests(SynchronousTestCase):
         disk.damage(disk.files()[0], len(joined(entries[:4])) - 2)  # the last record of the fourth batch
         log = reopen(disk, 1 << 20)
         place = entries[3].end.offset - 1
-        self.assertRaises(DamagedLog, log.read_records_at, place, 1, log.end().offset)
+        self.assertRaises(CorruptLog, log.read_records_at, place, 1, log.end().offset)
         self.assertEqual(reopen(disk, 1 << 20).quarantine, entries[-1].end)
 
     def test_a_damaged_record_of_the_only_replica(self) -> None:
@@ -426,7 +426,7 @@ class RotTests(SynchronousTestCase):
         place = entries[3].end
         log = reopen(disk, 1 << 20)
         disk.damage(disk.files()[0], len(joined(entries[:3])) + 24)  # 256 offsets more
-        self.assertRaises(DamagedLog, log.read, place, 1)
+        self.assertRaises(CorruptLog, log.read, place, 1)
         self.assertRaises(InvariantBroken, reopen(self.prepare(1 << 20)[0], 1 << 20).read, place._replace(term=0), 1)
 
     def test_every_byte_with_verify(self) -> None:
@@ -451,7 +451,7 @@ class RotTests(SynchronousTestCase):
             log.close()
             disk.damage(disk.files()[1], 70)
             before = {path: bytes(disk._seen[path].seen) for path in disk.files()}
-            self.assertRaises(DamagedLog, reopen, disk, verify=True)
+            self.assertRaises(CorruptLog, reopen, disk, verify=True)
             self.assertEqual({path: bytes(disk._seen[path].seen) for path in disk.files()}, before)
             disk.damage(disk.files()[1], 70)
             self.assertIsNone(reopen(disk, verify=True).quarantine)
@@ -466,7 +466,7 @@ class RotTests(SynchronousTestCase):
             fill(log)
         end = log.end()
         disk.damage(disk.files()[2], 70)
-        self.assertRaises(DamagedLog, log.report_corruption, "a wrong checksum")
+        self.assertRaises(CorruptLog, log.report_corruption, "a wrong checksum")
         log.close()
         log = reopen(disk)
         self.assertEqual((log.quarantine, log.is_alone), (end, True))

@@ -17,7 +17,7 @@ from nebula.levels import FOURTH, FinalizedLevel
 from nebula.model import START, GroupID, Position, StartRefused, Voter
 from nebula.raft import messages
 from nebula.records.entries import Entry, Run
-from nebula.storage import DamagedLog
+from nebula.storage import CorruptLog
 from nebula.storage.journal import JournalSettings, Ring
 from nebula.storage.journal_format import BLOCK_BYTES, ENTRY, HEADER_POSITIONS, RING_START, encode_frame
 from nebula.storage.journal_replay import JournalContents
@@ -439,7 +439,7 @@ class CrashTests(JournalTestCase):
         replica, sent = node.replicas.groups[1], node.sent[1]
         (segment,) = self.disk.durable_files(LAYOUT.log(1, "t-1"), ".log")
         segment.flip(len(joined(sent)) - 1, 0)
-        node.drain.stop_replica(replica, DamagedLog("by this test"))
+        node.drain.stop_replica(replica, CorruptLog("by this test"))
         node.follow(1)
         node.sent[1] = sent[:-1]
         node.write(1, term=2, size=LARGE)

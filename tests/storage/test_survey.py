@@ -7,7 +7,7 @@ from collections.abc import Generator
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.storage import DamagedLog, recovery, segment
+from nebula.storage import CorruptLog, recovery, segment
 from nebula.storage.survey import survey
 from tests.storage.world import PATH, PowerCut, StoppableDisk, content, create, fill, reopen, settle
 
@@ -33,7 +33,7 @@ class SurveyTests(SynchronousTestCase):
         """A reader has met rot in the eleventh segment's first batch."""
         log = reopen(self.disk)
         self.disk.damage(self.damaged, 70)
-        self.assertRaises(DamagedLog, log.report_corruption, "rot")
+        self.assertRaises(CorruptLog, log.report_corruption, "rot")
         log.close()
 
     def read_by_opening(self) -> int:
@@ -73,7 +73,7 @@ class SurveyTests(SynchronousTestCase):
     def test_nothing_is_wrong(self) -> None:
         """If this failed, a replica whose disk had read badly once would be in quarantine for ever."""
         log = reopen(self.disk)
-        self.assertRaises(DamagedLog, log.report_corruption, "a passing fault")
+        self.assertRaises(CorruptLog, log.report_corruption, "a passing fault")
         log.close()
         finish(survey(self.disk, PATH, None))
         self.assertEqual((self.read_by_opening(), self.log.end(), self.log.quarantine), (0, self.end, None))

@@ -9,7 +9,7 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.testing.storm import machines
-from nebula.testing.storm.shelter import Rights
+from nebula.testing.storm.shelter import Privileges
 
 PATIENCE_S = 60.0
 
@@ -22,7 +22,7 @@ class CutTests(SynchronousTestCase):
         directory = self.mktemp()
         os.makedirs(directory)
         self.patch(machines.fork_server, "fork_from_here", lambda _prepare: None)  # later tests need theirs
-        cluster = machines.Machines(3, directory, {}, Rights(), False)
+        cluster = machines.Machines(3, directory, {}, Privileges(), False)
         told: list[str] = []
         self.patch(machines.subprocess, "run", lambda _command, input, **_given: told.append(input))
         cuts = [cluster.cut([(name, "n3")]) for name in ("n1", "n2")]
@@ -38,7 +38,7 @@ class CutTests(SynchronousTestCase):
             told.append(input)
 
         self.patch(machines.subprocess, "run", slow)
-        threads = [Thread(target=cluster.mend, args=(cut,)) for cut in cuts]
+        threads = [Thread(target=cluster.restore_links, args=(cut,)) for cut in cuts]
         threads[0].start()
         self.assertTrue(begun.wait(PATIENCE_S))
         threads[1].start()

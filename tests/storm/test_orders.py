@@ -7,7 +7,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.testing.storm.__main__ import read
 from nebula.testing.storm.faults import ALL, FAULTS, possible
 from nebula.testing.storm.plan import drawn
-from nebula.testing.storm.shelter import Rights
+from nebula.testing.storm.shelter import Privileges
 
 
 class OrderTests(SynchronousTestCase):
@@ -34,7 +34,11 @@ class PlanTests(SynchronousTestCase):
 
     def test_each_fault_has_its_turn(self) -> None:
         """If this failed, some kind of fault would never be played, or one that this machine has no rights for."""
-        for rights, before in ((Rights(), ""), (Rights(network=True), ""), (Rights(network=True, mounts=True), "/old")):
+        for rights, before in (
+            (Privileges(), ""),
+            (Privileges(network=True), ""),
+            (Privileges(network=True, mounts=True), "/old"),
+        ):
             allowed = possible(rights, before)
             plans = [drawn(seed, 60, allowed) for seed in range(200)]
             self.assertEqual({kind for plan in plans for kind in plan.faults}, set(allowed))

@@ -14,7 +14,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from nebula.broker.cluster_secret.rotation import Rotation, RotationOrder
-from nebula.broker.control.change_refusals import ConfigRefused, judged
+from nebula.broker.control.change_refusals import ConfigRefused, result_or_raise
 from nebula.broker.control.identity import Identity
 from nebula.broker.control.securing import beyond_loopback, find_secrets, open_to, secret_path
 from nebula.broker.control.view import ClusterView
@@ -70,7 +70,7 @@ def _secured(s: NodeSettings, identity: Identity, listeners: Listeners, secrets:
     if not identity.born_open:
         identity.secure()
     if s.auth == "on" or not identity.cluster:
-        identity.guard()
+        identity.require_auth()
     stage = SecurityStage.READY if identity.born_open else SecurityStage.CLOSED
     trust = NodeTrust(s.node, secrets, stage=stage)
     if s.client_tls == "auto":
@@ -359,7 +359,7 @@ class Invitations:
 
     async def _apply(self, command: JoinTokenCommand) -> None:
         if self._view.finalized(FIFTH):
-            judged(await self._view.submit(command))
+            result_or_raise(await self._view.submit(command))
         else:
             self._in_memory.apply(command)
 
@@ -470,7 +470,7 @@ class Changeover:
         trust.stage = SecurityStage(trust.stage + 1)
         if trust.stage is SecurityStage.CLOSED:
             self._closed()
-            self._peers.judge_again()
+            self._peers.recheck_trust()
             self.log.info("all nodes have the secret: this one speaks to no other any more")
         self._peers.greet_again()
 
@@ -529,7 +529,7 @@ class Rekeying:
         if self._gossip.seal is not None:
             self._gossip.seal.use(self._trust.gossip_keys())
         self._listeners.use(secrets)
-        self._peers.judge_again()
+        self._peers.recheck_trust()
         names = ", ".join(secret.name for secret in secrets[1:])
         text = "this node uses the secret {first} now" + (", and accepts {others}" if names else ", and no other")
         self.log.info(text, first=secrets[0].name, others=names)

@@ -188,7 +188,7 @@ class AssignedReplicas:
             return None
         segment_bytes = int(effective(topic.configs, "segment.bytes"))
         founders = info.founders if self._replicas.me in info.founders else ()
-        replica = self._replicas.open_or_tell(group, str(tp), founders, tp, segment_bytes, info.term)
+        replica = self._replicas.try_open(group, str(tp), founders, tp, segment_bytes, info.term)
         if replica is None:
             return None
         _set(replica, info, *_configured(topic))

@@ -1,6 +1,6 @@
 """Exceptions for changes that the controller, or a check before it, refuses.
 
-The controller's state machine reports a refused command with an error kind and a message; `judged` turns these into an
+The controller's state machine reports a refused command with an error kind and a message; `result_or_raise` turns these into an
 exception.
 """
 
@@ -110,7 +110,7 @@ KINDS: dict[str, type[NebulaError]] = {
 """The exception class for each of the state machine's error kinds."""
 
 
-def judged(outcome: Any) -> Any:
+def result_or_raise(outcome: Any) -> Any:
     """Return the result of a successful command.
 
     :raises ClusterChangeRefused: the command was refused. :raises BadConfig, BadTopicName: it had an invalid value or

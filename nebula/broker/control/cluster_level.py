@@ -9,7 +9,7 @@ from typing import TypedDict
 
 from twisted.internet.defer import Deferred, fail
 
-from nebula.broker.control.change_refusals import ClusterChangeRefused, OlderNodes, judged
+from nebula.broker.control.change_refusals import ClusterChangeRefused, OlderNodes, result_or_raise
 from nebula.broker.control.links import Links
 from nebula.broker.control.view import ClusterView
 from nebula.cluster.commands import FinalizeLevel
@@ -78,4 +78,4 @@ class ClusterLevel:
                     f"{', '.join(away)} cannot be reached, and may run an older release: start them, or remove them"
                 )
             )
-        return self._view.submit(FinalizeLevel(level)).addCallback(judged)
+        return self._view.submit(FinalizeLevel(level)).addCallback(result_or_raise)

@@ -21,7 +21,7 @@ from nebula.broker.control.change_refusals import (
     ReplicaCountRefused,
     TooManyPartitions,
     TopicNameTaken,
-    judged,
+    result_or_raise,
 )
 from nebula.broker.control.view import ClusterView
 from nebula.broker.settings import NodeSettings
@@ -133,7 +133,7 @@ class TopicCreation:
             self._coming -= new
             return outcome
 
-        return self._view.submit(command).addBoth(over).addCallback(judged)
+        return self._view.submit(command).addBoth(over).addCallback(result_or_raise)
 
     def first_use(self, name: str) -> Deferred[NebulaError | None]:
         """Like `ensure`, for a client's first use of `name`: only if automatic creation is enabled and below its limit."""

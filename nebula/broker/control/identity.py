@@ -121,7 +121,7 @@ class Identity:
             self.secured = True
             self.save()
 
-    def guard(self) -> None:
+    def require_auth(self) -> None:
         """Require clients to authenticate from now on."""
         if not self.auth_required:
             self.auth_required = True

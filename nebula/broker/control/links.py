@@ -59,5 +59,5 @@ class Addresses(Protocol):
     def listening_at(self) -> list[str]: ...
     @property
     def advertised_as(self) -> list[str]: ...
-    def told(self, number: int, local: tuple[str, int] | None) -> tuple[str, int] | None:
+    def address_for_client(self, number: int, local: tuple[str, int] | None) -> tuple[str, int] | None:
         """The address to advertise to a client that connected to the address `local` through listener `number`."""

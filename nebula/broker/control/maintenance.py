@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from nebula.broker.control.change_refusals import ClusterChangeRefused, UnknownTopic, judged
+from nebula.broker.control.change_refusals import ClusterChangeRefused, UnknownTopic, result_or_raise
 from nebula.broker.control.links import Links
 from nebula.broker.control.view import ClusterView
 from nebula.broker.replicas.environment import ServeCall
@@ -38,7 +38,7 @@ class Maintenance:
         if name == "recreate":
             await self._recreate(subject)
         else:
-            judged(await self._view.submit(SetDrained(subject, name == "drain")))
+            result_or_raise(await self._view.submit(SetDrained(subject, name == "drain")))
 
     async def _recreate(self, partition: str) -> None:
         name, _, number = partition.rpartition("-")
@@ -52,7 +52,7 @@ class Maintenance:
                     f"{host} may still have records of {partition}. Only a partition that has lost all its replicas can be recreated."
                 )
         term = max(info.term, self._view.leader(info.group)[1]) + TERM_MARGIN
-        judged(await self._view.submit(RecreatePartition(info.group, info.hosts, term)))
+        result_or_raise(await self._view.submit(RecreatePartition(info.group, info.hosts, term)))
 
     async def _is_blank_at(self, host: NodeName, group: GroupID) -> bool:
         if host == self._view.me.node:

@@ -96,7 +96,7 @@ class ClusterMembership(ReplicaListener):
         self._full_disk = way = FullDiskHandover(replicas, links, host.drain.space)
         self.mover = ReplicaMover(
             replicas, links.connected, self._reached,
-            lambda voter: links.steady(voter.node, settings.leader_return) and way.has_room(voter),
+            lambda voter: links.steady(voter.node, settings.leader_return) and way.has_space(voter),
         )  # fmt: skip
         self._announcements = LeaderAnnouncements(replicas, links, clock)
         self._lone_replicas = LoneReplicas(replicas, links.call)
@@ -292,7 +292,7 @@ class ClusterMembership(ReplicaListener):
             if self._full_disk.tick():
                 self._links.greet_again()
             self._removal.tick(controller)
-            compact = partial(self._host.drain.guard, controller.replica, controller.compact)
+            compact = partial(self._host.drain.call_replica, controller.replica, controller.compact)
             if len(state.topics.by_group) > PARTITIONS_A_PART:  # defer it, to avoid stalling the reactor
                 self._clock.callLater(0, compact)
             else:
@@ -355,11 +355,11 @@ class FullDiskHandover:
         """Called once a second. Return True if the disk's state has changed and must be announced."""
         full = self._space.full
         if full:
-            self._replicas.hand_over(self.has_room, AT_ONCE)
+            self._replicas.hand_over(self.has_space, AT_ONCE)
         before, self._said = self._said, full
         return full != before
 
-    def has_room(self, voter: Voter) -> bool:
+    def has_space(self, voter: Voter) -> bool:
         """Whether the voter's node is connected and has disk space."""
         hello = self._links.hellos().get(voter.node)
         return hello is not None and hello["incarnation"] == voter.incarnation and not hello.get("full", False)

@@ -116,7 +116,7 @@ class ClusterView(ReplicaListener):
         """The ID of the node that leads the controller's log."""
         return self.node_id(self.leader(CONTROLLER)[0])
 
-    def still_meant(self, name: str, row: Committed) -> bool:
+    def is_current_topic(self, name: str, row: Committed) -> bool:
         """Whether a committed offset belongs to the current topic of this name. A recreated topic starts over for every group."""
         topic = self.topic(name)
         return topic is None or not any(row.topic_id) or row.topic_id.hex() == topic.topic_id

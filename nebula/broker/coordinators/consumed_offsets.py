@@ -134,6 +134,6 @@ class ConsumedRounds:
         found, since_ms = Floors(), self._clock.wall_ms() - self._clock.doubt_ms() - idle_ms
         for shard in shards:
             for some in handfuls(list(shard.groups.values())):
-                floors(some, since_ms, self._cluster.still_meant, found)
+                floors(some, since_ms, self._cluster.is_current_topic, found)
                 await pause(self._clock)
         return found

@@ -272,7 +272,7 @@ class GroupShard(Shard):
                 if not self.members_bytes[client_host]:
                     del self.members_bytes[client_host]
 
-    def has_room(self, nbytes: int, client_host: str = "") -> bool:
+    def has_space(self, nbytes: int, client_host: str = "") -> bool:
         """Whether existing groups may use `nbytes` more memory."""
         whole = self._owner.nbytes + nbytes
         if not client_host or whole > MAX_GROUPS_BYTES or whole <= MEMBERS // 4:
@@ -339,7 +339,7 @@ class GroupShard(Shard):
         :raises GroupError: (as failure) they are not committed.
         """
         more = group.offsets.growth(offsets)
-        if more > 0 and not self.has_room(more):
+        if more > 0 and not self.has_space(more):
             return fail(GroupError(errors.INVALID_COMMIT_OFFSET_SIZE))
         rows = rows or [offset_row(group.name, *each) for each in offsets.items()]
         group.offsets.flying.update(offsets.keys())

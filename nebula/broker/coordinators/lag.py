@@ -29,7 +29,7 @@ from nebula.cluster.groups.share import ShareGroup
 from nebula.cluster.shares.records import UNKNOWN, ShareKey
 from nebula.model import NebulaError, NodeName, Offset, TopicPartition
 from nebula.records.batch import read_header
-from nebula.storage import DamagedLog
+from nebula.storage import CorruptLog
 
 ROUND_S = 10.0
 """Seconds for which a measurement is reused. Lag is usually watched over minutes."""
@@ -199,7 +199,7 @@ class LagWatch:
                     continue
                 async for (name, index), committed in pace.through(group.offsets.items(), 4):
                     topic = cluster.topic(name)
-                    if topic is None or index >= len(topic.partitions) or not cluster.still_meant(name, committed):
+                    if topic is None or index >= len(topic.partitions) or not cluster.is_current_topic(name, committed):
                         continue
                     leader, _ = cluster.live_leader(topic.partitions[index].group)
                     count += 1
@@ -227,14 +227,14 @@ class LagWatch:
                 continue
             try:
                 seconds = self._age(replica, max(committed, replica.log_start))
-            except (DamagedLog, OSError) as error:
-                replica.damaged(error)
+            except (CorruptLog, OSError) as error:
+                replica.read_failed(error)
                 answers.append(None)
             else:
                 answers.append((replica.records_end, seconds, replica.log_start))
         return answers
 
     def _age(self, replica: Replica, offset: Offset) -> float:
-        """Seconds since the record at `offset` was written; 0 if none is there yet. :raises DamagedLog, OSError: it cannot be read."""
+        """Seconds since the record at `offset` was written; 0 if none is there yet. :raises CorruptLog, OSError: it cannot be read."""
         chunks = replica.log.read_records_at(offset, 1, replica.records_end) if offset < replica.records_end else []
         return max(0.0, (self._clock.wall_ms() - read_header(chunks[0]).newest_ms) / 1000) if chunks else 0.0

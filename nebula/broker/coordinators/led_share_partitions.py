@@ -30,7 +30,7 @@ from nebula.cluster.shares.partition import (
 from nebula.cluster.shares.records import UNKNOWN, ShareKey, ShareState
 from nebula.model import Buffer, Offset
 from nebula.records.batch import walk
-from nebula.storage import DamagedLog
+from nebula.storage import CorruptLog
 from nebula.wire import errors
 
 LOOK_S = 0.25
@@ -281,8 +281,8 @@ class LedSharePartition:
                 if refused.kafka_code == errors.FENCED_LEADER_EPOCH:
                     self.end(errors.NOT_LEADER_OR_FOLLOWER)
                     return
-            except (DamagedLog, OSError) as error:
-                self.replica.damaged(error)
+            except (CorruptLog, OSError) as error:
+                self.replica.read_failed(error)
             else:
                 machine = SharePartition(start, self._state.spans, self.outcomes, *self._moment())
                 if self._state.start == UNKNOWN:  # the next leader must not begin elsewhere
@@ -300,7 +300,7 @@ class LedSharePartition:
         return self._clock.seconds(), self._clock.wall_ms()
 
     def _first(self, end: Offset) -> Offset:
-        """The start offset of a group that has not read the partition before. :raises DamagedLog, OSError: the log cannot be read."""
+        """The start offset of a group that has not read the partition before. :raises CorruptLog, OSError: the log cannot be read."""
         reset, replica = self.settings.reset, self.replica
         if reset == EARLIEST:
             return replica.log_start
@@ -437,7 +437,7 @@ BATCHES = 2_000
 MANY = 1 << 31
 
 
-class Wanted(NamedTuple):
+class FetchLimits(NamedTuple):
     """The limits of a member's fetch."""
 
     nbytes: int
@@ -450,7 +450,7 @@ class Wanted(NamedTuple):
     """Whether the member holds no other records, and so may get a record on its last delivery attempt."""
 
 
-class Given(NamedTuple):
+class AcquiredRecords(NamedTuple):
     """The records that a member gets of one partition."""
 
     batches: list[Buffer]
@@ -471,19 +471,19 @@ class Given(NamedTuple):
         return sum(row.end - row.first for row in self.rows)
 
 
-def give(led: LedSharePartition, member: str, wanted: Wanted, now: float) -> Given:
-    """Acquire records for a member, as far as they are available. :raises DamagedLog, OSError: the log cannot be read."""
+def give(led: LedSharePartition, member: str, wanted: FetchLimits, now: float) -> AcquiredRecords:
+    """Acquire records for a member, as far as they are available. :raises CorruptLog, OSError: the log cannot be read."""
     machine, replica, settings = led.machine, led.replica, led.settings
     if machine is None or not replica.serving:
-        return Given([], [])
+        return AcquiredRecords([], [])
     machine.trim(replica.log_start)
-    below, giving = _below(replica, settings), Giving(machine, member, wanted, now, settings)
+    below, giving = _below(replica, settings), RecordCollector(machine, member, wanted, now, settings)
     for _ in range(READS):
         portion = machine.portion(settings)
         if portion is None or portion.first >= below or (portion.suspect and giving.rows):
             break
         if portion.last_try and not wanted.alone:
-            return Given([], [], last_try=True)
+            return AcquiredRecords([], [], last_try=True)
         at, room = portion.first, wanted.nbytes - giving.nbytes
         most = min(wanted.records, giving.records + machine.end - at + max(0, settings.most_out - machine.held))
         if giving.records >= most or (giving.rows and room <= 0):
@@ -495,15 +495,15 @@ def give(led: LedSharePartition, member: str, wanted: Wanted, now: float) -> Giv
         replica.fetched.add(replica.log.read_to - at, size)
         giving.take(chunks, portion, _aborted(replica, at, replica.log.read_to, settings), most)
         if giving.looks <= 0 or (portion.suspect and giving.rows):
-            return Given(giving.batches, _rows(giving.rows, wanted.batch), not giving.rows, portion.last_try)
+            return AcquiredRecords(giving.batches, _rows(giving.rows, wanted.batch), not giving.rows, portion.last_try)
     else:
-        return Given(giving.batches, _rows(giving.rows, wanted.batch), not giving.rows)
-    return Given(giving.batches, _rows(giving.rows, wanted.batch))
+        return AcquiredRecords(giving.batches, _rows(giving.rows, wanted.batch), not giving.rows)
+    return AcquiredRecords(giving.batches, _rows(giving.rows, wanted.batch))
 
 
-def waiting_bytes(led: LedSharePartition, wanted: Wanted) -> int:
+def waiting_bytes(led: LedSharePartition, wanted: FetchLimits) -> int:
     """Estimate the bytes that a member could acquire now, up to `wanted.nbytes`. If more is available than one response
-    holds, return that limit. :raises DamagedLog, OSError: the log cannot be read.
+    holds, return that limit. :raises CorruptLog, OSError: the log cannot be read.
     """
     machine, replica, settings, found = led.machine, led.replica, led.settings, 0
     if machine is None or not replica.serving:
@@ -534,11 +534,11 @@ def _aborted(replica: Replica, first: Offset, end: Offset, settings: ShareSettin
     return replica.producers.state.transactions.aborted.between(first, end) if settings.committed_only else []
 
 
-class Giving:
+class RecordCollector:
     """Collects one member's records from one partition for one response, while the log is scanned."""
 
     def __init__(
-        self, machine: SharePartition, member: str, wanted: Wanted, now: float, settings: ShareSettings
+        self, machine: SharePartition, member: str, wanted: FetchLimits, now: float, settings: ShareSettings
     ) -> None:
         self._machine, self._member, self._wanted, self._now, self._settings = machine, member, wanted, now, settings
         self.batches: list[Buffer] = []

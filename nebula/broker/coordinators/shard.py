@@ -40,7 +40,7 @@ from nebula.raft import Overloaded
 from nebula.records.batch import TRANSACTIONAL, Header, crc_ok, read_header, walk
 from nebula.records.control import ends_transaction, read_end
 from nebula.records.record import build_batch, read_records
-from nebula.storage import DamagedLog
+from nebula.storage import CorruptLog
 from nebula.wire import errors
 
 KeyedRow = tuple[bytes, bytes | None]
@@ -73,14 +73,14 @@ class Shard(ABC):
     def load(self, budget: int) -> int:
         """Load about `budget` more bytes, and return the number loaded.
 
-        :raises DamagedLog, OSError: the log cannot be read. Corruption stops the replica; other errors may be retried.
+        :raises CorruptLog, OSError: the log cannot be read. Corruption stops the replica; other errors may be retried.
         """
         if self._loading is None:
             return 0
         try:
             used, done = self._loading.go_on(budget)
-        except (DamagedLog, OSError) as error:
-            self.replica.damaged(error)
+        except (CorruptLog, OSError) as error:
+            self.replica.read_failed(error)
             raise
         if done:
             self._loading = None
@@ -185,7 +185,7 @@ class Loading:
     def go_on(self, budget: int) -> tuple[int, bool]:
         """Process about `budget` bytes. Return the amount used, and whether loading is complete.
 
-        :raises DamagedLog, OSError: the log cannot be read; report that to the replica.
+        :raises CorruptLog, OSError: the log cannot be read; report that to the replica.
         """
         if self._at < self._until:
             return self._read(budget), False
@@ -220,7 +220,7 @@ class Loading:
             for chunk in chunks:
                 self._replay(chunk)
         except InvalidBatch as bad:
-            raise DamagedLog(f"{replica.name} at {self._at}: {bad}") from bad
+            raise CorruptLog(f"{replica.name} at {self._at}: {bad}") from bad
         if not chunks:  # nothing committed is left: what ends the log holds no record
             self._at = self._until
         return sum(map(len, chunks))
@@ -339,7 +339,7 @@ class Shards(Generic[S]):
             try:
                 if shard.alive:
                     budget -= shard.load(budget)
-            except (DamagedLog, OSError) as error:
+            except (CorruptLog, OSError) as error:
                 self._unread(self._queue.popleft(), error)
                 continue
             if shard.loaded or not shard.alive:

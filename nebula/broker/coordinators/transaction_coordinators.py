@@ -399,7 +399,7 @@ FENCED = frozenset((errors.INVALID_PRODUCER_EPOCH,))
 """The partition knows a later epoch of the producer: it has had this marker, or another that stood for it."""
 
 
-class Ending:
+class PendingMarkers:
     """A decided transaction, and the partitions that still need its marker."""
 
     __slots__ = ("flying", "left", "name", "row", "shard")
@@ -437,7 +437,7 @@ class MarkerSender:
         self._links = links
         self._clock = clock
         self._here = here
-        self._endings: dict[tuple[int, str], Ending] = {}
+        self._endings: dict[tuple[int, str], PendingMarkers] = {}
         self._again_at = 0.0
         self._soon = False
 
@@ -446,7 +446,7 @@ class MarkerSender:
         for name in names:
             known = self._endings.get((shard.index, name))
             if known is None or known.shard is not shard or known.row is not shard.rows[name]:
-                self._endings[shard.index, name] = Ending(shard, name, shard.rows[name])
+                self._endings[shard.index, name] = PendingMarkers(shard, name, shard.rows[name])
                 if not self._soon:
                     self._soon = True
                     self._clock.callLater(0, self._round)
@@ -459,8 +459,8 @@ class MarkerSender:
     def _round(self) -> None:
         self._soon = False
         self._again_at = self._clock.seconds() + AGAIN_S
-        calls: dict[NodeName, list[tuple[Ending, TransactionPartition]]] = {}
-        missing: list[tuple[Ending, TransactionPartition]] = []
+        calls: dict[NodeName, list[tuple[PendingMarkers, TransactionPartition]]] = {}
+        missing: list[tuple[PendingMarkers, TransactionPartition]] = []
         for key, ending in list(self._endings.items()):
             if not ending.shard.alive:
                 del self._endings[key]  # the next coordinator sends them
@@ -493,23 +493,23 @@ class MarkerSender:
             return self._here(rows)
         return self._links.call(leader, MARKERS_CALL, rows)
 
-    def _answered(self, sent: list[tuple[Ending, TransactionPartition]], codes: list[int]) -> None:
+    def _answered(self, sent: list[tuple[PendingMarkers, TransactionPartition]], codes: list[int]) -> None:
         for (ending, place), code in zip(sent, codes, strict=True):
             ending.flying.discard(place)
             if not code or code in FENCED:
                 self._done(ending, place)
 
-    def _failed(self, sent: list[tuple[Ending, TransactionPartition]], failure: Any) -> None:
+    def _failed(self, sent: list[tuple[PendingMarkers, TransactionPartition]], failure: Any) -> None:
         for ending, place in sent:
             ending.flying.discard(place)
         failure.trap(NebulaError)
 
-    def _done(self, ending: Ending, place: TransactionPartition) -> None:
+    def _done(self, ending: PendingMarkers, place: TransactionPartition) -> None:
         ending.left.discard(place)
         if not ending.left:
             self._complete(ending)
 
-    def _find(self, missing: list[tuple[Ending, TransactionPartition]]) -> None:
+    def _find(self, missing: list[tuple[PendingMarkers, TransactionPartition]]) -> None:
         """Ask the controller about unknown partitions: their topics are either deleted or not known here yet."""
         controller = self._cluster.controller
         if controller is None:
@@ -522,7 +522,7 @@ class MarkerSender:
 
         controller.read_point().addCallbacks(told, lambda failure: failure.trap(NebulaError) and None)
 
-    def _complete(self, ending: Ending) -> None:
+    def _complete(self, ending: PendingMarkers) -> None:
         """All partitions have their markers."""
         shard, name = ending.shard, ending.name
         if self._endings.get((shard.index, name)) is ending:

@@ -218,7 +218,7 @@ class GroupCommit:
         if len(fds) >= SYNCFS_FROM_FILES and self._syncfs.covers(fds):
             return
         for fd in fds if len(fds) > 1 else ():
-            self._system.hurry(fd)
+            self._system.start_writeback(fd)
         for fd in fds:
             self._sync(fd)
 

@@ -113,7 +113,7 @@ class PartitionFiles:
     """The log's entries in the node's journal."""
     needs_replay: bool = False
     """The last walk found batches that are only in the journal."""
-    damage: list[Corruption] = field(default_factory=list)
+    corruptions: list[Corruption] = field(default_factory=list)
     end: Position = START
     """Where the last walk ended."""
 
@@ -163,8 +163,8 @@ class PartitionFiles:
         return sum(os.stat(self.path(base)).st_blocks * 512 for base in self.bases)
 
     def batches(self, *, check: bool, first: Offset = 0) -> Iterator[tuple[ReadOnlyFile, FoundBatch]]:
-        """Every batch, beginning with the segment that holds offset `first`. Afterwards `end` and `damage` are set."""
-        self.end, self.damage = self.start.position, []
+        """Every batch, beginning with the segment that holds offset `first`. Afterwards `end` and `corruptions` are set."""
+        self.end, self.corruptions = self.start.position, []
         self.needs_replay = False
         bases = self._needed(first)
         for number, base in enumerate(bases):
@@ -202,7 +202,7 @@ class PartitionFiles:
         why = f"the log went on to {goal}" + (
             "" if following is not None else ", by the node's notes of what it synced"
         )
-        self.damage.append(Corruption(os.path.basename(self.path(base)), at, self.end, why))
+        self.corruptions.append(Corruption(os.path.basename(self.path(base)), at, self.end, why))
         return True
 
 
@@ -283,7 +283,7 @@ def _whole_batches(files: PartitionFiles, first: int) -> Iterator[tuple[ReadOnly
         yield from _whole_batches(kept, max(first, files.end.offset))
 
 
-def judged_batches(files: PartitionFiles, first: int) -> Iterator[tuple[ReadOnlyFile, FoundBatch, str]]:
+def classified_batches(files: PartitionFiles, first: int) -> Iterator[tuple[ReadOnlyFile, FoundBatch, str]]:
     """The batches with records from `first` on, each with what keeps consumers from it: ABORTED, UNDECIDED or nothing."""
     ends: dict[int, list[tuple[int, bool]]] | None = None
     for file, batch in _whole_batches(files, first):
@@ -308,9 +308,9 @@ def _transaction_ends(files: PartitionFiles, first: int) -> dict[int, list[tuple
     return ends
 
 
-def judged_records(files: PartitionFiles, first: int) -> Iterator[tuple[Record, str]]:
+def classified_records(files: PartitionFiles, first: int) -> Iterator[tuple[Record, str]]:
     """The records from offset `first` on, each with what keeps consumers from it: DELETED, ABORTED, UNDECIDED or nothing."""
-    for file, batch, state in judged_batches(files, first):
+    for file, batch, state in classified_batches(files, first):
         for record in read_records(batch_bytes(file, batch)):
             if record.offset >= first:
                 yield record, DELETED if record.offset < files.start.log_start else state
@@ -318,7 +318,7 @@ def judged_records(files: PartitionFiles, first: int) -> Iterator[tuple[Record, 
 
 def raw_records(files: PartitionFiles, first: int) -> Iterator[Record]:
     """The records from offset `first` on, whether consumers get them or not."""
-    return (record for record, _state in judged_records(files, first))
+    return (record for record, _state in classified_records(files, first))
 
 
 def batch_bytes(file: ReadOnlyFile, batch: FoundBatch) -> bytes:

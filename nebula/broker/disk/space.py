@@ -37,7 +37,7 @@ class DiskSpace(Protocol):
     def ran_out(self, error: BaseException | None = None) -> None: ...
 
 
-def with_room(room: DiskSpace, call: Callable[P, R], *args: P.args, **more: P.kwargs) -> R:
+def retry_if_disk_full(room: DiskSpace, call: Callable[P, R], *args: P.args, **more: P.kwargs) -> R:
     """Make a call that writes something small. If the disk is full, give up the ballast and call once more."""
     try:
         return call(*args, **more)

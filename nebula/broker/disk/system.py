@@ -123,7 +123,7 @@ class FileSystemSync:
 _begin_writing = getattr(LIBC, "sync_file_range", lambda *_: 0)
 
 
-def hurry(fd: int) -> None:
+def start_writeback(fd: int) -> None:
     """Let the disk begin with a file that is about to be synced. This promises nothing, and takes no failure away from fdatasync."""
     _begin_writing(fd, ctypes.c_int64(0), ctypes.c_int64(0), 2)  # all of it; SYNC_FILE_RANGE_WRITE
 
@@ -207,7 +207,7 @@ class System(Protocol):
     def syncfs_from_now(self, path: str) -> SyncFileSystem | None:
         """See `syncfs.syncfs_from_now`."""
 
-    def hurry(self, fd: int) -> None: ...
+    def start_writeback(self, fd: int) -> None: ...
     def allowed(self) -> int:
         """How many descriptors this process may have."""
 
@@ -236,7 +236,7 @@ class RealSystem:
     isdir, exists, rmtree = staticmethod(os.path.isdir), staticmethod(os.path.exists), staticmethod(shutil.rmtree)
     syncfs, syncfs_from_now, allowed = staticmethod(syncfs), staticmethod(syncfs_from_now), staticmethod(allowed)
     monotonic, time, sleep = staticmethod(time.monotonic), staticmethod(time.time), staticmethod(time.sleep)
-    get_ident, hurry = staticmethod(threading.get_ident), staticmethod(hurry)
+    get_ident, start_writeback = staticmethod(threading.get_ident), staticmethod(start_writeback)
 
     def flock(self, fd: int) -> None:
         fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)

@@ -65,9 +65,9 @@ from nebula.broker.kafka.auth.request_checks import (
     ShownRows,
     TransactionTopics,
     WholeRequest,
+    call_authorized,
     configured,
     coordinated,
-    judge,
     no_markers,
     no_moves,
     no_offsets,
@@ -190,7 +190,7 @@ class Call(NamedTuple):
     catch_up: CatchUp = CatchUp.NEVER
     changes: Changes | None = None
     """Extracts the changes for the audit log. None if the API changes no topics, configs, ACLs, users or quotas."""
-    told: str = ""
+    acl_summary: str = ""
     """The manual's description of the required ACLs, if they depend on the request."""
 
     @property
@@ -219,7 +219,7 @@ CALLS: dict[int, Call] = {
         Call(
             "Produce", ProduceApi.produce, (replace(PRODUCER, refuse=IN_ROWS), EachRow(WRITE, TOPIC)),
             Rows("topic_data", "responses", "name", refuse=BATCHES),
-            told="WRITE on the topic; in a transaction also WRITE on the transactional id",
+            acl_summary="WRITE on the topic; in a transaction also WRITE on the transactional id",
         ),
         Call("Fetch", FetchApi.fetch, (CheckedByCall(READ, TOPIC),)),
         Call(
@@ -233,7 +233,7 @@ CALLS: dict[int, Call] = {
         Call("DeleteRecords", LogApi.delete_records, (EachRow(DELETE, TOPIC),), LogApi.TRIMMED, changes=changed_partitions),
         Call(
             "InitProducerId", TransactionApi.init_producer_id, (Idempotence(Operation.IDEMPOTENT_WRITE, CLUSTER),),
-            told="WRITE on any topic, or IDEMPOTENT_WRITE on the cluster; with a transactional id WRITE on that",
+            acl_summary="WRITE on any topic, or IDEMPOTENT_WRITE on the cluster; with a transactional id WRITE on that",
         ),
         Call(
             "DescribeProducers", LogApi.describe_producers, (EachRow(READ, TOPIC),),
@@ -242,7 +242,7 @@ CALLS: dict[int, Call] = {
         # Groups.
         Call(
             "FindCoordinator", CoordinatorApi.find_coordinator, (CoordinatorLookup(DESCRIBE, GROUP, coordinated),),
-            Rows("coordinator_keys", "coordinators", "key", in_slices=200), told="DESCRIBE on the group or transactional id",
+            Rows("coordinator_keys", "coordinators", "key", in_slices=200), acl_summary="DESCRIBE on the group or transactional id",
         ),
         Call("JoinGroup", GroupApi.join_group, MEMBER),
         Call("SyncGroup", GroupApi.sync_group, MEMBER),
@@ -253,7 +253,7 @@ CALLS: dict[int, Call] = {
         Call(
             "StreamsGroupHeartbeat", AssignedGroupApi.streams_group_heartbeat,
             (*MEMBER, CheckedByCall(DESCRIBE, TOPIC), CheckedByCall(CREATE, TOPIC)),
-            told="READ on the group, DESCRIBE on the topics; CREATE on the application's own topics, or on the cluster",
+            acl_summary="READ on the group, DESCRIBE on the topics; CREATE on the application's own topics, or on the cluster",
         ),
         Call(
             "StreamsGroupDescribe", AssignedGroupApi.streams_group_describe, (EachRow(DESCRIBE, GROUP), CheckedByCall(DESCRIBE, TOPIC)),
@@ -303,7 +303,7 @@ CALLS: dict[int, Call] = {
         # Configs.
         Call(
             "DescribeConfigs", ConfigApi.describe_configs, (EachRow(DESCRIBE_CONFIGS, TOPIC, configured),), ConfigApi.DESCRIBED, TO_READ,
-            told=AUDITED_CONFIGS.format("DESCRIBE"),
+            acl_summary=AUDITED_CONFIGS.format("DESCRIBE"),
         ),
         Call(
             "AlterConfigs", ConfigApi.alter_configs, (EachRow(ALTER_CONFIGS, TOPIC, configured),), ConfigApi.ALTERED, TO_CHANGE,
@@ -334,15 +334,15 @@ CALLS: dict[int, Call] = {
         Call("DeleteAcls", AclApi.delete_acls, ADMINISTER_ROWS, AclApi.DELETED, TO_CHANGE, removed_rules),
         Call(
             "CreateDelegationToken", TokenApi.create_delegation_token, (CheckedByCall(Operation.CREATE_TOKENS, Resource.USER),),
-            catch_up=TO_CHANGE, changes=made_token, told="CREATE_TOKENS on the user, to make one for somebody else",
+            catch_up=TO_CHANGE, changes=made_token, acl_summary="CREATE_TOKENS on the user, to make one for somebody else",
         ),
         Call("RenewDelegationToken", TokenApi.renew_delegation_token, FREE, catch_up=TO_CHANGE, changes=changed_token,
-             told=AUDITED_TOKEN),
+             acl_summary=AUDITED_TOKEN),
         Call("ExpireDelegationToken", TokenApi.expire_delegation_token, FREE, catch_up=TO_CHANGE, changes=changed_token,
-             told=AUDITED_TOKEN),
+             acl_summary=AUDITED_TOKEN),
         Call(
             "DescribeDelegationToken", TokenApi.describe_delegation_token, (CheckedByCall(DESCRIBE, Resource.DELEGATION_TOKEN),),
-            catch_up=TO_READ, told="DESCRIBE on the token; none for one's own",
+            catch_up=TO_READ, acl_summary="DESCRIBE on the token; none for one's own",
         ),
         Call("DescribeClientQuotas", QuotaApi.describe_client_quotas, (WholeRequest(DESCRIBE_CONFIGS, CLUSTER),), catch_up=TO_READ),
         Call(
@@ -353,7 +353,7 @@ CALLS: dict[int, Call] = {
         Call(
             "AddPartitionsToTxn", TransactionApi.add_partitions_to_txn, (TransactionTopics(WRITE, TOPIC),),
             Rows("v3_and_below_topics", "results_by_topic_v3_and_below", "name", refuse=unadded),
-            told="WRITE on the transactional id and on the topic; for several transactions, CLUSTER_ACTION on the cluster",
+            acl_summary="WRITE on the transactional id and on the topic; for several transactions, CLUSTER_ACTION on the cluster",
         ),
         Call("AddOffsetsToTxn", TransactionApi.add_offsets_to_txn, (PRODUCER, *MEMBER)),
         Call("EndTxn", TransactionApi.end_txn, (PRODUCER,)),
@@ -420,7 +420,7 @@ class Calls:
             return answer
 
         def judged(body: Any) -> Any:
-            return judge(call.needs, answered, CheckedRequest(authorizer, caller, version, body, call.rows))
+            return call_authorized(call.needs, answered, CheckedRequest(authorizer, caller, version, body, call.rows))
 
         answer = judged if call.needs and authorizer.enabled else answered
         return call.rows.in_slices(self._turns, request, answer) if call.rows.slice else answer(request.body)

@@ -34,7 +34,7 @@ from nebula.wire.fast_produce import Layout, SingleBatch
 
 if TYPE_CHECKING:
     from nebula.broker.replicas.replica import Replica
-    from nebula.wire.bodies.core import ProduceAnswer
+    from nebula.wire.bodies.core import ProduceResponse
 
 MAX_SKIPPED_REQUESTS = 63
 """A client whose requests the fast path could not handle is attached less and less often, down to once in this many requests."""
@@ -68,14 +68,14 @@ class ClientSockets:
         self._shortcut = shortcut
         self._fetches = fetches
         self._fast_path = fast_path
-        self._attached: dict[AnsweredConnection, AttachedClient] = {}
-        self._ready: dict[AnsweredConnection, None] = {}
+        self._attached: dict[RespondingConnection, AttachedClient] = {}
+        self._ready: dict[RespondingConnection, None] = {}
         """Clients whose responses may be sent, as far as no earlier one is missing."""
         if fast_path is not None and shortcut is not None:
             fast_path.current_rules = shortcut.current_rules
             fast_path.partitions.find_topic = shortcut.find_topic
 
-    def ready(self, connection: AnsweredConnection) -> None:
+    def ready(self, connection: RespondingConnection) -> None:
         """Let `connection` send at the end of the turn, so that the responses to pipelined requests leave together."""
         if not self._ready:
             at_turn_end(self._reactor, self._send)
@@ -86,14 +86,14 @@ class ClientSockets:
         for connection in ready:
             connection.flush()
 
-    def offer(self, connection: AnsweredConnection) -> None:
+    def offer(self, connection: RespondingConnection) -> None:
         """Let the fast path handle the next requests of a client whose produce request or fetch Python has handled."""
         if connection.writable.skipped:
             connection.writable.skipped -= 1
         elif self._fast_path is not None:
             self._fast_path.offer(connection, partial(self._attach, self._fast_path, connection))
 
-    def _attach(self, fast_path: FastPath, connection: AnsweredConnection) -> None:
+    def _attach(self, fast_path: FastPath, connection: RespondingConnection) -> None:
         writable = connection.writable
         endpoint = connection.endpoint()
         if endpoint is None:
@@ -134,7 +134,7 @@ class ClientSockets:
             elif now - connection.asked >= SILENT_S:
                 connection.detach()
 
-    def _released(self, fast_path: FastPath, connection: AnsweredConnection, released: Released) -> None:
+    def _released(self, fast_path: FastPath, connection: RespondingConnection, released: Released) -> None:
         """Take over the session and the pending responses of a connection that returns to Python."""
         client = self._attached.pop(connection)
         handled = released.produces + released.fetches
@@ -159,11 +159,11 @@ class ClientSockets:
         else:
             connection.writable.back_off()
 
-    def _await_commits(self, fast_path: FastPath, connection: AnsweredConnection, acks: list[PendingAck]) -> None:
+    def _await_commits(self, fast_path: FastPath, connection: RespondingConnection, acks: list[PendingAck]) -> None:
         """Send the response to one produce request when its batches are committed."""
         headers = b"".join(ack.header for ack in acks)
         slot = PendingProduceResponse(connection, acks[-1].response, acks[-1].version, headers)
-        connection.owe(slot)
+        connection.queue_response(slot)
         for number, ack in enumerate(acks):
             replica = fast_path.partitions.led[ack.group]
             if ack.is_committed or (replica.applied.term == ack.term and replica.applied.offset >= ack.end_offset):
@@ -172,7 +172,7 @@ class ClientSockets:
                 replica.appends.wait(Position(ack.term, ack.end_offset), partial(slot.settled, number))
                 fast_path.commit_changed(replica)
 
-    def _grant(self, fast_path: FastPath, connection: AnsweredConnection, identity: bytes, received: bytes) -> bool:
+    def _grant(self, fast_path: FastPath, connection: RespondingConnection, identity: bytes, received: bytes) -> bool:
         """Grant the topics of the first request in `received`. Return False if one of them has to stay in Python."""
         try:
             request = wire.decode_request(memoryview(received)[4 : 4 + int.from_bytes(received[:4], "big")])
@@ -181,7 +181,7 @@ class ClientSockets:
             return False
 
 
-class AnsweredConnection(KafkaConnection, AttachableConnection, Protocol):
+class RespondingConnection(KafkaConnection, AttachableConnection, Protocol):
     """A client connection as those see it that respond to it. `server.py` describes the members."""
 
     asked: float
@@ -189,7 +189,7 @@ class AnsweredConnection(KafkaConnection, AttachableConnection, Protocol):
 
     def caller(self, client_id: str | None) -> Caller: ...
     def detach(self) -> None: ...
-    def owe(self, slot: ResponseSlot) -> ResponseSlot: ...
+    def queue_response(self, slot: ResponseSlot) -> ResponseSlot: ...
     def slot_filled(self, slot: ResponseSlot, seconds: float) -> None: ...
     def flush(self) -> None: ...
 
@@ -199,7 +199,7 @@ class ResponseSlot:
 
     __slots__ = ("api", "began", "chunks", "connection", "done")
 
-    def __init__(self, connection: AnsweredConnection) -> None:
+    def __init__(self, connection: RespondingConnection) -> None:
         self.connection = connection
         self.api = 0
         """Whose time this counts as; a publish's, unless it is said."""
@@ -218,7 +218,7 @@ class PendingProduceResponse(ResponseSlot):
 
     __slots__ = ("_headers", "_left", "_version")
 
-    def __init__(self, connection: AnsweredConnection, frame: Buffer, version: int, headers: bytes) -> None:
+    def __init__(self, connection: RespondingConnection, frame: Buffer, version: int, headers: bytes) -> None:
         super().__init__(connection)
         self.chunks.append(frame)
         self._version, self._headers, self._left = version, headers, len(headers) // HEADER_SIZE
@@ -233,7 +233,7 @@ class PendingProduceResponse(ResponseSlot):
         """A `CommitCallback` for one of the batches. After an error its row says so, and the batches behind it are refused alike."""
         if error is not None:
             serial, found = wire.decode_response(0, self._version, memoryview(self.chunks[0])[4:])
-            body: ProduceAnswer = found  # type: ignore[assignment]
+            body: ProduceResponse = found  # type: ignore[assignment]
             topic, row = [(topic, row) for topic in body["responses"] for row in topic["partition_responses"]][number]
             code = row["error_code"] = known_code("Produce", self._version, code_of(error))
             row["error_message"], row["log_start_offset"] = str(error) or None, -1
@@ -250,7 +250,7 @@ class PendingProduceResponse(ResponseSlot):
         self.settled(0, offset, error)
 
 
-class Writable:
+class WritableTopics:
     """The topics that a connection may produce to without another check, and how often it is offered to the fast path."""
 
     __slots__ = (
@@ -315,7 +315,7 @@ class ProduceShortcut:
         self._cluster, self._replicas, self._authorizer = cluster, replicas, authorizer
         self._quotas, self._wall_ms = quotas, wall_ms
 
-    def allowance(self, connection: AnsweredConnection) -> tuple[int, Callable[[int], None]] | None:
+    def allowance(self, connection: RespondingConnection) -> tuple[int, Callable[[int], None]] | None:
         """See `ClientQuotas.allowance`."""
         caller = connection.writable.caller
         return self._quotas.allowance(caller) if caller is not None and self._cluster.state.access.quotas.rows else None
@@ -325,7 +325,7 @@ class ProduceShortcut:
         controller = self._cluster.controller
         return controller and controller.applied, self._authorizer.enabled
 
-    def short_way(self, connection: AnsweredConnection, single: SingleBatch) -> bool:
+    def try_append(self, connection: RespondingConnection, single: SingleBatch) -> bool:
         """Append the batch where it lies, and owe `connection` the answer; or do nothing at all and return False."""
         if self._quotas.on:  # each publish is charged by itself
             return False
@@ -349,14 +349,14 @@ class ProduceShortcut:
             replica.append_then(records, header, partial(answer.appended, layout, serial, index, replica))
         except NebulaError:
             return False
-        connection.owe(answer)
+        connection.queue_response(answer)
         return True
 
     def find_topic(self, name: str) -> Topic | None:
         return self._cluster.topic(name)
 
     def grant(
-        self, fast_path: FastPath, connection: AnsweredConnection, identity: bytes, request: wire.Request
+        self, fast_path: FastPath, connection: RespondingConnection, identity: bytes, request: wire.Request
     ) -> bool:
         """Let the fast path accept requests like this one. Return False if Python has to handle them, or if they were granted before."""
         caller = connection.caller(request.client_id)
@@ -380,7 +380,7 @@ class ProduceShortcut:
             grants[TopicGrant.key(name, topic_id)] = TopicGrant(name.encode() or topic_id, known.groups)
         return len(grants) > count
 
-    def _may_write(self, connection: AnsweredConnection, topic: Topic) -> bool:
+    def _may_write(self, connection: RespondingConnection, topic: Topic) -> bool:
         """Has the client the right to write there? It is judged again only when a rule has changed."""
         if not self._authorizer.enabled or connection.writable.allows(topic, self._cluster.state.access.acls.version):
             return True

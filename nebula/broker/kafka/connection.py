@@ -40,8 +40,8 @@ class ConnectionAuthentication(Protocol):
     def may_have_tokens(self) -> bool: ...
     def admits(self, frame: memoryview) -> bool: ...
     def connection_lost(self) -> None: ...
-    async def handshake(self, mechanism: str, version: int, /) -> bodies.SaslHandshakeAnswer: ...
-    async def authenticate(self, token: bytes, /) -> bodies.SaslAuthenticateAnswer: ...
+    async def handshake(self, mechanism: str, version: int, /) -> bodies.SaslHandshakeResponse: ...
+    async def authenticate(self, token: bytes, /) -> bodies.SaslAuthenticateResponse: ...
 
 
 class KafkaConnection(Protocol):
@@ -102,13 +102,13 @@ class KafkaConnection(Protocol):
     def limit_frames(self, size: int | None = None) -> None:
         """Set the maximum frame size; None restores the default."""
 
-    def say(self, token: bytes) -> None:
+    def send_raw(self, token: bytes) -> None:
         """Send a response that has no header."""
 
     def refuse(self, why: str) -> None:
         """Log the reason and close the connection."""
 
-    def complain(self, why: str) -> None:
+    def log_warning(self, why: str) -> None:
         """Log a warning about this client."""
 
     def end(self) -> None:

@@ -82,7 +82,7 @@ class ConnectionLimits:
         self._each[address] += 1
         return ""
 
-    def spoke(self, client: LimitedConnection) -> None:
+    def first_request_received(self, client: LimitedConnection) -> None:
         """`client` has made its first request."""
         self._silent.pop(client, None)
 
@@ -224,7 +224,7 @@ class RequestMemory:
     def admit(self, connection: KafkaConnection, size: int) -> bool:
         """Return whether a request of `size` bytes may be read now. If not, `connection.admitted` is called later."""
         if connection in self._begun:  # the previous request was completed by the same read
-            self.let_go(connection)
+            self.release(connection)
         if self._line or not self._fits(size):
             self._line[connection] = size
             if self._timer is None:
@@ -233,7 +233,7 @@ class RequestMemory:
         self._begin(connection, size)
         return True
 
-    def let_go(self, connection: KafkaConnection) -> None:
+    def release(self, connection: KafkaConnection) -> None:
         """Release the memory of a processed request or a closed connection."""
         self._line.pop(connection, None)
         self.bytes -= self._begun.pop(connection, 0)

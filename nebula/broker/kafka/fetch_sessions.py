@@ -53,7 +53,7 @@ class FetchedPartition:
         """The high watermark and log start of the last response; None before the first, and after an error."""
         self.next_offset = asked["fetch_offset"]
         """Where the client is expected to fetch next."""
-        self.quiet_row: bodies.FetchAnswerPartitions | None = None
+        self.quiet_row: bodies.FetchResponsePartitions | None = None
         """Its row in a full response, while it is quiet."""
         self.replica: Replica | None = None
         """The replica that it watches."""
@@ -70,7 +70,7 @@ class FetchedPartition:
             self.replica.unwatch(self._changed)
             self.replica = None
 
-    def set_quiet(self, row: bodies.FetchAnswerPartitions) -> None:
+    def set_quiet(self, row: bodies.FetchResponsePartitions) -> None:
         self.quiet_row = row
         self.topic.changed.pop(self.key, None)
 

@@ -106,7 +106,7 @@ class ServiceHost:
         self._guard(trust, jobs)
         self.partitions = PartitionServers(cluster, replicas, peers, listeners, settings.rack)
         self.follower_reads = FollowerReads(replicas, peers.call, serve, clock.seconds)
-        self.everyday = ProduceShortcut(cluster, replicas, self.authorizer, self.quotas, self.wall_ms)
+        self.produce_shortcut = ProduceShortcut(cluster, replicas, self.authorizer, self.quotas, self.wall_ms)
         sessions = Sessions(random.SystemRandom(), time.monotonic)
         self.fetches = FetchHandover(cluster, replicas, self.authorizer, self.quotas, sessions, settings.rack)
         self._fast_path = fast_path
@@ -131,8 +131,8 @@ class ServiceHost:
         owners = produce, *self._owners(serve, listeners, report, order, awaited)
         self.calls = Calls(owners, cluster, replicas, self.authorizer, self.quotas, self.turns)
         self.server = NodeServer(
-            reactor, self.calls.dispatch, everyday=self.everyday, fetches=self.fetches, fast_path=fast_path,
-            log_in=self.authenticator.begin,
+            reactor, self.calls.dispatch, produce_shortcut=self.produce_shortcut, fetches=self.fetches, fast_path=fast_path,
+            begin_authentication=self.authenticator.begin,
             limits=client_limits(settings.max_connections, settings.max_connections_per_ip, self.quotas.connect),
         )  # fmt: skip
         self._idle = IdleClients(self.server.connections, settings.client_idle)

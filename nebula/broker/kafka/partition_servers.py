@@ -113,19 +113,19 @@ class PartitionServers:
             return errors.INVALID_TOPIC_EXCEPTION
         return self.unknown()
 
-    def current_leader(self, topic: Topic | None, index: int) -> bodies.FetchAnswerCurrentLeader:
+    def current_leader(self, topic: Topic | None, index: int) -> bodies.FetchResponseCurrentLeader:
         """The current leader, as the hint of KIP-951."""
         if topic is None or not 0 <= index < len(topic.partitions):
             return {"leader_id": -1, "leader_epoch": -1}
         name, term = self._cluster.leader(topic.partitions[index].group)
         return {"leader_id": self._cluster.node_id(name), "leader_epoch": term if name else -1}
 
-    def brokers(self, caller: Caller, *, absent: bool = False) -> list[bodies.MetadataAnswerBrokers]:
+    def brokers(self, caller: Caller, *, absent: bool = False) -> list[bodies.MetadataResponseBrokers]:
         """The registered nodes, each with its address on the listener that the client used (gotcha 33).
 
         `absent`: include nodes that have been down for a while.
         """
-        rows: list[bodies.MetadataAnswerBrokers] = []
+        rows: list[bodies.MetadataResponseBrokers] = []
         for info in sorted(self._cluster.state.nodes.values(), key=lambda info: info.node_id):
             if info.name in self._cluster.absence and not absent:
                 continue
@@ -135,7 +135,7 @@ class PartitionServers:
 
     def _address(self, info: NodeInfo, caller: Caller) -> tuple[str, int]:
         if info.name == self._cluster.me.node:
-            told = self._listeners.told(caller.listener, caller.local)
+            told = self._listeners.address_for_client(caller.listener, caller.local)
             if told is not None:
                 return plain_if_address(told[0]), told[1]
         addresses = info.client_addresses

@@ -31,7 +31,7 @@ from nebula.records.batch import Header, walk
 from nebula.records.letters import BROKER_PREFIX
 from nebula.records.partitioner import partition_of
 from nebula.records.record import HeaderPair, Record, build_batch, read_records
-from nebula.storage import DamagedLog
+from nebula.storage import CorruptLog
 
 ATTEMPTS = 100
 PAUSE = 0.1
@@ -272,8 +272,8 @@ class DeadLetters:
         replica = led.replica
         try:
             chunks = replica.log.read_records_at(first, READ, replica.high_watermark)
-        except (DamagedLog, OSError) as error:
-            replica.damaged(error)
+        except (CorruptLog, OSError) as error:
+            replica.read_failed(error)
             return {}
         found: dict[Offset, Record] = {}
         for chunk in chunks:

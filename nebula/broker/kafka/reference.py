@@ -34,7 +34,7 @@ def acls_page() -> str:
     rows = []
     for call in sorted(CALLS.values(), key=lambda call: call.kafka_name):
         rights = dict.fromkeys(map(said, call.needs))
-        rows.append(f"| {call.kafka_name} | {call.told or ', '.join(rights) or 'none'} |\n")
+        rows.append(f"| {call.kafka_name} | {call.acl_summary or ', '.join(rights) or 'none'} |\n")
     return HEAD + "".join(rows)
 
 

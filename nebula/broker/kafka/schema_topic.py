@@ -28,7 +28,7 @@ from nebula.records.batch import walk
 from nebula.records.record import read_records
 from nebula.schemas.store import SCHEMAS_TOPIC, SchemaStore, context_of
 from nebula.schemas.values import framing
-from nebula.storage import DamagedLog
+from nebula.storage import CorruptLog
 
 PIECE = 64 << 10
 """Bytes read and applied per reactor turn."""
@@ -174,8 +174,8 @@ class SchemaTopic:
         offset, end = max(offset, replica.log_start), replica.high_watermark
         try:
             chunks = replica.log.read_records_at(offset, PIECE, end) if offset < end else []
-        except (DamagedLog, OSError) as error:
-            replica.damaged(error)
+        except (CorruptLog, OSError) as error:
+            replica.read_failed(error)
             raise NotLeading(f"{SCHEMAS_TOPIC} cannot be read here: {error}") from error
         return base64.b64encode(b"".join(chunks)).decode(), min(end, replica.log.read_to) if chunks else end, end
 

@@ -25,7 +25,7 @@ from twisted.python.failure import Failure
 from nebula import wire
 from nebula.broker.disk.descriptors import connections
 from nebula.broker.disk.system import allowed
-from nebula.broker.kafka.client_sockets import ClientSockets, ProduceShortcut, ResponseSlot, Writable
+from nebula.broker.kafka.client_sockets import ClientSockets, ProduceShortcut, ResponseSlot, WritableTopics
 from nebula.broker.kafka.connection import ANONYMOUS, Caller, ConnectionAuthentication, RefusedBatches
 from nebula.broker.kafka.connection_limits import UNTAKEN_MS, WAITS, ConnectionLimits, RequestMemory, limit_silence
 from nebula.broker.kafka.fetch_handover import FetchHandover
@@ -38,7 +38,7 @@ from nebula.broker.replicas.fast_path import FastPath
 from nebula.model import Buffer, DecodeError
 from nebula.wire import API_VERSIONS, errors
 from nebula.wire.fast_produce import SingleBatchReader
-from nebula.wire.frames import SpeaksHTTP
+from nebula.wire.frames import UnexpectedHTTP
 
 MAX_FRAME = 100 << 20
 """socket.request.max.bytes of Kafka."""
@@ -74,7 +74,7 @@ class ClientProtocol(FramedProtocol):
         self.refused = RefusedBatches()
         self.software = ""
         self.fetch_session: Session | None = None
-        self.writable = Writable()
+        self.writable = WritableTopics()
         """The topics that the client is known to be allowed to write to (`client_sockets.py`)."""
         self.max_responses = MAX_PENDING_RESPONSES
         self.paused = False
@@ -127,7 +127,7 @@ class ClientProtocol(FramedProtocol):
         self.open = True
         host = self.transport.getHost()
         self._local = (host.host, host.port) if hasattr(host, "port") else None
-        self.login = self._server.log_in(self)
+        self.login = self._server.begin_authentication(self)
 
     def connectionLost(self, reason: Any = None) -> None:
         self.open = False
@@ -135,7 +135,7 @@ class ClientProtocol(FramedProtocol):
         self._server.connections.leave(self)
         self.row.clear()
         self._later.clear()
-        self._server.request_memory.let_go(self)
+        self._server.request_memory.release(self)
         for call in list(self.at_close):
             call()
         session, self.fetch_session = self.fetch_session, None
@@ -204,7 +204,7 @@ class ClientProtocol(FramedProtocol):
         """Release the memory of the large request once it is fully received and processed."""
         if not (self._frames.missing or self._held or self._later):
             self._large = False
-            self._server.request_memory.let_go(self)
+            self._server.request_memory.release(self)
 
     def frame_received(self, frame: memoryview) -> None:
         if self.paused:
@@ -215,7 +215,7 @@ class ClientProtocol(FramedProtocol):
     def frame_error(self, error: DecodeError) -> None:
         """Log the error and close the connection, discarding any later requests."""
         self._later.clear()
-        if isinstance(error, SpeaksHTTP):
+        if isinstance(error, UnexpectedHTTP):
             self.send([NO_HTTP])
             return self.refuse(str(error))
         super().frame_error(error)
@@ -229,8 +229,8 @@ class ClientProtocol(FramedProtocol):
             single = None if self.refused.rows else self._singles.read(frame)
             if (
                 single is not None
-                and self._server.everyday is not None
-                and self._server.everyday.short_way(self, single)
+                and self._server.produce_shortcut is not None
+                and self._server.produce_shortcut.try_append(self, single)
             ):
                 return
         try:
@@ -241,7 +241,7 @@ class ClientProtocol(FramedProtocol):
         except DecodeError as error:
             self.frame_error(error)
             return
-        answer = self.owe(ResponseSlot(self))
+        answer = self.queue_response(ResponseSlot(self))
         answer.api = request.api_key
         caller = self.caller(request.client_id)
         try:
@@ -282,11 +282,11 @@ class ClientProtocol(FramedProtocol):
             self._let_go()
         return begun
 
-    def owe(self, slot: ResponseSlot) -> ResponseSlot:
+    def queue_response(self, slot: ResponseSlot) -> ResponseSlot:
         """Queue a slot for a response after the pending ones."""
         self.row.append(slot)
         if not self.asked and self.gate is None:
-            self._server.connections.spoke(self)
+            self._server.connections.first_request_received(self)
         self.asked = slot.began
         if len(self.row) >= self.max_responses:
             self._hold()
@@ -302,7 +302,7 @@ class ClientProtocol(FramedProtocol):
         low, high = wire.SERVED[API_VERSIONS]
         served = {"api_key": API_VERSIONS, "min_version": low, "max_version": high}
         body = {"error_code": errors.UNSUPPORTED_VERSION, "api_keys": [served]}
-        answer = self.owe(ResponseSlot(self))
+        answer = self.queue_response(ResponseSlot(self))
         answer.api = unsupported.api_key
         answer.fill(wire.encode_response(API_VERSIONS, 0, unsupported.correlation_id, body))
 
@@ -361,13 +361,13 @@ class ClientProtocol(FramedProtocol):
         self._frames.max = size or self.max_frame
         self.max_responses = MAX_PENDING_UNAUTHENTICATED if size else MAX_PENDING_RESPONSES
         if size is None:
-            self.writable = Writable()  # the old cache holds the previous principal's permissions
-            self._server.connections.spoke(self)
+            self.writable = WritableTopics()  # the old cache holds the previous principal's permissions
+            self._server.connections.first_request_received(self)
 
-    def say(self, token: bytes) -> None:
-        self.owe(ResponseSlot(self)).fill([len(token).to_bytes(4, "big") + token])
+    def send_raw(self, token: bytes) -> None:
+        self.queue_response(ResponseSlot(self)).fill([len(token).to_bytes(4, "big") + token])
 
-    def complain(self, why: str) -> None:
+    def log_warning(self, why: str) -> None:
         """Write a line about this client to the log."""
         self.warnings.warn(self.log, "login", "{peer} {why}", peer=self._peer(), why=why)
 
@@ -474,24 +474,28 @@ class NodeServer(Factory):
         reactor: Clock,
         dispatch: Callable[[wire.Request, Caller], Any],
         *,
-        everyday: ProduceShortcut | None = None,
+        produce_shortcut: ProduceShortcut | None = None,
         fetches: FetchHandover | None = None,
         fast_path: FastPath | None = None,
-        log_in: Callable[[ClientProtocol], ConnectionAuthentication | None] = lambda _connection: None,
+        begin_authentication: Callable[[ClientProtocol], ConnectionAuthentication | None] = lambda _connection: None,
         limits: ConnectionLimits | None = None,
     ) -> None:
-        """`dispatch` handles all requests except the common-case produce requests that `everyday` accepts.
+        """`dispatch` handles all requests except the common-case produce requests that `produce_shortcut` accepts.
 
-        :param log_in: starts authentication on each connection that needs it.
+        :param begin_authentication: starts authentication on each connection that needs it.
         """
         self.request_memory = RequestMemory(reactor)
         self.connections = ConnectionLimits(connections(allowed())) if limits is None else limits
         self.timings: dict[int, Histogram] = {api: Histogram() for api in wire.SERVED}
-        self.sockets = ClientSockets(reactor, everyday, fetches, fast_path)
+        self.sockets = ClientSockets(reactor, produce_shortcut, fetches, fast_path)
         if fast_path is not None:
             fast_path.produce_times = self.timings[0]
             fast_path.fetch_times = self.timings[FETCH]
-        self.dispatch, self.everyday, self.log_in = dispatch, everyday, log_in
+        self.dispatch, self.produce_shortcut, self.begin_authentication = (
+            dispatch,
+            produce_shortcut,
+            begin_authentication,
+        )
 
     def buildProtocol(self, addr: Any) -> ClientProtocol:
         return ClientProtocol(self)

@@ -54,7 +54,7 @@ class Observer(ReplicaListener):
     def leader_changed(self, replica: Replica, before: tuple[Term, Voter | None]) -> None:
         term, old, leader = replica.term, before[1], replica.leader
         kind = "leaderless" if leader is None else "elected" if replica.leads else "follows"
-        self.events.tell(
+        self.events.emit(
             "raft", kind, group=replica.name, from_=old.node if old is not None else None,
             to=leader.node if leader is not None else None, term=term, offset=replica.end.offset,
             cause=self._silent(old.node) if old is not None and leader is None else None,
@@ -70,12 +70,12 @@ class Observer(ReplicaListener):
 
     def gossiped(self, name: NodeName, what: str) -> None:
         """Gossip reports a change of a member."""
-        self.events.tell("gossip", what, to=name)
+        self.events.emit("gossip", what, to=name)
 
     def rebalanced(self, rebalance: Rebalance) -> None:
         """A consumer group's rebalance begins, or is over."""
         over, generation = rebalance.over is not None, rebalance.generation
-        self.events.tell(
+        self.events.emit(
             "group", "rebalanced" if over else "rebalance", group=rebalance.group,
             from_=counted(rebalance.members, "member"), to=counted(rebalance.ended_with, "member") if over else None,
             term=generation + over, cause=rebalance.text,
@@ -124,7 +124,7 @@ class FirstPublish:
         if in_vain or replica.high_watermark > self._end:
             replica.unwatch(self)
             if not in_vain:
-                self._events.tell("node", "publishes", group=replica.name, term=self._term, offset=self._end)
+                self._events.emit("node", "publishes", group=replica.name, term=self._term, offset=self._end)
 
 
 EventKind = Literal["node", "raft", "gossip", "group", "console"]
@@ -138,7 +138,7 @@ MAX_TEXT = 200
 class EventLog:
     """The recent events of this node, for /events and `nebula raft -w`.
 
-    `tell` never blocks and never fails. The newest EVENTS are kept. A listener that raises is removed.
+    `emit` never blocks and never fails. The newest EVENTS are kept. A listener that raises is removed.
     """
 
     log = Logger()
@@ -155,7 +155,7 @@ class EventLog:
         self.recent.extend(events)
         self._serial = max([self._serial, *(event["id"] for event in events)])
 
-    def tell(
+    def emit(
         self,
         kind: EventKind,
         type_: str,

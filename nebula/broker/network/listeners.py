@@ -248,7 +248,7 @@ class Listeners:
         refused: list[StartRefused] = []
         report: Callable[[StartRefused], None] = refused.append
 
-        def told(failure: Any) -> None:
+        def log_failure(failure: Any) -> None:
             report(failure.value)
 
         rows: list[tuple[Listener, Any]] = [
@@ -256,7 +256,7 @@ class Listeners:
             *((each, _Through(server, k)) for k, each in enumerate(self.clients)),
         ]
         for listener, factory in rows:
-            listener.listen(factory).addErrback(told)
+            listener.listen(factory).addErrback(log_failure)
             if refused:
                 self.close()
                 raise refused[0]
@@ -281,7 +281,7 @@ class Listeners:
         """The addresses that other nodes advertise for this one, per listener; None until all listeners are bound."""
         if any(each.port is None for each in self.clients):
             return None
-        told = [self.told(number, each.address) for number, each in enumerate(self.clients)]
+        told = [self.address_for_client(number, each.address) for number, each in enumerate(self.clients)]
         known = [address for address in told if address is not None]
         first = known[0] if known else (self.gossip[0], Ports.of(self.gossip[1]).clients)
         return tuple(address or first for address in told)
@@ -296,7 +296,7 @@ class Listeners:
         """The advertised address of each listener, as a URL."""
         return [each.url(address) for each, address in zip(self.clients, self.client_addresses or (), strict=False)]
 
-    def told(self, number: int, local: tuple[str, int] | None) -> tuple[str, int] | None:
+    def address_for_client(self, number: int, local: tuple[str, int] | None) -> tuple[str, int] | None:
         """The address to advertise to a client that connected to the address `local` through listener `number`."""
         return self.advertised[number] if number < len(self.advertised) else local
 

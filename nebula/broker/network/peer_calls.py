@@ -19,7 +19,7 @@ list of fixed length, or None for no parameters.
 """
 
 
-class UnknownCall(NebulaError):
+class UnknownPeerCall(NebulaError):
     """A peer made a call that this node does not serve: it runs another version, or this node has not joined a cluster yet."""
 
 
@@ -68,13 +68,13 @@ class PeerCalls:
     def answer(self, method: str, params: Any) -> Deferred[Any]:
         """Handle a peer's call. The message of a failure is sent back to the peer.
 
-        :raises UnknownCall: (as failure) it has no handler. :raises DecodeError: its parameters are malformed.
+        :raises UnknownPeerCall: (as failure) it has no handler. :raises DecodeError: its parameters are malformed.
         """
         return maybeDeferred(self._answer, method, params)
 
     def _answer(self, method: str, params: Any) -> Any:
         if method not in self._answers:
-            raise UnknownCall(f"this node does not answer the call {method!r}")
+            raise UnknownPeerCall(f"this node does not answer the call {method!r}")
         answer, form, fits = self._answers[method]
         if not fits(params):
             raise DecodeError(f"the call {method!r} takes {shown(form)}, not {str(params)[:100]}")

@@ -204,13 +204,13 @@ class Peers:
         for link in self._links.get(hello["node"], ()):
             if link.remote is not None and link.remote["incarnation"] == hello["incarnation"]:
                 link.remote = hello
-            link.hurry()
+            link.redial_now()
         self.on_met(hello)
 
-    def judge_again(self) -> None:
+    def recheck_trust(self) -> None:
         """Close the connections of nodes that are no longer trusted."""
         for protocol in self._connections():
-            protocol.judge_again()
+            protocol.recheck_trust()
 
     def part(self, names: frozenset[NodeName]) -> None:
         """Have no connections with these nodes, until the next call."""
@@ -544,7 +544,7 @@ class PeerProtocol(FramedProtocol):
             return trust is None or trust.stage < SecurityStage.CLOSED
         return trust.believes(self.transport.getHandle(), node)
 
-    def judge_again(self) -> None:
+    def recheck_trust(self) -> None:
         """Close the connection if the peer is no longer trusted after a change of secrets."""
         if self.remote is not None and not self.is_believed(self.remote["node"]):
             self.log.info("{node} has no secret that counts: its connection is closed", node=self.remote["node"])
@@ -685,7 +685,7 @@ class PeerLink(ClientFactory):
             self._retry = self.peers.reactor.callLater(self._delay, self.dial)
             self._delay = min(self._delay * 1.6, 0.5)
 
-    def hurry(self) -> None:
+    def redial_now(self) -> None:
         """Redial immediately if a retry is pending, because the node has shown that it is alive."""
         if self._retry is not None:
             self._retry.cancel()

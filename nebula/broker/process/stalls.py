@@ -32,7 +32,7 @@ Stack = tuple[str, ...]
 """Nebula's functions that run, the outermost first."""
 
 
-class LongTurn(NamedTuple):
+class Stall(NamedTuple):
     """One event-loop stall."""
 
     at: float
@@ -82,10 +82,10 @@ class StallProfiler:
         self._began: float | None = None
         """The thread's processor time at the first interruption of the present turn."""
         self._stacks: list[Stack] = []
-        self._turns: deque[LongTurn] = deque(maxlen=1000)
+        self._turns: deque[Stall] = deque(maxlen=1000)
         self.count = 0
 
-    def lately(self) -> list[LongTurn]:
+    def lately(self) -> list[Stall]:
         """Those of the last ten minutes."""
         since = self._seconds() - LATELY_S
         return [turn for turn in self._turns if turn.at >= since]
@@ -107,7 +107,7 @@ class StallProfiler:
         self._stacks, self._began = [], None
         if took > LONG_S:
             self.count += 1
-            self._turns.append(LongTurn(self._seconds(), took, doing(stacks)))
+            self._turns.append(Stall(self._seconds(), took, doing(stacks)))
             if len(self.lately()) <= LOGGED:
                 self.log.info(
                     "a long turn: {ms} ms of processor time, seen at work {seen} times, in {doing}",

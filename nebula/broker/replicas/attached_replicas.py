@@ -480,7 +480,7 @@ class AttachedReplicas:
         while self._follow_ups:
             attached, progress = self._follow_ups.pop()
             try:
-                self._drain.guard(attached.replica, self._follow_up, attached, progress)
+                self._drain.call_replica(attached.replica, self._follow_up, attached, progress)
             except Exception:
                 self.log.failure("a callback that waited for a commit has failed")
 

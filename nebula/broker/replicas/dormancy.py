@@ -63,7 +63,7 @@ class Dormancy:
         settings: RaftSettings,
         doubt: Callable[[Iterable[Replica]], None],
     ) -> None:
-        """`doubt`: see `DoubtedLeaders.doubt`."""
+        """`doubt`: see `UnconfirmedLeaders.doubt`."""
         self._replicas = replicas
         self._others = others
         self._doubt = doubt

@@ -27,11 +27,11 @@ from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any, Protocol
 
-from nebula.broker.disk.space import with_room
+from nebula.broker.disk.space import retry_if_disk_full
 from nebula.broker.process.counters import Sample
 from nebula.broker.replicas.environment import CONTROLLER, ReplicaEnvironment
 from nebula.model import GroupID, InvariantBroken, NebulaError, Position, Voter
-from nebula.storage import DamagedLog
+from nebula.storage import CorruptLog
 from nebula.storage.journal import NodeJournal
 from nebula.storage.journal_replay import replay_journal
 from nebula.storage.layout import NodeLayout
@@ -108,7 +108,7 @@ class Drain:
         self.journal = NodeJournal(
             environment.disk,
             layout,
-            self.with_room(replay_journal, environment.disk, layout),
+            self.retry_if_disk_full(replay_journal, environment.disk, layout),
             settings=environment.journal,
             background=environment.background,
             level=environment.level,
@@ -191,7 +191,7 @@ class Drain:
         if cuts == replica.raft.cuts:  # see `Replica.persisted`
             replica.log.synced(end, replica.raft.commit)
 
-    def guard(self, replica: Replica, call: Callable[..., Any], *args: Any) -> Any:
+    def call_replica(self, replica: Replica, call: Callable[..., Any], *args: Any) -> Any:
         """Make a call into `replica`: what it returns, or None if it failed.
 
         A stopped partition is not called: its files may be closed. Damage or a broken invariant stops that partition alone, and
@@ -201,14 +201,14 @@ class Drain:
             return None
         try:
             return call(*args)
-        except (InvariantBroken, DamagedLog) as error:
+        except (InvariantBroken, CorruptLog) as error:
             self.stop_replica(replica, error)
         except OSError as error:
             self.disk_failed(error)
 
-    def with_room(self, call: Callable[..., Any], *args: Any) -> Any:
-        """See `space.with_room`."""
-        return with_room(self.space, call, *args)
+    def retry_if_disk_full(self, call: Callable[..., Any], *args: Any) -> Any:
+        """See `space.retry_if_disk_full`."""
+        return retry_if_disk_full(self.space, call, *args)
 
     def shut(self, replica: Replica) -> bool:
         """Is nothing written to its log, because the disk is full? The controller's is small, and goes on while it finds any room. Without
@@ -252,7 +252,7 @@ class Drain:
     def _carry_out(self) -> None:
         dirty, self.dirty = self.dirty, {}
         for replica in dirty.values():
-            self.guard(replica, replica.carry_out, self)
+            self.call_replica(replica, replica.carry_out, self)
             if self.stopped:
                 return
         self._peers.flush()
@@ -274,13 +274,13 @@ class Drain:
 
     def _sync_ballots(self) -> None:
         votes, self._votes = self._votes, []
-        self.with_room(self._ballots.append, [(p.group, b.term, b.voted_for) for p, b in votes])
+        self.retry_if_disk_full(self._ballots.append, [(p.group, b.term, b.voted_for) for p, b in votes])
 
         def done(error: BaseException | None) -> None:
             if error is not None:
                 return self.disk_failed(error)
             for replica, ballot in votes:
-                self.guard(replica, replica.ballot_persisted, ballot)
+                self.call_replica(replica, replica.ballot_persisted, ballot)
 
         self._ballot_syncs.request([self._ballots.file], 64 * len(votes), done)
 
@@ -289,7 +289,7 @@ class Drain:
             end, nbytes, cuts = self._writes.pop(replica, (None, 0, 0))
             if end is not None and cuts == replica.raft.cuts:
                 self.cached(replica, end, nbytes)
-                self.guard(replica, replica.cached, end)
+                self.call_replica(replica, replica.cached, end)
                 self._peers.flush()
         self._sync_awaited()
 
@@ -311,7 +311,7 @@ class Drain:
             if error is not None:
                 return self.disk_failed(error)
             for replica, (end, _nbytes, cuts) in writes.items():
-                self.guard(replica, synced, replica, end, cuts)
+                self.call_replica(replica, synced, replica, end, cuts)
             self._peers.flush()
             if frame:
                 self._frame_synced()

@@ -13,7 +13,7 @@ from typing import Any
 
 from twisted.internet.defer import Deferred, maybeDeferred
 
-from nebula.broker.disk.space import with_room
+from nebula.broker.disk.space import retry_if_disk_full
 from nebula.broker.process.clock import Clock, pause
 from nebula.broker.replicas.dormancy import Dormancy
 from nebula.broker.replicas.drain import Drain
@@ -56,7 +56,9 @@ class ReplicaHost:
     ) -> None:
         """`failed`: the disk failed, and nothing is carried out any more. `gave_up`: one replica is broken, the others go on.
         `repairs`: without them, a replica that is corrupt stays closed until the next start."""
-        self.ballots = with_room(environment.space, BallotJournal.open, environment.disk, environment.directory)
+        self.ballots = retry_if_disk_full(
+            environment.space, BallotJournal.open, environment.disk, environment.directory
+        )
         self._gave_up = gave_up
         self._calm_pause = min(max(TICK, settings.heartbeat), TICK_CALM)
         self._idle_pause = max(self._calm_pause, min(2 * settings.heartbeat, settings.election_timeout / 5, TICK_IDLE))
@@ -74,10 +76,10 @@ class ReplicaHost:
             self.replicas, self.presence, environment.peers, environment.clock, settings,
             lambda asleep: self.doubted_leaders.doubt(asleep),
         )  # fmt: skip
-        self.sleeping_reads = SleepingReads(
+        self.sleeping_reads = DormantReads(
             self.replicas, self.presence, environment.clock, environment.at_turn_end, self.dormancy.ask_follower
         )
-        self.doubted_leaders = DoubtedLeaders(
+        self.doubted_leaders = UnconfirmedLeaders(
             self.presence, self.sleeping_reads.confirmed, self.dormancy.election_queue.wait, environment.clock,
             UNREACHED * settings.election_timeout,
         )  # fmt: skip
@@ -147,7 +149,7 @@ AT_ONCE = 500
 """Groups asked about, or given up, in one tick: some milliseconds."""
 
 
-class DoubtedLeaders:
+class UnconfirmedLeaders:
     """Groups that this node leads, but may have lost without noticing it.
 
     After a pause of the process, or with no majority in reach, another node may lead what was led here. Until the others have
@@ -163,7 +165,7 @@ class DoubtedLeaders:
         clock: Callable[[], float],
         patience_s: float,
     ) -> None:
-        """`confirmed`: see `SleepingReads.confirmed`. `given_up` hears of leaders that slept, have reached no majority for `patience_s`,
+        """`confirmed`: see `DormantReads.confirmed`. `given_up` hears of leaders that slept, have reached no majority for `patience_s`,
         and lead no more."""
         self._presence = presence
         self._confirmed = confirmed
@@ -229,7 +231,7 @@ class Confirmation:
     until: float
 
 
-class SleepingReads:
+class DormantReads:
     """Confirms that this node still leads dormant groups, without waking them. Monitoring tools ask this of all
     partitions, repeatedly.
 

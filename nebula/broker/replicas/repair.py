@@ -14,7 +14,7 @@ from twisted.logger import Logger
 
 from nebula.broker.process.jobs import JobRunner
 from nebula.model import GroupID, NebulaError, Position
-from nebula.storage import DamagedLog, NebulaLog
+from nebula.storage import CorruptLog, NebulaLog
 from nebula.storage.disk import Disk
 from nebula.storage.survey import survey
 
@@ -88,7 +88,7 @@ class CorruptionReports:
 
     log = Logger()
 
-    def __init__(self, name: str, records: NebulaLog, stop: Callable[[DamagedLog], None]) -> None:
+    def __init__(self, name: str, records: NebulaLog, stop: Callable[[CorruptLog], None]) -> None:
         self._name, self._records, self._stop = name, records, stop
         self._told = ""
         """The latest corruption that was logged. Consumers ask for the same bytes again and again; one line is enough."""
@@ -98,7 +98,7 @@ class CorruptionReports:
 
         The only replica of a group goes on and serves what is whole. An error of the disk alone does not prove corruption.
         """
-        if not isinstance(error, DamagedLog):
+        if not isinstance(error, CorruptLog):
             return
         if not self._records.is_alone:
             self._stop(error)

@@ -128,8 +128,8 @@ class Replica(ReplicaState):
         """This replica should lead if no other does."""
         self.led_before = False
         """The group has had a leader since this node's start. From then on Raft alone decides about elections."""
-        self._damage = CorruptionReports(name, log, self._stop)
-        self.damaged = self._damage.found
+        self._corruption = CorruptionReports(name, log, self._stop)
+        self.read_failed = self._corruption.found
         self.caching = False
         """The topic has write.caching: a batch counts as persisted once it is in a majority's page caches."""
         self.admission = NOTHING_KNOWN
@@ -377,7 +377,7 @@ class Replica(ReplicaState):
         :param place: committed and applied. :param snapshot: the state machine's state there.
         """
         start = replace(self.log.record_at(place, visible, producers), snapshot=snapshot)
-        self._drain.with_room(self.log.delete_before, start)
+        self._drain.retry_if_disk_full(self.log.delete_before, start)
         self.began(place)
 
     def began(self, place: Position) -> None:
@@ -388,7 +388,7 @@ class Replica(ReplicaState):
             self.raft.lead.beat_now = True  # the followers are to hear of it
         self._drain.mark(self)
 
-    def found_no_room(self) -> bool:
+    def report_disk_full(self) -> bool:
         """Report that the disk had no space for a small file. Return True if the ballast was released, so that a retry can succeed."""
         full = self._drain.space.full
         self._drain.space.ran_out()
@@ -403,7 +403,7 @@ class Replica(ReplicaState):
             return False
         self._drain.detach(self)
         try:
-            self._drain.with_room(self.log.roll)
+            self._drain.retry_if_disk_full(self.log.roll)
         except OSError as error:
             if not is_full(error):
                 raise
@@ -428,9 +428,9 @@ class Replica(ReplicaState):
         if ready.reset is not None:
             self._install(ready.reset)
         if ready.lost is not None:
-            self._damage.lost(*ready.lost)
+            self._corruption.lost(*ready.lost)
         if ready.truncate is not None:
-            drain.with_room(self.log.truncate, ready.truncate)
+            drain.retry_if_disk_full(self.log.truncate, ready.truncate)
         if ready.truncate is not None or lost:
             self.producers.rebuild()
         if ready.entries:
@@ -463,7 +463,7 @@ class Replica(ReplicaState):
         self._listener.appended(self)
 
     def _install(self, start: Any) -> None:
-        self._drain.with_room(self.log.reset, start)
+        self._drain.retry_if_disk_full(self.log.reset, start)
         self.producers.start_at(start)
         if self._machine is not None:
             self._machine.installed(start)
@@ -549,9 +549,9 @@ class Replica(ReplicaState):
     def _stop(self, error: NebulaError) -> None:
         self._drain.stop_replica(self, error)
 
-    def let_go(self) -> None:
+    def free_memory(self) -> None:
         """Let the memory of a closed replica be freed when nobody holds it any more."""
-        loosen(self, self.steady_state, self.members, self.appends, self._damage)
+        loosen(self, self.steady_state, self.members, self.appends, self._corruption)
         loosen(self.raft, self.raft.following, self.raft.lead, self.raft.elector)
         loosen(self.log, self.log.chain)
 

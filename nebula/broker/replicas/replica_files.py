@@ -7,7 +7,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import contextmanager
 from itertools import islice
 
-from nebula.broker.disk.space import with_room
+from nebula.broker.disk.space import retry_if_disk_full
 from nebula.broker.replicas.environment import ReplicaEnvironment
 from nebula.broker.replicas.replica import Replica
 from nebula.model import START, DecodeError, GroupID, Position, TopicPartition, Voter
@@ -61,12 +61,12 @@ class FileRemoval:
         for group in list(self._waiting):
             self.close(group)
 
-    def let_go(self, now: float) -> None:
+    def free_memory(self, now: float) -> None:
         """Give back the memory of replicas that were closed a while ago."""
         for _ in range(LET_GO_AT_ONCE):
             if not self._closed or self._closed[0][0] > now:
                 return
-            self._closed.popleft()[1].let_go()
+            self._closed.popleft()[1].free_memory()
 
     def forget(self, groups: Iterable[GroupID]) -> None:
         """This node's ballots in these groups are to go, too."""
@@ -97,7 +97,7 @@ class FileRemoval:
             del self._waiting[group]
 
 
-class HalfMade(Exception):
+class IncompleteLog(Exception):
     """A directory that is no log: half of a creation, which will be done again, or of a deletion."""
 
 
@@ -129,7 +129,7 @@ class ReplicaFiles:
     def open(self, group: GroupID, name: str, voters: tuple[Voter, ...] | None, segment_bytes: int) -> NebulaLog:
         """Open a replica's log. If there is none, create it, with `voters` as the group's first members.
 
-        :raises HalfMade: there is none, and no `voters` were given.
+        :raises IncompleteLog: there is none, and no `voters` were given.
         """
         path = self._layout.log(group, name)
         if log_exists(self._disk, path):
@@ -139,13 +139,13 @@ class ReplicaFiles:
                 if not is_half_made(self._disk, path, self._marks.read(group)):
                     raise
         if voters is None:
-            raise HalfMade(path)
+            raise IncompleteLog(path)
         self._create(path, group, name, voters)
         return self._open(path, group, segment_bytes)
 
     def _open(self, path: str, group: GroupID, segment_bytes: int) -> NebulaLog:
         environment = self._environment
-        return with_room(environment.space, lambda: NebulaLog.open(
+        return retry_if_disk_full(environment.space, lambda: NebulaLog.open(
             self._disk, path, segment_bytes=segment_bytes, background=environment.background,
             verify=environment.verify, mark=self._marks.of(group), level=environment.level, journal=self._journal.of(group),
         ))  # fmt: skip
@@ -161,10 +161,10 @@ class ReplicaFiles:
         had = known[1] if known is not None and known[1] > START else None
         if is_cut(path):  # before the start file, which makes a log of the directory
             self._disk.makedirs(path)
-            with_room(self._environment.space, self._disk.replace_file, name_file(path), name.encode())
+            retry_if_disk_full(self._environment.space, self._disk.replace_file, name_file(path), name.encode())
         generation = self._journal.next_generation(group)
         start = StartRecord(START, (), voters, (), b"", b"")
-        with_room(self._environment.space, NebulaLog.create, self._disk, path, start, had, generation)
+        retry_if_disk_full(self._environment.space, NebulaLog.create, self._disk, path, start, had, generation)
         self._marks.of(group).clear()
 
     def remove(self, groups: Collection[GroupID]) -> None:

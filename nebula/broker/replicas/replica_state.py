@@ -127,7 +127,7 @@ class ReplicaState:
     def read(self, offset: Offset, max_bytes: int, below: Offset | None = None) -> list[Buffer]:
         """Read whole batches for clients, from the one that holds `offset` up to `below`, or else the high watermark.
 
-        :raises DamagedLog, OSError: they cannot be read. Pass the error to `damaged`.
+        :raises CorruptLog, OSError: they cannot be read. Pass the error to `read_failed`.
         """
         chunks = self.log.read_records_at(offset, max_bytes, self.high_watermark if below is None else below)
         if chunks:

@@ -21,14 +21,14 @@ from nebula.broker.replicas.environment import CONTROLLER, ReplicaEnvironment
 from nebula.broker.replicas.presence import Presence
 from nebula.broker.replicas.repair import Repairs
 from nebula.broker.replicas.replica import Replica, ReplicaListener
-from nebula.broker.replicas.replica_files import FileRemoval, HalfMade, ReplicaFiles
+from nebula.broker.replicas.replica_files import FileRemoval, IncompleteLog, ReplicaFiles
 from nebula.broker.replicas.rounds import Rounds
 from nebula.levels import STEADY_GROUPS
 from nebula.model import GroupID, NebulaError, NodeName, Term, TopicPartition, Voter
 from nebula.raft import Ballot, RaftNode, RaftSettings
 from nebula.raft.leader import majority
 from nebula.raft.messages import Append, Install, PreVote, RaftMessage
-from nebula.storage import BallotJournal, DamagedLog
+from nebula.storage import BallotJournal, CorruptLog
 from nebula.storage.disk import is_full
 from nebula.storage.log import SEGMENT_BYTES
 
@@ -83,7 +83,7 @@ class Replicas(ReplicaListener):
         doubt: Callable[[Iterable[Replica]], None],
         repairs: Repairs | None = None,
     ) -> None:
-        """`confirmed_asleep`: see `SleepingReads.confirmed`; `doubt`: see `DoubtedLeaders.doubt`."""
+        """`confirmed_asleep`: see `DormantReads.confirmed`; `doubt`: see `UnconfirmedLeaders.doubt`."""
         self.me = me
         self._files = ReplicaFiles(environment, drain.journal)
         self._ballots = ballots
@@ -148,7 +148,7 @@ class Replicas(ReplicaListener):
     ) -> Replica:
         """Open a replica, or create it with `voters` as its group's first members.
 
-        :raises HalfMade: there is none, and no `voters` were given.
+        :raises IncompleteLog: there is none, and no `voters` were given.
         :param term: the first leader of a new group gets a higher one, so that clients follow it from a deleted topic of the name.
         """
         if group in self.groups:
@@ -182,7 +182,7 @@ class Replicas(ReplicaListener):
             raft.campaign()  # there is nobody to wait for
         return replica
 
-    def open_or_tell(
+    def try_open(
         self,
         group: GroupID,
         name: str,
@@ -238,8 +238,8 @@ class Replicas(ReplicaListener):
         self.opening = True
         for group, place in self._files.here():
             if group not in self.groups and group not in self._removal:
-                with suppress(HalfMade):
-                    self.open_or_tell(group, str(place), None, place, SEGMENT_BYTES)
+                with suppress(IncompleteLog):
+                    self.try_open(group, str(place), None, place, SEGMENT_BYTES)
             yield group
         self.opening = False
 
@@ -295,7 +295,7 @@ class Replicas(ReplicaListener):
         if replica is not None:
             if replica.dormant and type(message) is PreVote and len(self.active) > MAX_AWAKE_GROUPS:
                 return
-            self._drain.guard(replica, replica.step, sender, message)
+            self._drain.call_replica(replica, replica.step, sender, message)
         elif group > self._newest:
             self._early.keep(sender, group, message)
 
@@ -345,11 +345,11 @@ class Replicas(ReplicaListener):
                 if replica.raft.lead is None:
                     replica.raft.elector.allow_for_delay(EXCUSED * late)
         now = self._ticked = self._clock()
-        self._removal.let_go(now)
+        self._removal.free_memory(now)
         if self._visits:
             self._visits.popleft()()
         for replica in list(self.active.values()):
-            self._drain.guard(replica, replica.tick, now)
+            self._drain.call_replica(replica, replica.tick, now)
 
     @property
     def is_changing(self) -> bool:
@@ -405,7 +405,7 @@ class Replicas(ReplicaListener):
 
     def advance(self, replica: Replica) -> None:
         """Apply a replica's new commit at once. Unlike a pass of the drain, this keeps it on the fast path."""
-        self._drain.guard(replica, replica.advance, replica.commit)
+        self._drain.call_replica(replica, replica.advance, replica.commit)
 
     # ── what replicas report ────────────────────────────────────────────────────────────────────────────────────────
 
@@ -458,7 +458,7 @@ class Replicas(ReplicaListener):
         """Whether `replica` still belongs to this node."""
         return self.groups.get(replica.group) is replica
 
-    def damaged(self) -> int:
+    def count_corrupt(self) -> int:
         """How many replicas wait for the repair of bit rot, or could not be opened."""
         rotten = sum(p.log.quarantine is not None and not p.log.returned for p in self.groups.values())
         return len(self._unopened) + len(self._repairs or ()) + rotten
@@ -478,7 +478,7 @@ class Replicas(ReplicaListener):
         """Followers stand in turns that begin now. By the time of a calm node's last tick all of them would be due at once."""
         self._stirred()
         if not replica.dormant:
-            self._drain.guard(replica, replica.tick, self._clock())
+            self._drain.call_replica(replica, replica.tick, self._clock())
         replica.suspect_leader()
 
     def begin_elections(self, connected: Callable[[Voter], bool], partitions: Iterable[Replica] | None = None) -> None:
@@ -525,7 +525,7 @@ class Replicas(ReplicaListener):
         saved = 0
         for replica in self._to_save.some():
             if replica.known_behind_checkpoint >= at_least:
-                saved += bool(self._drain.guard(replica, replica.save_soon, at_least))
+                saved += bool(self._drain.call_replica(replica, replica.save_soon, at_least))
             if saved == CHECKPOINTS_PER_TICK:
                 return
 
@@ -533,7 +533,7 @@ class Replicas(ReplicaListener):
         """Stop a replica after corruption or a broken invariant. The other replicas continue without it."""
         if not self.has(replica):
             return  # deleted meanwhile
-        repairs = self._repairs if isinstance(error, DamagedLog) and replica.group != CONTROLLER else None
+        repairs = self._repairs if isinstance(error, CorruptLog) and replica.group != CONTROLLER else None
         self.log.critical(
             "NEB-1304 {name}: this replica is broken and stopped: {error}. The other replicas go on. {next}: the log is then"
             " read whole, and what is wrong is fetched from the others.",
@@ -542,7 +542,7 @@ class Replicas(ReplicaListener):
         self.groups.pop(replica.group, None)
         self.active.pop(replica.group, None)
         self._unname(replica)
-        self._drain.with_room(replica.log.chain.fence)  # a repair may cut the log
+        self._drain.retry_if_disk_full(replica.log.chain.fence)  # a repair may cut the log
         replica.close()
         if repairs is not None:
             group = replica.group
@@ -560,7 +560,7 @@ class Replicas(ReplicaListener):
         due = (replica for replica in self.groups.values() if replica.log.behind_checkpoint >= SAVED_FROM_BYTES)
         with suppress(OSError), self.together():  # the disk has failed or is corrupt; the next start will detect that
             for replica in nlargest(SAVED_AT_A_STOP, due, key=lambda replica: replica.log.behind_checkpoint):
-                with suppress(OSError, DamagedLog):
+                with suppress(OSError, CorruptLog):
                     replica.save()
         for replica in self.groups.values():
             replica.close(save=False)

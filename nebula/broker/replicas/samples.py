@@ -32,7 +32,7 @@ class ReplicaSamples(ReplicaListener):
         self._elections.pop(replica.name, None)
 
     def samples(self) -> Iterator[Sample]:
-        yield "nebula_log_damaged", (), self._replicas.damaged()
+        yield "nebula_log_damaged", (), self._replicas.count_corrupt()
         yield from self._traffic()
         for _group, replica in sorted(self._replicas.groups.items()):
             name = replica.name

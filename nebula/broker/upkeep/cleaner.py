@@ -15,24 +15,24 @@ from nebula.broker.replicas.replica import Replica, ReplicaListener
 from nebula.cluster.producers import ProducerState
 from nebula.model import GroupID, InvalidBatch, Offset, Position
 from nebula.records.entries import StartRecord
-from nebula.storage import DamagedLog
+from nebula.storage import CorruptLog
 from nebula.storage.disk import is_full
 
 HEADERS = 500
 """Headers read in one step: about a millisecond."""
 
 Guard = Callable[..., object]
-"""`Drain.guard`: calls into a replica, and stops the replica if the call finds corruption."""
+"""`Drain.call_replica`: calls into a replica, and stops the replica if the call finds corruption."""
 R = TypeVar("R")
 
 
 class Cleaner(ReplicaListener):
     """Moves the starts of logs. `move` may be called at any time, and again."""
 
-    def __init__(self, jobs: JobRunner, guard: Guard, alive: Callable[[Replica], bool]) -> None:
+    def __init__(self, jobs: JobRunner, call_replica: Guard, alive: Callable[[Replica], bool]) -> None:
         """`alive` says whether a replica is still this node's to touch."""
         self.jobs = jobs
-        self.guard = guard
+        self.call_replica = call_replica
         self._alive = alive
         self._busy: dict[GroupID, Callable[[], None]] = {}
         """Replicas with a running job, and the call that withdraws it."""
@@ -74,9 +74,9 @@ class Cleaner(ReplicaListener):
             if not self._alive(replica):
                 return
             if error is not None:
-                self.guard(replica, _failed, replica, error)
+                self.call_replica(replica, _failed, replica, error)
             elif (log.start(), log.generation) == life:
-                self.guard(replica, then, result)
+                self.call_replica(replica, then, result)
 
         self._busy[replica.group] = self.jobs.run(job, done)
 
@@ -85,9 +85,9 @@ class Cleaner(ReplicaListener):
         start = replica.log.record_at(place, visible, producers)
 
         def written(error: BaseException | None) -> None:
-            self.guard(replica, self._written, replica, start, error)
+            self.call_replica(replica, self._written, replica, start, error)
 
-        self.guard(replica, replica.log.beginning.write, start, written)
+        self.call_replica(replica, replica.log.beginning.write, start, written)
 
     def _written(self, replica: Replica, start: StartRecord, error: BaseException | None) -> None:
         if error is None:
@@ -96,13 +96,13 @@ class Cleaner(ReplicaListener):
             self.move(replica)  # more may have to go
         elif not is_full(error):
             raise error
-        elif replica.found_no_room():
+        elif replica.report_disk_full():
             self.move(replica)
 
 
 def _failed(replica: Replica, error: BaseException) -> None:
-    """Re-raise a job's error inside `guard`, which stops the replica on corruption and the node on a disk failure."""
-    if isinstance(error, DamagedLog | InvalidBatch):
+    """Re-raise a job's error inside `call_replica`, which stops the replica on corruption and the node on a disk failure."""
+    if isinstance(error, CorruptLog | InvalidBatch):
         replica.log.report_corruption(str(error))
     # Files are missing if the log was reset, and space may return.
     if not isinstance(error, FileNotFoundError) and not is_full(error):

@@ -52,7 +52,7 @@ def ended_transactions(replica: Replica, settled: Offset) -> EndedTransactions |
     return EndedTransactions(transactions.aborted, at_start.open, settled)
 
 
-def judge(replica: Replica, now_ms: int, policy: CompactionConfig) -> CompactionGain:
+def estimate_gain(replica: Replica, now_ms: int, policy: CompactionConfig) -> CompactionGain:
     """Estimate the benefit of compacting this log now."""
     log = replica.log
     pieces = pieces_of(replica, compactable(replica))
@@ -135,7 +135,7 @@ def _call(what: Callable[[], object]) -> Job[None]:
 def _look_at(replica: Replica, now_ms: int, policy: CompactionConfig) -> CompactionGain:
     if replica.log.compaction.awaits_checkpoint():  # little is written here: its turn by size may never come
         replica.save_soon(0)
-    return judge(replica, now_ms, policy)
+    return estimate_gain(replica, now_ms, policy)
 
 
 class CompactionRounds:
@@ -196,7 +196,7 @@ class CompactionRounds:
             self._current, gain, policy = found
             # A pass writes down when tombstones go. That has to be late enough by the latest of the clocks, too.
             policy = policy._replace(tombstone_ms=policy.tombstone_ms + 2 * doubt_ms)
-            self._cleaner.guard(
+            self._cleaner.call_replica(
                 self._current, CompactionPass, self._cleaner, self._current, gain.segments, now_ms, policy
             )
 
@@ -206,7 +206,7 @@ class CompactionRounds:
         if replica is None or topic is None or self._cleaner.is_busy(replica):
             return None
         policy = CompactionConfig.of(topic.configs)
-        found = self._cleaner.guard(replica, _look_at, replica, now_ms, policy)
+        found = self._cleaner.call_replica(replica, _look_at, replica, now_ms, policy)
         return (replica, found, policy) if isinstance(found, CompactionGain) and is_due(found, policy) else None
 
     def _backoff_s(self) -> float:

@@ -80,7 +80,7 @@ class RetentionRounds:
         for number, (place, replica) in enumerate(list(self._replicas.by_name.items())):
             policy = policies.get(place.topic)
             if policy is not None and self._replicas.has(replica):
-                self._cleaner.guard(replica, self._one, place, replica, policy, consumed)
+                self._cleaner.call_replica(replica, self._one, place, replica, policy, consumed)
             if number % SLICE == SLICE - 1:
                 await pause(self._clock)
 

@@ -37,14 +37,14 @@ class Upkeep:
     ) -> None:
         """`every_s`: between two rounds of retention. `state`: what the controller has decided. `consumed` asks the coordinators of
         groups what these still need."""
-        replicas, guard = host.replicas, host.drain.guard
+        replicas, call_replica = host.replicas, host.drain.call_replica
         self._replicas = replicas
         self._clock = clock
         self._state = state
-        self.cleaner = Cleaner(jobs, guard, replicas.has)
+        self.cleaner = Cleaner(jobs, call_replica, replicas.has)
         self.retention = RetentionRounds(every_s, state, replicas, self.cleaner, clock, consumed)
         self.compaction = CompactionRounds(every_s, state, replicas.me.node, replicas, self.cleaner, clock)
-        self._scrubber = Scrubber(jobs, replicas.groups.values, guard, min(every_s, ROUND_S))
+        self._scrubber = Scrubber(jobs, replicas.groups.values, call_replica, min(every_s, ROUND_S))
         self._producers = ProducerExpiry()
         replicas.listen(self.cleaner)
 
@@ -134,12 +134,12 @@ class Scrubber:
     log = Logger()
 
     def __init__(
-        self, jobs: JobRunner, partitions: Callable[[], Iterable[Replica]], guard: Guard, round_s: float = 0.0
+        self, jobs: JobRunner, partitions: Callable[[], Iterable[Replica]], call_replica: Guard, round_s: float = 0.0
     ) -> None:
         self._jobs = jobs
         self._round_s = round_s
         self._partitions = partitions
-        self._guard = guard
+        self._guard = call_replica
         self._segments: Iterator[tuple[Replica, Segment]] = iter(())
         self._busy = False
         self._budget = 0

@@ -9,13 +9,13 @@ import sys
 
 import click
 
-from nebula.cli.command_groups import NearGroup
+from nebula.cli.command_groups import SuggestingGroup
 from nebula.cli.generate import alert_rules, dashboard, scrape_config, unit
 from nebula.cli.generate.systemd import HOMES
 from nebula.worker_names import MAX_WORKERS
 
 
-@click.group(cls=NearGroup)
+@click.group(cls=SuggestingGroup)
 def generate() -> None:
     """Write a systemd unit, a scrape configuration, alerts or a dashboard to standard output."""
 

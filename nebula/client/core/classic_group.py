@@ -68,13 +68,13 @@ class ClassicGroupConsumer(GroupConsumer):
             except ClientError as failed:
                 if self.closed is not None or self._cluster.closed:
                     return
-                await self._trouble(failed)
+                await self._handle_error(failed)
 
-    async def _trouble(self, failed: ClientError) -> None:
+    async def _handle_error(self, failed: ClientError) -> None:
         if isinstance(failed, RebalanceInProgress) and not is_lost(failed):
             self._stable = False  # the next iteration rejoins
         else:
-            await super()._trouble(failed)
+            await super()._handle_error(failed)
 
     async def _beat(self) -> None:
         await self.membership.heartbeat()

@@ -8,7 +8,7 @@ from dataclasses import replace
 from typing import Any, TypeVar
 
 from nebula.client.core.apis import CONTROLLED, DESCRIBE_CLUSTER, METADATA
-from nebula.client.core.connection import Connection, NodeAnswer
+from nebula.client.core.connection import Connection, NodeResponse
 from nebula.client.core.loop import Loop, LoopTimer, Promise
 from nebula.client.core.network import Address, Environment, Network
 from nebula.client.core.settings import Settings
@@ -25,7 +25,7 @@ from nebula.errors.client import (
     TimedOut,
     from_kafka,
 )
-from nebula.errors.rights import missing
+from nebula.errors.permissions import missing
 from nebula.model import TopicPartition
 from nebula.wire.errors import (
     CLUSTER_AUTHORIZATION_FAILED,
@@ -193,7 +193,7 @@ class Cluster:
         highest: int | None = None,
         useful: Callable[[dict[str, Any]], bool] = lambda _body: True,
         causes: dict[Address, ClientError] | None = None,
-    ) -> NodeAnswer:
+    ) -> NodeResponse:
         """Ask one address after the other until one gives a useful answer. `causes` gets the errors of the others.
 
         :raises NoNodeAvailable: none did; the message lists why. :raises ClientError: all failed for the same reason.

@@ -83,7 +83,7 @@ class Coordinator:
         raise error
 
 
-class CoordinatorForOutsiders(Coordinator):
+class NonMemberCoordinator(Coordinator):
     """A group's coordinator, for clients that are not members.
 
     All groups share one connection to each node, so querying a thousand groups does not authenticate a thousand times.

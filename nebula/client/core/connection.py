@@ -44,7 +44,7 @@ RENEWED = 0.8
 """The fraction of the session lifetime after which the client reauthenticates."""
 
 
-class NodeAnswer(NamedTuple):
+class NodeResponse(NamedTuple):
     """A node's response and its API version."""
 
     version: int
@@ -56,7 +56,7 @@ class Waiter:
 
     __slots__ = ("deadline", "promise", "what")
 
-    def __init__(self, promise: Promise[NodeAnswer], deadline: float, what: int) -> None:
+    def __init__(self, promise: Promise[NodeResponse], deadline: float, what: int) -> None:
         self.promise = promise
         self.deadline = deadline
         self.what = what
@@ -119,7 +119,9 @@ class Connection:
         """The number of requests without a response."""
         return len(self._waiters)
 
-    async def call(self, api_key: int, body: dict[str, Any], timeout: float, highest: int | None = None) -> NodeAnswer:
+    async def call(
+        self, api_key: int, body: dict[str, Any], timeout: float, highest: int | None = None
+    ) -> NodeResponse:
         """Send a request and wait for its response. A timeout closes the connection, since later responses would be
         late too.
 
@@ -158,9 +160,9 @@ class Connection:
 
     def send(
         self, api_key: int, body: dict[str, Any], timeout: float, highest: int | None = None
-    ) -> Promise[NodeAnswer]:
+    ) -> Promise[NodeResponse]:
         """Send a request at once, so that requests leave in the order of the calls. The connection must be `usable`."""
-        promise: Promise[NodeAnswer] = self._loop.promise()
+        promise: Promise[NodeResponse] = self._loop.promise()
         try:
             version = self.version(api_key, highest)
             chunks = self._wire.send(api_key, version, body, promise)
@@ -233,7 +235,7 @@ class Connection:
             if timer is not None:
                 timer.cancel()
         if self._open_to_calls and not (self._served or wanted(self._settings)) and isinstance(error, ConnectionLost):
-            asked = LoginProbe(self._loop, self._network, self.address)
+            asked = AuthenticationProbe(self._loop, self._network, self.address)
             asked.answer.then(
                 lambda wants: self._end(AuthenticationRequired(str(self.address)) if wants.value() else error)
             )
@@ -275,7 +277,7 @@ class Connection:
             self._served = True
             if body.get("throttle_time_ms", 0) > 0:
                 self._mute(body["throttle_time_ms"] / 1000)
-            promise.resolve(NodeAnswer(version, body))
+            promise.resolve(NodeResponse(version, body))
 
     def _mute(self, seconds: float) -> None:
         """Send nothing for `seconds`. The node reads in-flight requests only afterwards, so their deadlines are extended."""
@@ -483,7 +485,7 @@ class TLSProbe:
         self.answer.resolve(speaks)
 
 
-class LoginProbe:
+class AuthenticationProbe:
     """Detects whether a node requires authentication, by offering a nonexistent mechanism on a new connection."""
 
     def __init__(self, loop: Loop, network: Network, address: Address) -> None:

@@ -8,7 +8,7 @@ from typing import Any
 from nebula.client.core.apis import FETCH
 from nebula.client.core.building import Message
 from nebula.client.core.cluster import Cluster, pause
-from nebula.client.core.connection import Connection, NodeAnswer
+from nebula.client.core.connection import Connection, NodeResponse
 from nebula.client.core.loop import Alarm, Loop, Promise
 from nebula.client.core.offsets import EARLIEST, LATEST, fetch_body, list_offsets, offsets_at
 from nebula.client.core.outage import NOTICE_S, Outage
@@ -392,7 +392,7 @@ class Fetcher:
 
     # Handling responses.
 
-    def _take(self, answer: NodeAnswer, tokens: dict[ReadPosition, int]) -> None:
+    def _take(self, answer: NodeResponse, tokens: dict[ReadPosition, int]) -> None:
         by_place = {each.place: each for each in tokens}
         if answer.body.get("error_code"):
             error = from_kafka(answer.body["error_code"], "fetching")

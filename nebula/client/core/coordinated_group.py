@@ -239,7 +239,7 @@ class CoordinatedGroupConsumer(GroupConsumer):
                 if self.closed is not None or self._cluster.closed:
                     return
                 self._beat_due = 0.0
-                await self._trouble(failed)
+                await self._handle_error(failed)
 
     async def _pause(self) -> None:
         """Rest until there is something to do."""
@@ -268,12 +268,12 @@ class CoordinatedGroupConsumer(GroupConsumer):
             self._goal = told
             self._move_soon()
 
-    async def _trouble(self, failed: ClientError) -> None:
+    async def _handle_error(self, failed: ClientError) -> None:
         self._confirmed = None
         if isinstance(failed, InstanceInUse) and self._may_be_over():
             await self._loop.sleep(self._cluster.settings.retry_max)
         else:
-            await super()._trouble(failed)
+            await super()._handle_error(failed)
 
     def _may_be_over(self) -> bool:
         """May the member that has this one's instance id be its predecessor, which was killed? Then its session ends soon."""

@@ -128,7 +128,7 @@ class GroupConsumer(Consumer):
         self._backoff.reset()
         self.outage.answers(self._name)
 
-    async def _trouble(self, failed: ClientError) -> None:
+    async def _handle_error(self, failed: ClientError) -> None:
         """React to an error: join again, or try again."""
         if is_lost(failed):
             self._lose()
@@ -213,7 +213,7 @@ class GroupConsumer(Consumer):
 
     async def _hand_over(self, reads: Sequence[ReadPosition]) -> None:
         """Commit what the program has done, before these partitions may go to others."""
-        if reads and (self._in_transaction or (self._transactional and self._has_in_hand(reads))):
+        if reads and (self._in_transaction or (self._transactional and self._has_uncommitted(reads))):
             await self._end_of_transaction()
         if reads:
             await self._commit_done(LAST_COMMIT)
@@ -237,7 +237,7 @@ class GroupConsumer(Consumer):
     def _take_over(self, places: Sequence[TopicPartition], starts: Mapping[TopicPartition, Start]) -> None:
         """Read exactly these partitions. Those that are read already keep their position; the others begin at `starts`."""
         gone = [self.positions[place] for place in self.positions.keys() - set(places)]
-        self._taken_away = self._taken_away or self._has_in_hand(gone)
+        self._taken_away = self._taken_away or self._has_uncommitted(gone)
         self.assign({place: starts.get(place, self._start) for place in places}, self._reset)
         self._committed = {place: offset for place, offset in self._committed.items() if place in self.positions}
 
@@ -341,7 +341,7 @@ class GroupConsumer(Consumer):
             self._transaction_over.resolve(None)
 
     @staticmethod
-    def _has_in_hand(positions: Iterable[ReadPosition]) -> bool:
+    def _has_uncommitted(positions: Iterable[ReadPosition]) -> bool:
         """Has the program got records there that are not committed?"""
         return any(each.handed > each.base for each in positions)
 
@@ -354,7 +354,7 @@ class GroupConsumer(Consumer):
         await over
         timer.cancel()
 
-    def in_hand(self) -> dict[TopicPartition, CommittedOffset]:
+    def uncommitted_offsets(self) -> dict[TopicPartition, CommittedOffset]:
         """The offsets that a transaction commits: behind all that the program has got.
 
         :raises TransactionAborted: other members read some of it again.

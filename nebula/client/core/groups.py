@@ -10,7 +10,7 @@ from nebula.assignors.protocol import decode_assignment
 from nebula.client._compat import unpacked_as
 from nebula.client.core import apis
 from nebula.client.core.cluster import Cluster
-from nebula.client.core.commits import CommittedOffset, CoordinatorForOutsiders, commit, fetch_committed
+from nebula.client.core.commits import CommittedOffset, NonMemberCoordinator, commit, fetch_committed
 from nebula.client.core.coordinated_group import LEAVES
 from nebula.client.core.field_texts import fields_in_help
 from nebula.client.core.offsets import EARLIEST, list_offsets, offsets_at, timestamps
@@ -192,7 +192,7 @@ class GroupCalls:
     async def offsets(self, name: str, deadline: float) -> dict[TopicPartition, CommittedOffset]:
         """The group's committed offsets; for a share group, the first unsettled offset of each partition."""
         try:
-            found = await fetch_committed(CoordinatorForOutsiders(self._cluster, name), None, deadline, stable=False)
+            found = await fetch_committed(NonMemberCoordinator(self._cluster, name), None, deadline, stable=False)
         except InvalidGroup:
             if not await self._is_shared(name, deadline):
                 raise
@@ -298,7 +298,7 @@ class GroupCalls:
             for row in (row for topic in answer["responses"] for row in topic["partitions"] if row["error_code"]):
                 raise from_kafka(row["error_code"], f"group {name!r}: {row['error_message'] or 'refused'}")
             return
-        coordinator = CoordinatorForOutsiders(self._cluster, name)
+        coordinator = NonMemberCoordinator(self._cluster, name)
         wanted = {place: CommittedOffset(offset) for place, offset in offsets.items()}
 
         async def once() -> None:
@@ -341,7 +341,7 @@ class GroupCalls:
         """Ask the coordinator, with retries; returns the only row of `rows`, or the whole answer. `doubts` gets the retried errors."""
         if not name:
             raise InvalidGroup("a group's name may not be empty")
-        coordinator = CoordinatorForOutsiders(self._cluster, name)
+        coordinator = NonMemberCoordinator(self._cluster, name)
 
         async def ask() -> dict[str, Any]:
             try:

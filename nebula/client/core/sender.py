@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 from nebula.client.core.apis import INIT_PRODUCER_ID, PRODUCE
 from nebula.client.core.batches import OutgoingBatch, PartitionQueue
 from nebula.client.core.cluster import Cluster, pause
-from nebula.client.core.connection import Connection, NodeAnswer
+from nebula.client.core.connection import Connection, NodeResponse
 from nebula.client.core.network import Address
 from nebula.client.core.settings import CODECS
 from nebula.client.core.transactions import OVER
@@ -270,7 +270,7 @@ class Sender:
             lane.sent.remove(batch)
             self._owner.settle(batch, error, lane.place.partition)
 
-    def _answered(self, plan: Planned, promise: Promise[NodeAnswer]) -> None:
+    def _answered(self, plan: Planned, promise: Promise[NodeResponse]) -> None:
         error = promise.error
         if self._owner.closed is not None:  # all records have failed already, and nothing is sent any more
             return

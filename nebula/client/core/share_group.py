@@ -124,7 +124,7 @@ class ShareGroupConsumer(CoordinatedGroupConsumer):
         identities = {place: identity for identity, place in self._reads.items()}
         for place, each in before.items():
             if place not in wanted:
-                self._shares.lost = self._shares.lost or each.in_hand
+                self._shares.lost = self._shares.lost or each.has_unacknowledged
                 each.token += 1
         self._shares.positions = {
             place: before.get(place) or SharePosition(place, identities[place]) for place in places
@@ -191,6 +191,6 @@ class ShareGroupConsumer(CoordinatedGroupConsumer):
         failed = await self._shares.answer()
         if failed:
             raise CommitFailed(f"records may go to other members: {failed[0].text or failed[0].what}") from failed[0]
-        if self._shares.lost or any(each.in_hand for each in self._shares.positions.values()):
+        if self._shares.lost or any(each.has_unacknowledged for each in self._shares.positions.values()):
             why = "their leader has changed or did not answer, or the group has removed this member"
             raise CommitFailed(f"records may go to other members: {why}")

@@ -56,7 +56,7 @@ class SharePosition(ReadPosition):
         return not self.has_records and self.done == self.handed == self.taken
 
     @property
-    def in_hand(self) -> bool:
+    def has_unacknowledged(self) -> bool:
         """Has the program got records that nobody has answered for?"""
         return bool(self.out) and self.handed > self.out[0][0]
 
@@ -297,7 +297,7 @@ class ShareFetcher:
                 connection.close()  # that ends the session, and others get at once what was out
             for each in self.positions.values():
                 if self._cluster.metadata.leader(each.place) == leader:
-                    self.lost = self.lost or each.in_hand
+                    self.lost = self.lost or each.has_unacknowledged
                     each.drop()
             raise
         finally:

@@ -251,7 +251,7 @@ class ClientTransactions:
         try:
             await self._stored(publisher, deadline)
             self.phase = TransactionPhase.ENDING
-            offsets = reader.in_hand() if reader is not None else {}
+            offsets = reader.uncommitted_offsets() if reader is not None else {}
             if reader is not None and offsets:
                 await self._add_offsets(reader, offsets, deadline)
             if self._begun:

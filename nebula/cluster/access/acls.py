@@ -23,7 +23,7 @@ from typing import Any, NamedTuple, TypeVar
 
 from nebula.cluster.json_forms import from_json
 from nebula.cluster.results import Result, refused
-from nebula.errors.rights import deed, thing, user
+from nebula.errors.permissions import describe_operation, describe_resource, user
 
 ANYBODY, ANYWHERE, EVERY = "User:*", "*", "*"
 """Every principal, every host, every name."""
@@ -180,7 +180,7 @@ def removed(outcome: Result) -> list[list[Rule]]:
     return [[from_json(Rule, row) for row in rows] for rows in outcome["removed"]]
 
 
-def told(rule: Rule) -> str:
+def describe_rule(rule: Rule) -> str:
     """A rule as a sentence."""
     name = rule.name + "…" * (rule.pattern is Pattern.PREFIXED)
     place = "" if rule.host == ANYWHERE else f", from {rule.host}"
@@ -197,9 +197,9 @@ def told(rule: Rule) -> str:
 def _deed(operation: Operation, resource: Resource, name: str, allow: bool) -> str:
     """Describe what a rule allows or denies. Denying ALL is worded as "do nothing"."""
     if operation is Operation.ALL and not allow:
-        text = f"do nothing with {thing(resource.name, name)}"
+        text = f"do nothing with {describe_resource(resource.name, name)}"
     else:
-        text = f"{'' if allow else 'not '}{deed(operation.name, resource.name, name)}"
+        text = f"{'' if allow else 'not '}{describe_operation(operation.name, resource.name, name)}"
     return text.replace(" every ", " any ", 1) if name == EVERY and not allow else text
 
 
@@ -270,9 +270,12 @@ class Acls:
 
     def _add(self, rule: Rule) -> None:
         self.rules.add(rule)
-        place, deed = (rule.resource, rule.pattern, rule.name), (rule.resource, rule.operation, rule.allow)
+        place, describe_operation = (
+            (rule.resource, rule.pattern, rule.name),
+            (rule.resource, rule.operation, rule.allow),
+        )
         self._places.setdefault(place, {}).setdefault(rule.principal, set()).add(rule)
-        self._deeds.setdefault(rule.principal, {}).setdefault(deed, set()).add(rule)
+        self._deeds.setdefault(rule.principal, {}).setdefault(describe_operation, set()).add(rule)
         if rule.pattern is Pattern.PREFIXED:
             self._lengths.setdefault(rule.resource, Counter())[len(rule.name)] += 1
 
@@ -280,9 +283,12 @@ class Acls:
         gone = self.listed(wanted)
         for rule in gone:
             self.rules.remove(rule)
-            place, deed = (rule.resource, rule.pattern, rule.name), (rule.resource, rule.operation, rule.allow)
+            place, describe_operation = (
+                (rule.resource, rule.pattern, rule.name),
+                (rule.resource, rule.operation, rule.allow),
+            )
             _take_out(self._places, place, rule.principal, rule)
-            _take_out(self._deeds, rule.principal, deed, rule)
+            _take_out(self._deeds, rule.principal, describe_operation, rule)
             if rule.pattern is Pattern.PREFIXED:
                 lengths = self._lengths[rule.resource]
                 lengths[len(rule.name)] -= 1

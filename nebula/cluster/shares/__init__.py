@@ -16,8 +16,8 @@ Rules:
 """
 
 from nebula.cluster.shares.partition import (
+    AcknowledgeType,
     Acquired,
-    Answer,
     RecordSpan,
     RecordState,
     SharePartition,
@@ -27,8 +27,8 @@ from nebula.cluster.shares.partition import (
 )
 
 __all__ = [
+    "AcknowledgeType",
     "Acquired",
-    "Answer",
     "RecordSpan",
     "RecordState",
     "SharePartition",

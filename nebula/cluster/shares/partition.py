@@ -35,7 +35,7 @@ class RecordState(IntEnum):
         return self in (RecordState.ACKNOWLEDGED, RecordState.ARCHIVED)
 
 
-class Answer(IntEnum):
+class AcknowledgeType(IntEnum):
     """A member's acknowledgement type for a record."""
 
     GAP = 0
@@ -66,8 +66,9 @@ class ShareOutcome(StrEnum):
 
 
 OUTCOMES = {
-    Answer.ACCEPT: ShareOutcome.ACCEPTED, Answer.RELEASE: ShareOutcome.RELEASED, Answer.REJECT: ShareOutcome.REJECTED,
-    Answer.RENEW: ShareOutcome.RENEWED,
+    AcknowledgeType.ACCEPT: ShareOutcome.ACCEPTED, AcknowledgeType.RELEASE: ShareOutcome.RELEASED,
+    AcknowledgeType.REJECT: ShareOutcome.REJECTED,
+    AcknowledgeType.RENEW: ShareOutcome.RENEWED,
 }  # fmt: skip
 
 
@@ -161,7 +162,7 @@ class MemberAcknowledgements(NamedTuple):
     first: Offset
     last: Offset
     kinds: Sequence[int]
-    """Of `Answer`: one for all, or one for each."""
+    """Of `AcknowledgeType`: one for all, or one for each."""
     delay_ms: int = 0
     """For so long nobody gets those of them that are released."""
 
@@ -373,20 +374,20 @@ class SharePartition:
         )
         at = row.first
         for kind, count in runs:
-            if not 0 <= kind < len(Answer):
-                text = f"{kind} is no answer for a record. There are {', '.join(f'{each.value} {each.name}' for each in Answer)}."
+            if not 0 <= kind < len(AcknowledgeType):
+                text = f"{kind} is no answer for a record. There are {', '.join(f'{each.value} {each.name}' for each in AcknowledgeType)}."
                 raise ShareRefused(errors.INVALID_REQUEST, text)
             for span in self._between(at, at + count):
-                if kind == Answer.RENEW and not settings.renews:
+                if kind == AcknowledgeType.RENEW and not settings.renews:
                     text = "The group has share.renew.acknowledge.enable=false."
                     raise ShareRefused(errors.INVALID_RECORD_STATE, text)
                 if span.state is not RecordState.ACQUIRED or span.member != member:
                     text = f"The records {span.first} to {span.end - 1} are not out to this member, or not any more."
                     raise ShareRefused(errors.INVALID_RECORD_STATE, text)
                 self._set(span, partial(_answered, kind, now, due, settings))
-                if kind != Answer.GAP:
-                    self.outcomes[OUTCOMES[Answer(kind)]] += span.size
-                self.version += kind != Answer.RENEW
+                if kind != AcknowledgeType.GAP:
+                    self.outcomes[OUTCOMES[AcknowledgeType(kind)]] += span.size
+                self.version += kind != AcknowledgeType.RENEW
             at += count
 
     def release(self, member: str, settings: ShareSettings) -> bool:
@@ -495,13 +496,13 @@ def _released(span: RecordSpan, settings: ShareSettings, due: float = 0.0) -> Re
 
 def _answered(kind: int, now: float, due: float, settings: ShareSettings, span: RecordSpan) -> RecordSpan:
     """Apply an acknowledgement to a span of acquired records."""
-    if kind == Answer.ACCEPT:
+    if kind == AcknowledgeType.ACCEPT:
         return RecordSpan(span.first, span.end, ACKNOWLEDGED, span.deliveries)
-    if kind == Answer.RELEASE:
+    if kind == AcknowledgeType.RELEASE:
         return _released(span, settings, due)
-    if kind == Answer.REJECT:
+    if kind == AcknowledgeType.REJECT:
         return _given_up(span, settings)
-    if kind == Answer.RENEW:
+    if kind == AcknowledgeType.RENEW:
         return span._replace(until=now + settings.lock_s)
     return RecordSpan(span.first, span.end, ARCHIVED)
 

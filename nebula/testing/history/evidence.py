@@ -61,7 +61,7 @@ class ReaderRun:
     """Records before this offset were deleted, or committed by its group, before it began."""
 
 
-class Look(NamedTuple):
+class Observation(NamedTuple):
     """A number that somebody saw, and when."""
 
     value: int
@@ -75,7 +75,7 @@ class View:
     what: str
     """"end offset", say."""
     observer: str
-    looks: list[Look]
+    looks: list[Observation]
 
 
 @dataclass(slots=True)

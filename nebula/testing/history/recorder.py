@@ -9,7 +9,15 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 
-from nebula.testing.history.evidence import GroupReads, KnownRecord, Look, PartitionHistory, ReaderRun, View, Writer
+from nebula.testing.history.evidence import (
+    GroupReads,
+    KnownRecord,
+    Observation,
+    PartitionHistory,
+    ReaderRun,
+    View,
+    Writer,
+)
 from nebula.testing.history.judge import Violation, judge
 
 
@@ -49,9 +57,9 @@ class History:
         """A record that somebody got now. `name` is its writer's name and its number."""
         return KnownRecord(offset, *name, key, tombstone, self.now and self.now())
 
-    def look(self, value: int) -> Look:
+    def observe(self, value: int) -> Observation:
         """A number that somebody saw now."""
-        return Look(value, self.now and self.now())
+        return Observation(value, self.now and self.now())
 
 
 @dataclass(slots=True)
@@ -140,8 +148,8 @@ class RecordedTopic:
     def read_back(self, partition: int, start: int, end: int, records: Iterable[KnownRecord]) -> None:
         """Everything from the log's start to its end, when the run is over."""
         part = self.part(partition)
-        part.views.append(View("log start", "the last reader", [Look(part.start), Look(start)]))
-        part.views.append(View("end offset", "the last reader", [Look(part.end), Look(end)]))
+        part.views.append(View("log start", "the last reader", [Observation(part.start), Observation(start)]))
+        part.views.append(View("end offset", "the last reader", [Observation(part.end), Observation(end)]))
         part.start, part.stored = start, list(records)
 
     def reader(self, name: str, partition: int, first: int | None = None) -> RecordedReader:
@@ -191,7 +199,7 @@ class RecordedObserver:
 
     def __init__(self, topic: RecordedTopic, part: _Part, name: str) -> None:
         self._topic, self._part, self._name = topic, part, name
-        self._views: dict[str, list[Look]] = {}
+        self._views: dict[str, list[Observation]] = {}
 
     def ask(self) -> None:
         """Call it before a question whose answer must be as new as everything that was answered before, like ListOffsets."""
@@ -214,7 +222,7 @@ class RecordedObserver:
         if not self._topic.ended:
             if what not in self._views:
                 self._part.views.append(View(what, self._name, self._views.setdefault(what, [])))
-            self._views[what].append(self._topic.history.look(offset))
+            self._views[what].append(self._topic.history.observe(offset))
 
 
 @dataclass(slots=True)
@@ -223,7 +231,7 @@ class _Progress:
 
     reads: GroupReads
     got: set[int]
-    views: dict[str, list[Look]] = field(default_factory=dict)
+    views: dict[str, list[Observation]] = field(default_factory=dict)
 
 
 class RecordedGroup:
@@ -279,7 +287,7 @@ class RecordedGroup:
         if member not in progress.views:
             looks = progress.views.setdefault(member, [])
             self._topic.part(partition).views.append(View(f"committed offset of {self.name}", member, looks))
-        progress.views[member].append(self._topic.history.look(offset))
+        progress.views[member].append(self._topic.history.observe(offset))
         if offset >= 0:
             progress.reads.late = progress.reads.committed < 0
         progress.reads.committed = max(progress.reads.committed, offset)

@@ -41,7 +41,7 @@ def full(world: World, names: Sequence[str], _dice: Random) -> Iterator[None]:
         world.cluster.images[name].fill()
     yield
     for name in names:
-        world.cluster.images[name].make_room()
+        world.cluster.images[name].free_space()
 
 
 @contextmanager
@@ -187,7 +187,7 @@ def _is_whole(directory: str) -> bool:
         files = PartitionFiles.open(directory)
         for _batch in files.batches(check=True):
             pass
-        return not (files.damage or files.quarantined or files.needs_replay)
+        return not (files.corruptions or files.quarantined or files.needs_replay)
     except (NotALog, FileNotFoundError):
         return not os.path.exists(directory)
 

@@ -16,7 +16,7 @@ from typing import NamedTuple
 from nebula.testing.processes import ClusterFailed, eventually
 from nebula.testing.storm import disk_faults as disks
 from nebula.testing.storm.machines import CLIENTS, Way
-from nebula.testing.storm.shelter import Rights
+from nebula.testing.storm.shelter import Privileges
 from nebula.testing.storm.world import READY_S, World
 
 Break = Callable[[World, Sequence[str], Random], AbstractContextManager[object]]
@@ -91,7 +91,7 @@ def _cut(choose: Callable[[World, Sequence[str], Random], Sequence[Way]]) -> Bre
     def cut(world: World, names: Sequence[str], dice: Random) -> Iterator[None]:
         dropped = world.cluster.cut(choose(world, names, dice))
         yield
-        world.cluster.mend(dropped)
+        world.cluster.restore_links(dropped)
 
     return cut
 
@@ -138,9 +138,11 @@ FAULTS: dict[str, Fault] = {
 """By the name that the command knows."""
 
 
-def possible(rights: Rights, before: str) -> list[str]:
+def possible(privileges: Privileges, before: str) -> list[str]:
     """The faults that these privileges suffice for. An upgrade also needs an earlier version."""
-    found = [name for name, each in FAULTS.items() if each.network <= rights.network and each.mounts <= rights.mounts]
+    found = [
+        name for name, each in FAULTS.items() if each.network <= privileges.network and each.mounts <= privileges.mounts
+    ]
     return [name for name in found if before or name != "upgrade"]
 
 

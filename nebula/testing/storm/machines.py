@@ -13,7 +13,7 @@ from threading import Lock, Thread
 from nebula.ports import Ports
 from nebula.testing import fork_server
 from nebula.testing.processes import ProcessCluster
-from nebula.testing.storm.shelter import Rights, enter_network
+from nebula.testing.storm.shelter import Privileges, enter_network
 from nebula.testing.storm.tampering import Tampering, obey, prepare_nodes
 
 BRIDGE, SUBNET = "storm", "10.77.0"
@@ -36,13 +36,19 @@ class Machines(ProcessCluster):
     """Nodes as forks of one process. Their addresses are those of this storm's own network, or ports of 127.0.0.1 without one."""
 
     def __init__(
-        self, size: int, directory: str, settings: Mapping[str, str], rights: Rights, images: bool, before: str = ""
+        self,
+        size: int,
+        directory: str,
+        settings: Mapping[str, str],
+        privileges: Privileges,
+        images: bool,
+        before: str = "",
     ) -> None:
         """Make it before the storm has threads. With `images` each node has a disk that can lose its power.
 
         `before` is a directory with an earlier version of this package. The nodes begin with that one.
         """
-        self.rights = rights
+        self.privileges = privileges
         fork_server.fork_from_here(prepare_nodes)
         self._before = before
         self._cuts: list[frozenset[Way]] = []
@@ -50,12 +56,12 @@ class Machines(ProcessCluster):
         """Held from a change of the cuts until Linux has applied it. Otherwise an earlier state could be applied last, and stay."""
         # The cluster is open, and beyond this machine as far as a node can tell. An earlier version ignores a variable
         # that it does not know.
-        super().__init__(size, 5001 if rights.network else None, directory, {**settings, "INSECURE": "true"})
+        super().__init__(size, 5001 if privileges.network else None, directory, {**settings, "INSECURE": "true"})
         self.old = set(self.names if before else ())
         """The nodes that run the earlier version."""
         self.tampering = {name: Tampering(os.path.join(directory, f"{name}.orders")) for name in self.names}
         self.images = {name: Image(self.data_dir(name)) for name in self.names if images}
-        if rights.network:
+        if privileges.network:
             _ip("link", "add", BRIDGE, "type", "bridge")
             _ip("addr", "add", f"{SUBNET}.1/24", "dev", BRIDGE)
             _ip("link", "set", BRIDGE, "up")
@@ -71,20 +77,20 @@ class Machines(ProcessCluster):
             _ip("-n", name, "link", "set", device, "up")
 
     def address(self, name: str) -> str:
-        return f"{SUBNET}.{10 + self.names.index(name)}" if self.rights.network else "127.0.0.1"
+        return f"{SUBNET}.{10 + self.names.index(name)}" if self.privileges.network else "127.0.0.1"
 
     def arguments(self, name: str) -> list[str]:
         return [*super().arguments(name), "--host", self.address(name)]
 
     def command(self, name: str) -> list[str]:
-        inside = ["nsenter", f"--net={self._network(name)}"] if self.rights.network else []
+        inside = ["nsenter", f"--net={self._network(name)}"] if self.privileges.network else []
         return [*inside, *super().command(name)]
 
     def environ(self, name: str) -> dict[str, str]:
         return super().environ(name) | ({"PYTHONPATH": self._before} if name in self.old else {})
 
     def _first(self, name: str) -> fork_server.FunctionCalls:
-        inside = [(enter_network, self._network(name))] if self.rights.network else []
+        inside = [(enter_network, self._network(name))] if self.privileges.network else []
         calls = [*inside, (obey, os.path.join(self.directory, f"{name}.orders"))]
         return [(f"{call.__module__}:{call.__name__}", argument) for call, argument in calls]
 
@@ -107,7 +113,7 @@ class Machines(ProcessCluster):
         super().wait_ready(name, seconds)
 
     def _network(self, name: str) -> str:
-        return f"/run/netns/{name}" if self.rights.network else ""
+        return f"/run/netns/{name}" if self.privileges.network else ""
 
     def page(self, name: str, page: str) -> str:
         """A page of a node's HTTP port. :raises OSError: it does not answer. :raises HTTPError: it answers with an error."""
@@ -115,7 +121,7 @@ class Machines(ProcessCluster):
 
         def ask() -> None:
             try:
-                if self.rights.network:
+                if self.privileges.network:
                     enter_network(self._network(name))  # the port is on the node's own loopback
                 with urllib.request.urlopen(
                     f"http://127.0.0.1:{Ports.of(self.port(name)).http}/{page}", timeout=10
@@ -132,14 +138,14 @@ class Machines(ProcessCluster):
         return answer[0]
 
     def cut(self, ways: Iterable[Way]) -> frozenset[Way]:
-        """Drop everything that goes these ways, until `mend` gets what this returns."""
+        """Drop everything that goes these ways, until `restore_links` gets what this returns."""
         dropped = frozenset(ways)
         with self._cutting:
             self._cuts.append(dropped)
             self._filter()
         return dropped
 
-    def mend(self, dropped: frozenset[Way]) -> None:
+    def restore_links(self, dropped: frozenset[Way]) -> None:
         """Undo one `cut`."""
         with self._cutting:
             self._cuts.remove(dropped)
@@ -232,7 +238,7 @@ class Image:
                 except OSError:  # the file system needs some blocks to describe the file
                     step //= 2
 
-    def make_room(self) -> None:
+    def free_space(self) -> None:
         os.unlink(self._filler)
 
     @property

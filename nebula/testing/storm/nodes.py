@@ -41,7 +41,7 @@ class NodeWatch(Thread):
 
     def run(self) -> None:
         while not self.stop.wait(self._every_s):
-            self.look()
+            self.sample()
             for name in self._cluster.names:
                 if self._cluster.processes[name].poll() is not None and self._atlas.take_this(name):
                     self._raise(name)
@@ -53,7 +53,7 @@ class NodeWatch(Thread):
             self.ended.append(Violation("node ended", name, f"by itself, with exit code {code}"))
             self._cluster.spawn(name)
 
-    def look(self) -> None:
+    def sample(self) -> None:
         """Record the size of each node once. A node that is down is left out."""
         for name, process in self._cluster.processes.items():
             try:
@@ -104,7 +104,7 @@ def _compare(name: str, copies: Mapping[str, PartitionFiles]) -> Iterator[Violat
     start = max(files.start.log_start for files in copies.values())
     contents = {node: _batches(files, start) for node, files in copies.items()}
     for node, files in copies.items():
-        for damage in files.damage:
+        for damage in files.corruptions:
             yield Violation("damaged", f"{name} on {node}", f"{damage.segment} at byte {damage.at}: {damage.why}")
     if any(os.path.exists(LogLayout(files.directory).cleaning) for files in copies.values()):
         contents = {node: _newest(files, start) for node, files in copies.items()}

@@ -111,8 +111,8 @@ async def _make(
     again: bool = False,
     kept: bool = False,
 ) -> None:
-    told = cluster.history.topic(name)
-    topic = OperatedTopic(name, partitions, replicas, dict(configs), told, cluster.topics.groups, again, kept)
+    recorded = cluster.history.topic(name)
+    topic = OperatedTopic(name, partitions, replicas, dict(configs), recorded, cluster.topics.groups, again, kept)
     what = f"{topic.name}, {topic.partitions} partitions on {topic.replicas} nodes {topic.configs or ''}"
     with cluster.timeline.doing("create", what):
         await cluster.admin.create_topic(topic.name, topic.partitions, topic.replicas, topic.configs)
@@ -199,8 +199,8 @@ async def trim(cluster: OperatedCluster, dice: Random) -> None:
         low, high = (await cluster.admin.offsets(topic.name)).get(partition, (-1, -1))
         if high > low >= 0:
             before = dice.randint(low, high)
-            topic.told.trim(partition, before)
-            topic.told.trimmed(partition, await cluster.admin.delete_records(topic.name, partition, before))
+            topic.recorded.trim(partition, before)
+            topic.recorded.trimmed(partition, await cluster.admin.delete_records(topic.name, partition, before))
 
 
 async def configure(cluster: OperatedCluster, dice: Random) -> None:

@@ -85,7 +85,7 @@ class Reading(Thread):
             run = (
                 ConsumerRun(topic, what)
                 if partition is None
-                else ConsumerRun(topic, what, topic.told.reader(what, partition))
+                else ConsumerRun(topic, what, topic.recorded.reader(what, partition))
             )
             consumer = CONSUMERS[kind](
                 self._brokers, topic.name, partition, topic.group.name if self._grouped else None

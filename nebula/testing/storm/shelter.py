@@ -31,7 +31,7 @@ _libc = ctypes.CDLL(None, use_errno=True)
 
 
 @dataclass(frozen=True, slots=True)
-class Rights:
+class Privileges:
     """A storm's privileges on this machine."""
 
     network: bool = False
@@ -40,7 +40,7 @@ class Rights:
     """Whether the storm can mount disk images, which requires root."""
 
 
-def sheltered(work: Callable[[Rights], int]) -> int:
+def sheltered(work: Callable[[Privileges], int]) -> int:
     """Run `work` in a shelter and return its exit code. Call it before the process has threads.
 
     Where no shelter can be built, `work` runs in an ordinary child process.
@@ -85,7 +85,7 @@ def adopt_orphans() -> None:
     _call("prctl", ADOPT, 1, 0, 0, 0)
 
 
-def _shelter(work: Callable[[Rights], int], spaces: int) -> int:
+def _shelter(work: Callable[[Privileges], int], spaces: int) -> int:
     """Runs between the caller and the storm: it makes the namespaces, and waits."""
     die_with_parent(signal.SIGKILL)
     signal.signal(signal.SIGTERM, signal.SIG_DFL)
@@ -100,7 +100,7 @@ def _shelter(work: Callable[[Rights], int], spaces: int) -> int:
         elif not _furnish():
             return UNFIT
         loops = os.access("/dev/loop-control", os.W_OK) and shutil.which("mkfs.ext4") is not None
-        return work(Rights(network=spaces != 0, mounts=spaces != 0 and not spaces & USERS and loops))
+        return work(Privileges(network=spaces != 0, mounts=spaces != 0 and not spaces & USERS and loops))
 
     storm = _fork(begin)
     signal.signal(signal.SIGINT, signal.SIG_IGN)

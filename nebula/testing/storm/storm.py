@@ -185,7 +185,7 @@ class Storm:
         """Stop the nodes, and check their exit codes, logs and files."""
         self._watch.stop.set()
         self._watch.join()
-        self._watch.look()
+        self._watch.sample()
         self._timeline.note("the nodes are stopped, and their files compared")
         cluster, replicas = self._world.cluster, self._world.replicas()
         time.sleep(2)  # until followers know the last commit
@@ -274,7 +274,7 @@ def write_last(world: World) -> None:
     waiting = []
     for topic in world.topics.live():
         for partition in _offsets(world, topic):
-            number = sender.send(topic.told, b"last")
+            number = sender.send(topic.recorded, b"last")
             value = encode("last", number, 20)
             waiting.append(
                 (number, partition, world.client.publish_later(topic.name, b"last", value, partition=partition))
@@ -303,7 +303,7 @@ def read_back(world: World) -> int:
         ask_group(world, topic, "the last reader")
         for partition, (low, high) in sorted(_offsets(world, topic).items()):
             low, stored = read_all(world, topic.name, partition, low, high)
-            topic.told.read_back(partition, low, high, stored)
+            topic.recorded.read_back(partition, low, high, stored)
             count += len(stored)
     return count
 
@@ -323,7 +323,7 @@ def ask_group(world: World, topic: OperatedTopic, who: str) -> None:
 
 def ask_offsets(world: World, topic: OperatedTopic, who: str) -> None:
     """Ask where a topic's partitions begin and end, and tell the judge."""
-    observers = {partition: topic.told.observer(who, partition) for partition in range(topic.partitions)}
+    observers = {partition: topic.recorded.observer(who, partition) for partition in range(topic.partitions)}
     for observer in observers.values():
         observer.ask()
     for partition, (low, high) in world.client.offsets(topic.name).items():
@@ -448,7 +448,7 @@ class Writing(Thread):
         rows = []
         for _ in range(count):
             key = b"k%d" % self._dice.randrange(KEYS)
-            number = sender.send(topic.told, key)
+            number = sender.send(topic.recorded, key)
             rows.append((key, encode(name, number, size), partial(self._answered, topic, sender, number)))
         with self._lock:
             self.waiting += count

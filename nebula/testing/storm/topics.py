@@ -24,7 +24,7 @@ class OperatedTopic:
     partitions: int
     replicas: int
     configs: dict[str, str]
-    told: recorder.RecordedTopic
+    recorded: recorder.RecordedTopic
     """The clients' operations on the topic and their observations, for the checker."""
     groups: Iterator[int]
     """Numbers for the names of consumer groups."""
@@ -59,12 +59,12 @@ class OperatedTopic:
     def configure(self, changes: dict[str, str]) -> None:
         """Remember changes of configs. Call it before the cluster is asked for them."""
         self.configs |= changes
-        self.told.retained |= "retention.bytes" in changes or "retention.ms" in changes
-        self.told.compacted |= "compact" in changes.get("cleanup.policy", "")
+        self.recorded.retained |= "retention.bytes" in changes or "retention.ms" in changes
+        self.recorded.compacted |= "compact" in changes.get("cleanup.policy", "")
 
     def new_group(self) -> None:
         """Consumers use another group from now on. It has a name that no group had before, so that no old offset counts."""
-        self.group = self.told.group(f"readers-of-{self.name}-{next(self.groups)}")
+        self.group = self.recorded.group(f"readers-of-{self.name}-{next(self.groups)}")
 
     @contextmanager
     def reading(self, grouped: bool) -> Iterator[bool]:
@@ -132,7 +132,7 @@ class OperatedTopics:
         """Mark a topic as deleted. Call it before the cluster is asked to. False if another thread has done so already."""
         with self._lock:
             first, topic.ended = topic.ended is None, topic.ended or self._now()
-            topic.told.end()
+            topic.recorded.end()
             return first
 
     def pick(self, dice: Random) -> OperatedTopic | None:

@@ -122,12 +122,12 @@ TRANSACTORS: dict[str, Callable[[str, str], StormTransactor]] = {
 class Transacting(Thread):
     """One program: a transaction after the other, always with the same transactional id."""
 
-    def __init__(self, kind: str, bootstrap: str, told: RecordedTransactions, dice: Random) -> None:
+    def __init__(self, kind: str, bootstrap: str, recorded: RecordedTransactions, dice: Random) -> None:
         super().__init__(name=f"{kind} transactor", daemon=True)
         self.stop = Event()
         self._kind = kind
         self._brokers = bootstrap
-        self._told = told
+        self._recorded = recorded
         self._dice = dice
 
     def run(self) -> None:
@@ -149,10 +149,10 @@ class Transacting(Thread):
     def _transact(self, client: StormTransactor, name: bytes) -> None:
         partitions = [self._dice.randrange(PARTITIONS) for _ in range(self._dice.choice(SIZES))]
         commit = self._dice.random() < 0.7
-        self._told.begins(name, partitions)
+        self._recorded.begins(name, partitions)
         if commit:
-            self._told.commits(name)
-        self._told.ended(name, client.write(name, partitions, commit))
+            self._recorded.commits(name)
+        self._recorded.ended(name, client.write(name, partitions, commit))
 
 
 class CommittedReading(Thread):
@@ -182,9 +182,9 @@ class StormLedger:
     """The programs of a storm that write in transactions, and their topic."""
 
     def __init__(self, kinds: Sequence[str], bootstrap: str, dice: Callable[[str], Random]) -> None:
-        self.told = RecordedTransactions()
+        self.recorded = RecordedTransactions()
         self._reader = CommittedReading(bootstrap)
-        writers = [Transacting(kind, bootstrap, self.told, dice(f"{kind} transactor")) for kind in kinds]
+        writers = [Transacting(kind, bootstrap, self.recorded, dice(f"{kind} transactor")) for kind in kinds]
         self._programs: list[Transacting | CommittedReading] = [*writers, self._reader]
 
     def begin(self, world: World) -> None:
@@ -203,7 +203,7 @@ class StormLedger:
 
     def judge(self, world: World) -> list[Violation]:
         """Read what was committed, once every transaction has ended."""
-        outcomes = Counter(OUTCOMES[each] for each in self.told.outcomes.values())
+        outcomes = Counter(OUTCOMES[each] for each in self.recorded.outcomes.values())
         counts = ", ".join(f"{count} {outcome}" for outcome, count in sorted(outcomes.items()))
         world.timeline.note(f"the transactions are checked: {counts}")
         until = time.monotonic() + CALM_S
@@ -217,4 +217,4 @@ class StormLedger:
             f"{each.name or each.producer_id} is {each.state} in {', '.join(map(str, each.partitions))}"
             for each in still_open
         ]
-        return self.told.judge(found, self._reader.seen, names)
+        return self.recorded.judge(found, self._reader.seen, names)

@@ -15,9 +15,9 @@ TYPES = {
     "string": "str", "uuid": "bytes", "bytes": "Buffer", "bool": "bool", "float64": "float",
     "int8": "int", "int16": "int", "uint16": "int", "int32": "int", "int64": "int",
 }  # fmt: skip
-RECORDS = {"Request": "memoryview", "Answer": "list[Buffer] | Buffer"}
+RECORDS = {"Request": "memoryview", "Response": "list[Buffer] | Buffer"}
 """In a request they are a view of its frame. In an answer they may also be the chunks that a log was read in."""
-DIRECTIONS = {"request": "Request", "response": "Answer"}
+DIRECTIONS = {"request": "Request", "response": "Response"}
 
 
 def camel(name: str) -> str:

@@ -17,35 +17,35 @@ class DescribeConfigsRequest(TypedDict, total=False):
     include_documentation: bool  # v3+
 
 
-class DescribeConfigsAnswerSynonyms(TypedDict, total=False):
+class DescribeConfigsResponseSynonyms(TypedDict, total=False):
     name: str
     value: str | None
     source: int
 
 
-class DescribeConfigsAnswerConfigs(TypedDict, total=False):
+class DescribeConfigsResponseConfigs(TypedDict, total=False):
     name: str
     value: str | None
     read_only: bool
     is_default: bool  # v0-0
     config_source: int  # v1+
     is_sensitive: bool
-    synonyms: list[DescribeConfigsAnswerSynonyms]  # v1+
+    synonyms: list[DescribeConfigsResponseSynonyms]  # v1+
     config_type: int  # v3+
     documentation: str | None  # v3+
 
 
-class DescribeConfigsAnswerResults(TypedDict, total=False):
+class DescribeConfigsResponseResults(TypedDict, total=False):
     error_code: int
     error_message: str | None
     resource_type: int
     resource_name: str
-    configs: list[DescribeConfigsAnswerConfigs]
+    configs: list[DescribeConfigsResponseConfigs]
 
 
-class DescribeConfigsAnswer(TypedDict, total=False):
+class DescribeConfigsResponse(TypedDict, total=False):
     throttle_time_ms: int
-    results: list[DescribeConfigsAnswerResults]
+    results: list[DescribeConfigsResponseResults]
 
 
 class AlterConfigsRequestConfigs(TypedDict, total=False):
@@ -64,16 +64,16 @@ class AlterConfigsRequest(TypedDict, total=False):
     validate_only: bool
 
 
-class AlterConfigsAnswerResponses(TypedDict, total=False):
+class AlterConfigsResponseResponses(TypedDict, total=False):
     error_code: int
     error_message: str | None
     resource_type: int
     resource_name: str
 
 
-class AlterConfigsAnswer(TypedDict, total=False):
+class AlterConfigsResponse(TypedDict, total=False):
     throttle_time_ms: int
-    responses: list[AlterConfigsAnswerResponses]
+    responses: list[AlterConfigsResponseResponses]
 
 
 class IncrementalAlterConfigsRequestConfigs(TypedDict, total=False):
@@ -93,13 +93,13 @@ class IncrementalAlterConfigsRequest(TypedDict, total=False):
     validate_only: bool
 
 
-class IncrementalAlterConfigsAnswerResponses(TypedDict, total=False):
+class IncrementalAlterConfigsResponseResponses(TypedDict, total=False):
     error_code: int
     error_message: str | None
     resource_type: int
     resource_name: str
 
 
-class IncrementalAlterConfigsAnswer(TypedDict, total=False):
+class IncrementalAlterConfigsResponse(TypedDict, total=False):
     throttle_time_ms: int
-    responses: list[IncrementalAlterConfigsAnswerResponses]
+    responses: list[IncrementalAlterConfigsResponseResponses]

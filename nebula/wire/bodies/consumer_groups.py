@@ -23,23 +23,23 @@ class ConsumerGroupHeartbeatRequest(TypedDict, total=False):
     topic_partitions: list[ConsumerGroupHeartbeatRequestTopicPartitions] | None
 
 
-class ConsumerGroupHeartbeatAnswerTopicPartitions(TypedDict, total=False):
+class ConsumerGroupHeartbeatResponseTopicPartitions(TypedDict, total=False):
     topic_id: bytes
     partitions: list[int]
 
 
-class ConsumerGroupHeartbeatAnswerAssignment(TypedDict, total=False):
-    topic_partitions: list[ConsumerGroupHeartbeatAnswerTopicPartitions]
+class ConsumerGroupHeartbeatResponseAssignment(TypedDict, total=False):
+    topic_partitions: list[ConsumerGroupHeartbeatResponseTopicPartitions]
 
 
-class ConsumerGroupHeartbeatAnswer(TypedDict, total=False):
+class ConsumerGroupHeartbeatResponse(TypedDict, total=False):
     throttle_time_ms: int
     error_code: int
     error_message: str | None
     member_id: str | None
     member_epoch: int
     heartbeat_interval_ms: int
-    assignment: ConsumerGroupHeartbeatAnswerAssignment | None
+    assignment: ConsumerGroupHeartbeatResponseAssignment | None
 
 
 class ConsumerGroupDescribeRequest(TypedDict, total=False):
@@ -47,27 +47,27 @@ class ConsumerGroupDescribeRequest(TypedDict, total=False):
     include_authorized_operations: bool
 
 
-class ConsumerGroupDescribeAnswerTopicPartitions(TypedDict, total=False):
+class ConsumerGroupDescribeResponseTopicPartitions(TypedDict, total=False):
     topic_id: bytes
     topic_name: str
     partitions: list[int]
 
 
-class ConsumerGroupDescribeAnswerAssignment(TypedDict, total=False):
-    topic_partitions: list[ConsumerGroupDescribeAnswerTopicPartitions]
+class ConsumerGroupDescribeResponseAssignment(TypedDict, total=False):
+    topic_partitions: list[ConsumerGroupDescribeResponseTopicPartitions]
 
 
-class ConsumerGroupDescribeAnswerTargetAssignmentTopicPartitions(TypedDict, total=False):
+class ConsumerGroupDescribeResponseTargetAssignmentTopicPartitions(TypedDict, total=False):
     topic_id: bytes
     topic_name: str
     partitions: list[int]
 
 
-class ConsumerGroupDescribeAnswerTargetAssignment(TypedDict, total=False):
-    topic_partitions: list[ConsumerGroupDescribeAnswerTargetAssignmentTopicPartitions]
+class ConsumerGroupDescribeResponseTargetAssignment(TypedDict, total=False):
+    topic_partitions: list[ConsumerGroupDescribeResponseTargetAssignmentTopicPartitions]
 
 
-class ConsumerGroupDescribeAnswerMembers(TypedDict, total=False):
+class ConsumerGroupDescribeResponseMembers(TypedDict, total=False):
     member_id: str
     instance_id: str | None
     rack_id: str | None
@@ -76,12 +76,12 @@ class ConsumerGroupDescribeAnswerMembers(TypedDict, total=False):
     client_host: str
     subscribed_topic_names: list[str]
     subscribed_topic_regex: str | None
-    assignment: ConsumerGroupDescribeAnswerAssignment
-    target_assignment: ConsumerGroupDescribeAnswerTargetAssignment
+    assignment: ConsumerGroupDescribeResponseAssignment
+    target_assignment: ConsumerGroupDescribeResponseTargetAssignment
     member_type: int  # v1+
 
 
-class ConsumerGroupDescribeAnswerGroups(TypedDict, total=False):
+class ConsumerGroupDescribeResponseGroups(TypedDict, total=False):
     error_code: int
     error_message: str | None
     group_id: str
@@ -89,10 +89,10 @@ class ConsumerGroupDescribeAnswerGroups(TypedDict, total=False):
     group_epoch: int
     assignment_epoch: int
     assignor_name: str
-    members: list[ConsumerGroupDescribeAnswerMembers]
+    members: list[ConsumerGroupDescribeResponseMembers]
     authorized_operations: int
 
 
-class ConsumerGroupDescribeAnswer(TypedDict, total=False):
+class ConsumerGroupDescribeResponse(TypedDict, total=False):
     throttle_time_ms: int
-    groups: list[ConsumerGroupDescribeAnswerGroups]
+    groups: list[ConsumerGroupDescribeResponseGroups]

@@ -12,31 +12,31 @@ class ApiVersionsRequest(TypedDict, total=False):
     client_software_version: str  # v3+
 
 
-class ApiVersionsAnswerApiKeys(TypedDict, total=False):
+class ApiVersionsResponseApiKeys(TypedDict, total=False):
     api_key: int
     min_version: int
     max_version: int
 
 
-class ApiVersionsAnswerSupportedFeatures(TypedDict, total=False):
+class ApiVersionsResponseSupportedFeatures(TypedDict, total=False):
     name: str
     min_version: int
     max_version: int
 
 
-class ApiVersionsAnswerFinalizedFeatures(TypedDict, total=False):
+class ApiVersionsResponseFinalizedFeatures(TypedDict, total=False):
     name: str
     max_version_level: int
     min_version_level: int
 
 
-class ApiVersionsAnswer(TypedDict, total=False):
+class ApiVersionsResponse(TypedDict, total=False):
     error_code: int
-    api_keys: list[ApiVersionsAnswerApiKeys]
+    api_keys: list[ApiVersionsResponseApiKeys]
     throttle_time_ms: int  # v1+
-    supported_features: list[ApiVersionsAnswerSupportedFeatures]  # v3+
+    supported_features: list[ApiVersionsResponseSupportedFeatures]  # v3+
     finalized_features_epoch: int  # v3+
-    finalized_features: list[ApiVersionsAnswerFinalizedFeatures]  # v3+
+    finalized_features: list[ApiVersionsResponseFinalizedFeatures]  # v3+
     zk_migration_ready: bool  # v3+
 
 
@@ -52,14 +52,14 @@ class MetadataRequest(TypedDict, total=False):
     include_topic_authorized_operations: bool  # v8+
 
 
-class MetadataAnswerBrokers(TypedDict, total=False):
+class MetadataResponseBrokers(TypedDict, total=False):
     node_id: int
     host: str
     port: int
     rack: str | None  # v1+
 
 
-class MetadataAnswerPartitions(TypedDict, total=False):
+class MetadataResponsePartitions(TypedDict, total=False):
     error_code: int
     partition_index: int
     leader_id: int
@@ -69,21 +69,21 @@ class MetadataAnswerPartitions(TypedDict, total=False):
     offline_replicas: list[int]  # v5+
 
 
-class MetadataAnswerTopics(TypedDict, total=False):
+class MetadataResponseTopics(TypedDict, total=False):
     error_code: int
     name: str | None
     topic_id: bytes  # v10+
     is_internal: bool  # v1+
-    partitions: list[MetadataAnswerPartitions]
+    partitions: list[MetadataResponsePartitions]
     topic_authorized_operations: int  # v8+
 
 
-class MetadataAnswer(TypedDict, total=False):
+class MetadataResponse(TypedDict, total=False):
     throttle_time_ms: int  # v3+
-    brokers: list[MetadataAnswerBrokers]
+    brokers: list[MetadataResponseBrokers]
     cluster_id: str | None  # v2+
     controller_id: int  # v1+
-    topics: list[MetadataAnswerTopics]
+    topics: list[MetadataResponseTopics]
     cluster_authorized_operations: int  # v8-10
     error_code: int  # v13+
 
@@ -106,44 +106,44 @@ class ProduceRequest(TypedDict, total=False):
     topic_data: list[ProduceRequestTopicData]
 
 
-class ProduceAnswerRecordErrors(TypedDict, total=False):
+class ProduceResponseRecordErrors(TypedDict, total=False):
     batch_index: int
     batch_index_error_message: str | None  # v8+
 
 
-class ProduceAnswerCurrentLeader(TypedDict, total=False):
+class ProduceResponseCurrentLeader(TypedDict, total=False):
     leader_id: int
     leader_epoch: int
 
 
-class ProduceAnswerPartitionResponses(TypedDict, total=False):
+class ProduceResponsePartitionResponses(TypedDict, total=False):
     index: int
     error_code: int
     base_offset: int
     log_append_time_ms: int  # v2+
     log_start_offset: int  # v5+
-    record_errors: list[ProduceAnswerRecordErrors]  # v8+
+    record_errors: list[ProduceResponseRecordErrors]  # v8+
     error_message: str | None  # v8+
-    current_leader: ProduceAnswerCurrentLeader  # v10+
+    current_leader: ProduceResponseCurrentLeader  # v10+
 
 
-class ProduceAnswerResponses(TypedDict, total=False):
+class ProduceResponseResponses(TypedDict, total=False):
     name: str  # v0-12
     topic_id: bytes  # v13+
-    partition_responses: list[ProduceAnswerPartitionResponses]
+    partition_responses: list[ProduceResponsePartitionResponses]
 
 
-class ProduceAnswerNodeEndpoints(TypedDict, total=False):
+class ProduceResponseNodeEndpoints(TypedDict, total=False):
     node_id: int
     host: str
     port: int
     rack: str | None  # v10+
 
 
-class ProduceAnswer(TypedDict, total=False):
-    responses: list[ProduceAnswerResponses]
+class ProduceResponse(TypedDict, total=False):
+    responses: list[ProduceResponseResponses]
     throttle_time_ms: int  # v1+
-    node_endpoints: list[ProduceAnswerNodeEndpoints]  # v10+
+    node_endpoints: list[ProduceResponseNodeEndpoints]  # v10+
 
 
 class FetchRequestReplicaState(TypedDict, total=False):
@@ -189,59 +189,59 @@ class FetchRequest(TypedDict, total=False):
     rack_id: str  # v11+
 
 
-class FetchAnswerDivergingEpoch(TypedDict, total=False):
+class FetchResponseDivergingEpoch(TypedDict, total=False):
     epoch: int
     end_offset: int
 
 
-class FetchAnswerCurrentLeader(TypedDict, total=False):
+class FetchResponseCurrentLeader(TypedDict, total=False):
     leader_id: int
     leader_epoch: int
 
 
-class FetchAnswerSnapshotId(TypedDict, total=False):
+class FetchResponseSnapshotId(TypedDict, total=False):
     end_offset: int
     epoch: int
 
 
-class FetchAnswerAbortedTransactions(TypedDict, total=False):
+class FetchResponseAbortedTransactions(TypedDict, total=False):
     producer_id: int
     first_offset: int
 
 
-class FetchAnswerPartitions(TypedDict, total=False):
+class FetchResponsePartitions(TypedDict, total=False):
     partition_index: int
     error_code: int
     high_watermark: int
     last_stable_offset: int  # v4+
     log_start_offset: int  # v5+
-    diverging_epoch: FetchAnswerDivergingEpoch  # v12+
-    current_leader: FetchAnswerCurrentLeader  # v12+
-    snapshot_id: FetchAnswerSnapshotId  # v12+
-    aborted_transactions: list[FetchAnswerAbortedTransactions] | None  # v4+
+    diverging_epoch: FetchResponseDivergingEpoch  # v12+
+    current_leader: FetchResponseCurrentLeader  # v12+
+    snapshot_id: FetchResponseSnapshotId  # v12+
+    aborted_transactions: list[FetchResponseAbortedTransactions] | None  # v4+
     preferred_read_replica: int  # v11+
     records: list[Buffer] | Buffer | None
 
 
-class FetchAnswerResponses(TypedDict, total=False):
+class FetchResponseResponses(TypedDict, total=False):
     topic: str  # v0-12
     topic_id: bytes  # v13+
-    partitions: list[FetchAnswerPartitions]
+    partitions: list[FetchResponsePartitions]
 
 
-class FetchAnswerNodeEndpoints(TypedDict, total=False):
+class FetchResponseNodeEndpoints(TypedDict, total=False):
     node_id: int
     host: str
     port: int
     rack: str | None  # v16+
 
 
-class FetchAnswer(TypedDict, total=False):
+class FetchResponse(TypedDict, total=False):
     throttle_time_ms: int  # v1+
     error_code: int  # v7+
     session_id: int  # v7+
-    responses: list[FetchAnswerResponses]
-    node_endpoints: list[FetchAnswerNodeEndpoints]  # v16+
+    responses: list[FetchResponseResponses]
+    node_endpoints: list[FetchResponseNodeEndpoints]  # v16+
 
 
 class ListOffsetsRequestPartitions(TypedDict, total=False):
@@ -262,7 +262,7 @@ class ListOffsetsRequest(TypedDict, total=False):
     timeout_ms: int  # v10+
 
 
-class ListOffsetsAnswerPartitions(TypedDict, total=False):
+class ListOffsetsResponsePartitions(TypedDict, total=False):
     partition_index: int
     error_code: int
     timestamp: int  # v1+
@@ -270,14 +270,14 @@ class ListOffsetsAnswerPartitions(TypedDict, total=False):
     leader_epoch: int  # v4+
 
 
-class ListOffsetsAnswerTopics(TypedDict, total=False):
+class ListOffsetsResponseTopics(TypedDict, total=False):
     name: str
-    partitions: list[ListOffsetsAnswerPartitions]
+    partitions: list[ListOffsetsResponsePartitions]
 
 
-class ListOffsetsAnswer(TypedDict, total=False):
+class ListOffsetsResponse(TypedDict, total=False):
     throttle_time_ms: int  # v2+
-    topics: list[ListOffsetsAnswerTopics]
+    topics: list[ListOffsetsResponseTopics]
 
 
 class FindCoordinatorRequest(TypedDict, total=False):
@@ -286,7 +286,7 @@ class FindCoordinatorRequest(TypedDict, total=False):
     coordinator_keys: list[str]  # v4+
 
 
-class FindCoordinatorAnswerCoordinators(TypedDict, total=False):
+class FindCoordinatorResponseCoordinators(TypedDict, total=False):
     key: str
     node_id: int
     host: str
@@ -295,14 +295,14 @@ class FindCoordinatorAnswerCoordinators(TypedDict, total=False):
     error_message: str | None  # v4+
 
 
-class FindCoordinatorAnswer(TypedDict, total=False):
+class FindCoordinatorResponse(TypedDict, total=False):
     throttle_time_ms: int  # v1+
     error_code: int  # v0-3
     error_message: str | None  # v1-3
     node_id: int  # v0-3
     host: str  # v0-3
     port: int  # v0-3
-    coordinators: list[FindCoordinatorAnswerCoordinators]  # v4+
+    coordinators: list[FindCoordinatorResponseCoordinators]  # v4+
 
 
 class InitProducerIdRequest(TypedDict, total=False):
@@ -312,7 +312,7 @@ class InitProducerIdRequest(TypedDict, total=False):
     producer_epoch: int  # v3+
 
 
-class InitProducerIdAnswer(TypedDict, total=False):
+class InitProducerIdResponse(TypedDict, total=False):
     throttle_time_ms: int
     error_code: int
     producer_id: int
@@ -335,21 +335,21 @@ class OffsetForLeaderEpochRequest(TypedDict, total=False):
     topics: list[OffsetForLeaderEpochRequestTopics]
 
 
-class OffsetForLeaderEpochAnswerPartitions(TypedDict, total=False):
+class OffsetForLeaderEpochResponsePartitions(TypedDict, total=False):
     error_code: int
     partition: int
     leader_epoch: int  # v1+
     end_offset: int
 
 
-class OffsetForLeaderEpochAnswerTopics(TypedDict, total=False):
+class OffsetForLeaderEpochResponseTopics(TypedDict, total=False):
     topic: str
-    partitions: list[OffsetForLeaderEpochAnswerPartitions]
+    partitions: list[OffsetForLeaderEpochResponsePartitions]
 
 
-class OffsetForLeaderEpochAnswer(TypedDict, total=False):
+class OffsetForLeaderEpochResponse(TypedDict, total=False):
     throttle_time_ms: int  # v2+
-    topics: list[OffsetForLeaderEpochAnswerTopics]
+    topics: list[OffsetForLeaderEpochResponseTopics]
 
 
 class DescribeClusterRequest(TypedDict, total=False):
@@ -358,7 +358,7 @@ class DescribeClusterRequest(TypedDict, total=False):
     include_fenced_brokers: bool  # v2+
 
 
-class DescribeClusterAnswerBrokers(TypedDict, total=False):
+class DescribeClusterResponseBrokers(TypedDict, total=False):
     broker_id: int
     host: str
     port: int
@@ -366,12 +366,12 @@ class DescribeClusterAnswerBrokers(TypedDict, total=False):
     is_fenced: bool  # v2+
 
 
-class DescribeClusterAnswer(TypedDict, total=False):
+class DescribeClusterResponse(TypedDict, total=False):
     throttle_time_ms: int
     error_code: int
     error_message: str | None
     endpoint_type: int  # v1+
     cluster_id: str
     controller_id: int
-    brokers: list[DescribeClusterAnswerBrokers]
+    brokers: list[DescribeClusterResponseBrokers]
     cluster_authorized_operations: int

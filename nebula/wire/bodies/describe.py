@@ -20,7 +20,7 @@ class DescribeTopicPartitionsRequest(TypedDict, total=False):
     cursor: DescribeTopicPartitionsRequestCursor | None
 
 
-class DescribeTopicPartitionsAnswerPartitions(TypedDict, total=False):
+class DescribeTopicPartitionsResponsePartitions(TypedDict, total=False):
     error_code: int
     partition_index: int
     leader_id: int
@@ -32,24 +32,24 @@ class DescribeTopicPartitionsAnswerPartitions(TypedDict, total=False):
     offline_replicas: list[int]
 
 
-class DescribeTopicPartitionsAnswerTopics(TypedDict, total=False):
+class DescribeTopicPartitionsResponseTopics(TypedDict, total=False):
     error_code: int
     name: str | None
     topic_id: bytes
     is_internal: bool
-    partitions: list[DescribeTopicPartitionsAnswerPartitions]
+    partitions: list[DescribeTopicPartitionsResponsePartitions]
     topic_authorized_operations: int
 
 
-class DescribeTopicPartitionsAnswerNextCursor(TypedDict, total=False):
+class DescribeTopicPartitionsResponseNextCursor(TypedDict, total=False):
     topic_name: str
     partition_index: int
 
 
-class DescribeTopicPartitionsAnswer(TypedDict, total=False):
+class DescribeTopicPartitionsResponse(TypedDict, total=False):
     throttle_time_ms: int
-    topics: list[DescribeTopicPartitionsAnswerTopics]
-    next_cursor: DescribeTopicPartitionsAnswerNextCursor | None
+    topics: list[DescribeTopicPartitionsResponseTopics]
+    next_cursor: DescribeTopicPartitionsResponseNextCursor | None
 
 
 class DescribeLogDirsRequestTopics(TypedDict, total=False):
@@ -61,31 +61,31 @@ class DescribeLogDirsRequest(TypedDict, total=False):
     topics: list[DescribeLogDirsRequestTopics] | None
 
 
-class DescribeLogDirsAnswerPartitions(TypedDict, total=False):
+class DescribeLogDirsResponsePartitions(TypedDict, total=False):
     partition_index: int
     partition_size: int
     offset_lag: int
     is_future_key: bool
 
 
-class DescribeLogDirsAnswerTopics(TypedDict, total=False):
+class DescribeLogDirsResponseTopics(TypedDict, total=False):
     name: str
-    partitions: list[DescribeLogDirsAnswerPartitions]
+    partitions: list[DescribeLogDirsResponsePartitions]
 
 
-class DescribeLogDirsAnswerResults(TypedDict, total=False):
+class DescribeLogDirsResponseResults(TypedDict, total=False):
     error_code: int
     log_dir: str
-    topics: list[DescribeLogDirsAnswerTopics]
+    topics: list[DescribeLogDirsResponseTopics]
     total_bytes: int  # v4+
     usable_bytes: int  # v4+
     is_cordoned: bool  # v5+
 
 
-class DescribeLogDirsAnswer(TypedDict, total=False):
+class DescribeLogDirsResponse(TypedDict, total=False):
     throttle_time_ms: int
     error_code: int  # v3+
-    results: list[DescribeLogDirsAnswerResults]
+    results: list[DescribeLogDirsResponseResults]
 
 
 class AlterReplicaLogDirsRequestTopics(TypedDict, total=False):
@@ -102,19 +102,19 @@ class AlterReplicaLogDirsRequest(TypedDict, total=False):
     dirs: list[AlterReplicaLogDirsRequestDirs]
 
 
-class AlterReplicaLogDirsAnswerPartitions(TypedDict, total=False):
+class AlterReplicaLogDirsResponsePartitions(TypedDict, total=False):
     partition_index: int
     error_code: int
 
 
-class AlterReplicaLogDirsAnswerResults(TypedDict, total=False):
+class AlterReplicaLogDirsResponseResults(TypedDict, total=False):
     topic_name: str
-    partitions: list[AlterReplicaLogDirsAnswerPartitions]
+    partitions: list[AlterReplicaLogDirsResponsePartitions]
 
 
-class AlterReplicaLogDirsAnswer(TypedDict, total=False):
+class AlterReplicaLogDirsResponse(TypedDict, total=False):
     throttle_time_ms: int
-    results: list[AlterReplicaLogDirsAnswerResults]
+    results: list[AlterReplicaLogDirsResponseResults]
 
 
 class DescribeProducersRequestTopics(TypedDict, total=False):
@@ -126,7 +126,7 @@ class DescribeProducersRequest(TypedDict, total=False):
     topics: list[DescribeProducersRequestTopics]
 
 
-class DescribeProducersAnswerActiveProducers(TypedDict, total=False):
+class DescribeProducersResponseActiveProducers(TypedDict, total=False):
     producer_id: int
     producer_epoch: int
     last_sequence: int
@@ -135,36 +135,36 @@ class DescribeProducersAnswerActiveProducers(TypedDict, total=False):
     current_txn_start_offset: int
 
 
-class DescribeProducersAnswerPartitions(TypedDict, total=False):
+class DescribeProducersResponsePartitions(TypedDict, total=False):
     partition_index: int
     error_code: int
     error_message: str | None
-    active_producers: list[DescribeProducersAnswerActiveProducers]
+    active_producers: list[DescribeProducersResponseActiveProducers]
 
 
-class DescribeProducersAnswerTopics(TypedDict, total=False):
+class DescribeProducersResponseTopics(TypedDict, total=False):
     name: str
-    partitions: list[DescribeProducersAnswerPartitions]
+    partitions: list[DescribeProducersResponsePartitions]
 
 
-class DescribeProducersAnswer(TypedDict, total=False):
+class DescribeProducersResponse(TypedDict, total=False):
     throttle_time_ms: int
-    topics: list[DescribeProducersAnswerTopics]
+    topics: list[DescribeProducersResponseTopics]
 
 
 class ListConfigResourcesRequest(TypedDict, total=False):
     resource_types: list[int]  # v1+
 
 
-class ListConfigResourcesAnswerConfigResources(TypedDict, total=False):
+class ListConfigResourcesResponseConfigResources(TypedDict, total=False):
     resource_name: str
     resource_type: int  # v1+
 
 
-class ListConfigResourcesAnswer(TypedDict, total=False):
+class ListConfigResourcesResponse(TypedDict, total=False):
     throttle_time_ms: int
     error_code: int
-    config_resources: list[ListConfigResourcesAnswerConfigResources]
+    config_resources: list[ListConfigResourcesResponseConfigResources]
 
 
 class UpdateFeaturesRequestFeatureUpdates(TypedDict, total=False):
@@ -180,24 +180,24 @@ class UpdateFeaturesRequest(TypedDict, total=False):
     validate_only: bool  # v1+
 
 
-class UpdateFeaturesAnswerResults(TypedDict, total=False):
+class UpdateFeaturesResponseResults(TypedDict, total=False):
     feature: str
     error_code: int
     error_message: str | None
 
 
-class UpdateFeaturesAnswer(TypedDict, total=False):
+class UpdateFeaturesResponse(TypedDict, total=False):
     throttle_time_ms: int
     error_code: int
     error_message: str | None
-    results: list[UpdateFeaturesAnswerResults]  # v0-1
+    results: list[UpdateFeaturesResponseResults]  # v0-1
 
 
 class UnregisterBrokerRequest(TypedDict, total=False):
     broker_id: int
 
 
-class UnregisterBrokerAnswer(TypedDict, total=False):
+class UnregisterBrokerResponse(TypedDict, total=False):
     throttle_time_ms: int
     error_code: int
     error_message: str | None

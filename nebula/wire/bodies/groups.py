@@ -29,20 +29,20 @@ class OffsetCommitRequest(TypedDict, total=False):
     topics: list[OffsetCommitRequestTopics]
 
 
-class OffsetCommitAnswerPartitions(TypedDict, total=False):
+class OffsetCommitResponsePartitions(TypedDict, total=False):
     partition_index: int
     error_code: int
 
 
-class OffsetCommitAnswerTopics(TypedDict, total=False):
+class OffsetCommitResponseTopics(TypedDict, total=False):
     name: str  # v0-9
     topic_id: bytes  # v10+
-    partitions: list[OffsetCommitAnswerPartitions]
+    partitions: list[OffsetCommitResponsePartitions]
 
 
-class OffsetCommitAnswer(TypedDict, total=False):
+class OffsetCommitResponse(TypedDict, total=False):
     throttle_time_ms: int  # v3+
-    topics: list[OffsetCommitAnswerTopics]
+    topics: list[OffsetCommitResponseTopics]
 
 
 class OffsetFetchRequestTopics(TypedDict, total=False):
@@ -70,7 +70,7 @@ class OffsetFetchRequest(TypedDict, total=False):
     require_stable: bool  # v7+
 
 
-class OffsetFetchAnswerPartitions(TypedDict, total=False):
+class OffsetFetchResponsePartitions(TypedDict, total=False):
     partition_index: int
     committed_offset: int
     committed_leader_epoch: int  # v5+
@@ -78,12 +78,12 @@ class OffsetFetchAnswerPartitions(TypedDict, total=False):
     error_code: int
 
 
-class OffsetFetchAnswerTopics(TypedDict, total=False):
+class OffsetFetchResponseTopics(TypedDict, total=False):
     name: str
-    partitions: list[OffsetFetchAnswerPartitions]
+    partitions: list[OffsetFetchResponsePartitions]
 
 
-class OffsetFetchAnswerGroupsTopicsPartitions(TypedDict, total=False):
+class OffsetFetchResponseGroupsTopicsPartitions(TypedDict, total=False):
     partition_index: int
     committed_offset: int
     committed_leader_epoch: int  # v5+
@@ -91,23 +91,23 @@ class OffsetFetchAnswerGroupsTopicsPartitions(TypedDict, total=False):
     error_code: int
 
 
-class OffsetFetchAnswerGroupsTopics(TypedDict, total=False):
+class OffsetFetchResponseGroupsTopics(TypedDict, total=False):
     name: str  # v0-9
     topic_id: bytes  # v10+
-    partitions: list[OffsetFetchAnswerGroupsTopicsPartitions]
+    partitions: list[OffsetFetchResponseGroupsTopicsPartitions]
 
 
-class OffsetFetchAnswerGroups(TypedDict, total=False):
+class OffsetFetchResponseGroups(TypedDict, total=False):
     group_id: str
-    topics: list[OffsetFetchAnswerGroupsTopics]
+    topics: list[OffsetFetchResponseGroupsTopics]
     error_code: int
 
 
-class OffsetFetchAnswer(TypedDict, total=False):
+class OffsetFetchResponse(TypedDict, total=False):
     throttle_time_ms: int  # v3+
-    topics: list[OffsetFetchAnswerTopics]  # v0-7
+    topics: list[OffsetFetchResponseTopics]  # v0-7
     error_code: int  # v2-7
-    groups: list[OffsetFetchAnswerGroups]  # v8+
+    groups: list[OffsetFetchResponseGroups]  # v8+
 
 
 class JoinGroupRequestProtocols(TypedDict, total=False):
@@ -126,13 +126,13 @@ class JoinGroupRequest(TypedDict, total=False):
     reason: str | None  # v8+
 
 
-class JoinGroupAnswerMembers(TypedDict, total=False):
+class JoinGroupResponseMembers(TypedDict, total=False):
     member_id: str
     group_instance_id: str | None  # v5+
     metadata: Buffer
 
 
-class JoinGroupAnswer(TypedDict, total=False):
+class JoinGroupResponse(TypedDict, total=False):
     throttle_time_ms: int  # v2+
     error_code: int
     generation_id: int
@@ -141,7 +141,7 @@ class JoinGroupAnswer(TypedDict, total=False):
     leader: str
     skip_assignment: bool  # v9+
     member_id: str
-    members: list[JoinGroupAnswerMembers]
+    members: list[JoinGroupResponseMembers]
 
 
 class HeartbeatRequest(TypedDict, total=False):
@@ -151,7 +151,7 @@ class HeartbeatRequest(TypedDict, total=False):
     group_instance_id: str | None  # v3+
 
 
-class HeartbeatAnswer(TypedDict, total=False):
+class HeartbeatResponse(TypedDict, total=False):
     throttle_time_ms: int  # v1+
     error_code: int
 
@@ -168,16 +168,16 @@ class LeaveGroupRequest(TypedDict, total=False):
     members: list[LeaveGroupRequestMembers]  # v3+
 
 
-class LeaveGroupAnswerMembers(TypedDict, total=False):
+class LeaveGroupResponseMembers(TypedDict, total=False):
     member_id: str
     group_instance_id: str | None  # v3+
     error_code: int
 
 
-class LeaveGroupAnswer(TypedDict, total=False):
+class LeaveGroupResponse(TypedDict, total=False):
     throttle_time_ms: int  # v1+
     error_code: int
-    members: list[LeaveGroupAnswerMembers]  # v3+
+    members: list[LeaveGroupResponseMembers]  # v3+
 
 
 class SyncGroupRequestAssignments(TypedDict, total=False):
@@ -195,7 +195,7 @@ class SyncGroupRequest(TypedDict, total=False):
     assignments: list[SyncGroupRequestAssignments]
 
 
-class SyncGroupAnswer(TypedDict, total=False):
+class SyncGroupResponse(TypedDict, total=False):
     throttle_time_ms: int  # v1+
     error_code: int
     protocol_type: str | None  # v5+
@@ -208,7 +208,7 @@ class DescribeGroupsRequest(TypedDict, total=False):
     include_authorized_operations: bool  # v3+
 
 
-class DescribeGroupsAnswerMembers(TypedDict, total=False):
+class DescribeGroupsResponseMembers(TypedDict, total=False):
     member_id: str
     group_instance_id: str | None  # v4+
     client_id: str
@@ -217,20 +217,20 @@ class DescribeGroupsAnswerMembers(TypedDict, total=False):
     member_assignment: Buffer
 
 
-class DescribeGroupsAnswerGroups(TypedDict, total=False):
+class DescribeGroupsResponseGroups(TypedDict, total=False):
     error_code: int
     error_message: str | None  # v6+
     group_id: str
     group_state: str
     protocol_type: str
     protocol_data: str
-    members: list[DescribeGroupsAnswerMembers]
+    members: list[DescribeGroupsResponseMembers]
     authorized_operations: int  # v3+
 
 
-class DescribeGroupsAnswer(TypedDict, total=False):
+class DescribeGroupsResponse(TypedDict, total=False):
     throttle_time_ms: int  # v1+
-    groups: list[DescribeGroupsAnswerGroups]
+    groups: list[DescribeGroupsResponseGroups]
 
 
 class ListGroupsRequest(TypedDict, total=False):
@@ -238,31 +238,31 @@ class ListGroupsRequest(TypedDict, total=False):
     types_filter: list[str]  # v5+
 
 
-class ListGroupsAnswerGroups(TypedDict, total=False):
+class ListGroupsResponseGroups(TypedDict, total=False):
     group_id: str
     protocol_type: str
     group_state: str  # v4+
     group_type: str  # v5+
 
 
-class ListGroupsAnswer(TypedDict, total=False):
+class ListGroupsResponse(TypedDict, total=False):
     throttle_time_ms: int  # v1+
     error_code: int
-    groups: list[ListGroupsAnswerGroups]
+    groups: list[ListGroupsResponseGroups]
 
 
 class DeleteGroupsRequest(TypedDict, total=False):
     groups_names: list[str]
 
 
-class DeleteGroupsAnswerResults(TypedDict, total=False):
+class DeleteGroupsResponseResults(TypedDict, total=False):
     group_id: str
     error_code: int
 
 
-class DeleteGroupsAnswer(TypedDict, total=False):
+class DeleteGroupsResponse(TypedDict, total=False):
     throttle_time_ms: int
-    results: list[DeleteGroupsAnswerResults]
+    results: list[DeleteGroupsResponseResults]
 
 
 class OffsetDeleteRequestPartitions(TypedDict, total=False):
@@ -279,17 +279,17 @@ class OffsetDeleteRequest(TypedDict, total=False):
     topics: list[OffsetDeleteRequestTopics]
 
 
-class OffsetDeleteAnswerPartitions(TypedDict, total=False):
+class OffsetDeleteResponsePartitions(TypedDict, total=False):
     partition_index: int
     error_code: int
 
 
-class OffsetDeleteAnswerTopics(TypedDict, total=False):
+class OffsetDeleteResponseTopics(TypedDict, total=False):
     name: str
-    partitions: list[OffsetDeleteAnswerPartitions]
+    partitions: list[OffsetDeleteResponsePartitions]
 
 
-class OffsetDeleteAnswer(TypedDict, total=False):
+class OffsetDeleteResponse(TypedDict, total=False):
     error_code: int
     throttle_time_ms: int
-    topics: list[OffsetDeleteAnswerTopics]
+    topics: list[OffsetDeleteResponseTopics]

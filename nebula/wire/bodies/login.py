@@ -11,7 +11,7 @@ class SaslHandshakeRequest(TypedDict, total=False):
     mechanism: str
 
 
-class SaslHandshakeAnswer(TypedDict, total=False):
+class SaslHandshakeResponse(TypedDict, total=False):
     error_code: int
     mechanisms: list[str]
 
@@ -20,7 +20,7 @@ class SaslAuthenticateRequest(TypedDict, total=False):
     auth_bytes: Buffer
 
 
-class SaslAuthenticateAnswer(TypedDict, total=False):
+class SaslAuthenticateResponse(TypedDict, total=False):
     error_code: int
     error_message: str | None
     auth_bytes: Buffer
@@ -45,12 +45,12 @@ class AlterUserScramCredentialsRequest(TypedDict, total=False):
     upsertions: list[AlterUserScramCredentialsRequestUpsertions]
 
 
-class AlterUserScramCredentialsAnswerResults(TypedDict, total=False):
+class AlterUserScramCredentialsResponseResults(TypedDict, total=False):
     user: str
     error_code: int
     error_message: str | None
 
 
-class AlterUserScramCredentialsAnswer(TypedDict, total=False):
+class AlterUserScramCredentialsResponse(TypedDict, total=False):
     throttle_time_ms: int
-    results: list[AlterUserScramCredentialsAnswerResults]
+    results: list[AlterUserScramCredentialsResponseResults]

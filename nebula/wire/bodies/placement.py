@@ -21,15 +21,15 @@ class CreatePartitionsRequest(TypedDict, total=False):
     validate_only: bool
 
 
-class CreatePartitionsAnswerResults(TypedDict, total=False):
+class CreatePartitionsResponseResults(TypedDict, total=False):
     name: str
     error_code: int
     error_message: str | None
 
 
-class CreatePartitionsAnswer(TypedDict, total=False):
+class CreatePartitionsResponse(TypedDict, total=False):
     throttle_time_ms: int
-    results: list[CreatePartitionsAnswerResults]
+    results: list[CreatePartitionsResponseResults]
 
 
 class ElectLeadersRequestTopicPartitions(TypedDict, total=False):
@@ -43,21 +43,21 @@ class ElectLeadersRequest(TypedDict, total=False):
     timeout_ms: int
 
 
-class ElectLeadersAnswerPartitionResult(TypedDict, total=False):
+class ElectLeadersResponsePartitionResult(TypedDict, total=False):
     partition_id: int
     error_code: int
     error_message: str | None
 
 
-class ElectLeadersAnswerReplicaElectionResults(TypedDict, total=False):
+class ElectLeadersResponseReplicaElectionResults(TypedDict, total=False):
     topic: str
-    partition_result: list[ElectLeadersAnswerPartitionResult]
+    partition_result: list[ElectLeadersResponsePartitionResult]
 
 
-class ElectLeadersAnswer(TypedDict, total=False):
+class ElectLeadersResponse(TypedDict, total=False):
     throttle_time_ms: int
     error_code: int  # v1+
-    replica_election_results: list[ElectLeadersAnswerReplicaElectionResults]
+    replica_election_results: list[ElectLeadersResponseReplicaElectionResults]
 
 
 class AlterPartitionReassignmentsRequestPartitions(TypedDict, total=False):
@@ -76,23 +76,23 @@ class AlterPartitionReassignmentsRequest(TypedDict, total=False):
     topics: list[AlterPartitionReassignmentsRequestTopics]
 
 
-class AlterPartitionReassignmentsAnswerPartitions(TypedDict, total=False):
+class AlterPartitionReassignmentsResponsePartitions(TypedDict, total=False):
     partition_index: int
     error_code: int
     error_message: str | None
 
 
-class AlterPartitionReassignmentsAnswerResponses(TypedDict, total=False):
+class AlterPartitionReassignmentsResponseResponses(TypedDict, total=False):
     name: str
-    partitions: list[AlterPartitionReassignmentsAnswerPartitions]
+    partitions: list[AlterPartitionReassignmentsResponsePartitions]
 
 
-class AlterPartitionReassignmentsAnswer(TypedDict, total=False):
+class AlterPartitionReassignmentsResponse(TypedDict, total=False):
     throttle_time_ms: int
     allow_replication_factor_change: bool  # v1+
     error_code: int
     error_message: str | None
-    responses: list[AlterPartitionReassignmentsAnswerResponses]
+    responses: list[AlterPartitionReassignmentsResponseResponses]
 
 
 class ListPartitionReassignmentsRequestTopics(TypedDict, total=False):
@@ -105,23 +105,23 @@ class ListPartitionReassignmentsRequest(TypedDict, total=False):
     topics: list[ListPartitionReassignmentsRequestTopics] | None
 
 
-class ListPartitionReassignmentsAnswerPartitions(TypedDict, total=False):
+class ListPartitionReassignmentsResponsePartitions(TypedDict, total=False):
     partition_index: int
     replicas: list[int]
     adding_replicas: list[int]
     removing_replicas: list[int]
 
 
-class ListPartitionReassignmentsAnswerTopics(TypedDict, total=False):
+class ListPartitionReassignmentsResponseTopics(TypedDict, total=False):
     name: str
-    partitions: list[ListPartitionReassignmentsAnswerPartitions]
+    partitions: list[ListPartitionReassignmentsResponsePartitions]
 
 
-class ListPartitionReassignmentsAnswer(TypedDict, total=False):
+class ListPartitionReassignmentsResponse(TypedDict, total=False):
     throttle_time_ms: int
     error_code: int
     error_message: str | None
-    topics: list[ListPartitionReassignmentsAnswerTopics]
+    topics: list[ListPartitionReassignmentsResponseTopics]
 
 
 class DescribeQuorumRequestPartitions(TypedDict, total=False):
@@ -137,7 +137,7 @@ class DescribeQuorumRequest(TypedDict, total=False):
     topics: list[DescribeQuorumRequestTopics]
 
 
-class DescribeQuorumAnswerCurrentVoters(TypedDict, total=False):
+class DescribeQuorumResponseCurrentVoters(TypedDict, total=False):
     replica_id: int
     replica_directory_id: bytes  # v2+
     log_end_offset: int
@@ -145,7 +145,7 @@ class DescribeQuorumAnswerCurrentVoters(TypedDict, total=False):
     last_caught_up_timestamp: int  # v1+
 
 
-class DescribeQuorumAnswerObservers(TypedDict, total=False):
+class DescribeQuorumResponseObservers(TypedDict, total=False):
     replica_id: int
     replica_directory_id: bytes  # v2+
     log_end_offset: int
@@ -153,35 +153,35 @@ class DescribeQuorumAnswerObservers(TypedDict, total=False):
     last_caught_up_timestamp: int  # v1+
 
 
-class DescribeQuorumAnswerPartitions(TypedDict, total=False):
+class DescribeQuorumResponsePartitions(TypedDict, total=False):
     partition_index: int
     error_code: int
     error_message: str | None  # v2+
     leader_id: int
     leader_epoch: int
     high_watermark: int
-    current_voters: list[DescribeQuorumAnswerCurrentVoters]
-    observers: list[DescribeQuorumAnswerObservers]
+    current_voters: list[DescribeQuorumResponseCurrentVoters]
+    observers: list[DescribeQuorumResponseObservers]
 
 
-class DescribeQuorumAnswerTopics(TypedDict, total=False):
+class DescribeQuorumResponseTopics(TypedDict, total=False):
     topic_name: str
-    partitions: list[DescribeQuorumAnswerPartitions]
+    partitions: list[DescribeQuorumResponsePartitions]
 
 
-class DescribeQuorumAnswerListeners(TypedDict, total=False):
+class DescribeQuorumResponseListeners(TypedDict, total=False):
     name: str
     host: str
     port: int
 
 
-class DescribeQuorumAnswerNodes(TypedDict, total=False):
+class DescribeQuorumResponseNodes(TypedDict, total=False):
     node_id: int
-    listeners: list[DescribeQuorumAnswerListeners]
+    listeners: list[DescribeQuorumResponseListeners]
 
 
-class DescribeQuorumAnswer(TypedDict, total=False):
+class DescribeQuorumResponse(TypedDict, total=False):
     error_code: int
     error_message: str | None  # v2+
-    topics: list[DescribeQuorumAnswerTopics]
-    nodes: list[DescribeQuorumAnswerNodes]  # v2+
+    topics: list[DescribeQuorumResponseTopics]
+    nodes: list[DescribeQuorumResponseNodes]  # v2+

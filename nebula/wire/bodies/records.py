@@ -20,17 +20,17 @@ class DeleteRecordsRequest(TypedDict, total=False):
     timeout_ms: int
 
 
-class DeleteRecordsAnswerPartitions(TypedDict, total=False):
+class DeleteRecordsResponsePartitions(TypedDict, total=False):
     partition_index: int
     low_watermark: int
     error_code: int
 
 
-class DeleteRecordsAnswerTopics(TypedDict, total=False):
+class DeleteRecordsResponseTopics(TypedDict, total=False):
     name: str
-    partitions: list[DeleteRecordsAnswerPartitions]
+    partitions: list[DeleteRecordsResponsePartitions]
 
 
-class DeleteRecordsAnswer(TypedDict, total=False):
+class DeleteRecordsResponse(TypedDict, total=False):
     throttle_time_ms: int
-    topics: list[DeleteRecordsAnswerTopics]
+    topics: list[DeleteRecordsResponseTopics]

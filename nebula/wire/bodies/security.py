@@ -17,25 +17,25 @@ class DescribeAclsRequest(TypedDict, total=False):
     permission_type: int
 
 
-class DescribeAclsAnswerAcls(TypedDict, total=False):
+class DescribeAclsResponseAcls(TypedDict, total=False):
     principal: str
     host: str
     operation: int
     permission_type: int
 
 
-class DescribeAclsAnswerResources(TypedDict, total=False):
+class DescribeAclsResponseResources(TypedDict, total=False):
     resource_type: int
     resource_name: str
     pattern_type: int
-    acls: list[DescribeAclsAnswerAcls]
+    acls: list[DescribeAclsResponseAcls]
 
 
-class DescribeAclsAnswer(TypedDict, total=False):
+class DescribeAclsResponse(TypedDict, total=False):
     throttle_time_ms: int
     error_code: int
     error_message: str | None
-    resources: list[DescribeAclsAnswerResources]
+    resources: list[DescribeAclsResponseResources]
 
 
 class CreateAclsRequestCreations(TypedDict, total=False):
@@ -52,14 +52,14 @@ class CreateAclsRequest(TypedDict, total=False):
     creations: list[CreateAclsRequestCreations]
 
 
-class CreateAclsAnswerResults(TypedDict, total=False):
+class CreateAclsResponseResults(TypedDict, total=False):
     error_code: int
     error_message: str | None
 
 
-class CreateAclsAnswer(TypedDict, total=False):
+class CreateAclsResponse(TypedDict, total=False):
     throttle_time_ms: int
-    results: list[CreateAclsAnswerResults]
+    results: list[CreateAclsResponseResults]
 
 
 class DeleteAclsRequestFilters(TypedDict, total=False):
@@ -76,7 +76,7 @@ class DeleteAclsRequest(TypedDict, total=False):
     filters: list[DeleteAclsRequestFilters]
 
 
-class DeleteAclsAnswerMatchingAcls(TypedDict, total=False):
+class DeleteAclsResponseMatchingAcls(TypedDict, total=False):
     error_code: int
     error_message: str | None
     resource_type: int
@@ -88,15 +88,15 @@ class DeleteAclsAnswerMatchingAcls(TypedDict, total=False):
     permission_type: int
 
 
-class DeleteAclsAnswerFilterResults(TypedDict, total=False):
+class DeleteAclsResponseFilterResults(TypedDict, total=False):
     error_code: int
     error_message: str | None
-    matching_acls: list[DeleteAclsAnswerMatchingAcls]
+    matching_acls: list[DeleteAclsResponseMatchingAcls]
 
 
-class DeleteAclsAnswer(TypedDict, total=False):
+class DeleteAclsResponse(TypedDict, total=False):
     throttle_time_ms: int
-    filter_results: list[DeleteAclsAnswerFilterResults]
+    filter_results: list[DeleteAclsResponseFilterResults]
 
 
 class CreateDelegationTokenRequestRenewers(TypedDict, total=False):
@@ -111,7 +111,7 @@ class CreateDelegationTokenRequest(TypedDict, total=False):
     max_lifetime_ms: int
 
 
-class CreateDelegationTokenAnswer(TypedDict, total=False):
+class CreateDelegationTokenResponse(TypedDict, total=False):
     error_code: int
     principal_type: str
     principal_name: str
@@ -130,7 +130,7 @@ class RenewDelegationTokenRequest(TypedDict, total=False):
     renew_period_ms: int
 
 
-class RenewDelegationTokenAnswer(TypedDict, total=False):
+class RenewDelegationTokenResponse(TypedDict, total=False):
     error_code: int
     expiry_timestamp_ms: int
     throttle_time_ms: int
@@ -141,7 +141,7 @@ class ExpireDelegationTokenRequest(TypedDict, total=False):
     expiry_time_period_ms: int
 
 
-class ExpireDelegationTokenAnswer(TypedDict, total=False):
+class ExpireDelegationTokenResponse(TypedDict, total=False):
     error_code: int
     expiry_timestamp_ms: int
     throttle_time_ms: int
@@ -156,12 +156,12 @@ class DescribeDelegationTokenRequest(TypedDict, total=False):
     owners: list[DescribeDelegationTokenRequestOwners] | None
 
 
-class DescribeDelegationTokenAnswerRenewers(TypedDict, total=False):
+class DescribeDelegationTokenResponseRenewers(TypedDict, total=False):
     principal_type: str
     principal_name: str
 
 
-class DescribeDelegationTokenAnswerTokens(TypedDict, total=False):
+class DescribeDelegationTokenResponseTokens(TypedDict, total=False):
     principal_type: str
     principal_name: str
     token_requester_principal_type: str  # v3+
@@ -171,12 +171,12 @@ class DescribeDelegationTokenAnswerTokens(TypedDict, total=False):
     max_timestamp: int
     token_id: str
     hmac: Buffer
-    renewers: list[DescribeDelegationTokenAnswerRenewers]
+    renewers: list[DescribeDelegationTokenResponseRenewers]
 
 
-class DescribeDelegationTokenAnswer(TypedDict, total=False):
+class DescribeDelegationTokenResponse(TypedDict, total=False):
     error_code: int
-    tokens: list[DescribeDelegationTokenAnswerTokens]
+    tokens: list[DescribeDelegationTokenResponseTokens]
     throttle_time_ms: int
 
 
@@ -191,26 +191,26 @@ class DescribeClientQuotasRequest(TypedDict, total=False):
     strict: bool
 
 
-class DescribeClientQuotasAnswerEntity(TypedDict, total=False):
+class DescribeClientQuotasResponseEntity(TypedDict, total=False):
     entity_type: str
     entity_name: str | None
 
 
-class DescribeClientQuotasAnswerValues(TypedDict, total=False):
+class DescribeClientQuotasResponseValues(TypedDict, total=False):
     key: str
     value: float
 
 
-class DescribeClientQuotasAnswerEntries(TypedDict, total=False):
-    entity: list[DescribeClientQuotasAnswerEntity]
-    values: list[DescribeClientQuotasAnswerValues]
+class DescribeClientQuotasResponseEntries(TypedDict, total=False):
+    entity: list[DescribeClientQuotasResponseEntity]
+    values: list[DescribeClientQuotasResponseValues]
 
 
-class DescribeClientQuotasAnswer(TypedDict, total=False):
+class DescribeClientQuotasResponse(TypedDict, total=False):
     throttle_time_ms: int
     error_code: int
     error_message: str | None
-    entries: list[DescribeClientQuotasAnswerEntries] | None
+    entries: list[DescribeClientQuotasResponseEntries] | None
 
 
 class AlterClientQuotasRequestEntity(TypedDict, total=False):
@@ -234,20 +234,20 @@ class AlterClientQuotasRequest(TypedDict, total=False):
     validate_only: bool
 
 
-class AlterClientQuotasAnswerEntity(TypedDict, total=False):
+class AlterClientQuotasResponseEntity(TypedDict, total=False):
     entity_type: str
     entity_name: str | None
 
 
-class AlterClientQuotasAnswerEntries(TypedDict, total=False):
+class AlterClientQuotasResponseEntries(TypedDict, total=False):
     error_code: int
     error_message: str | None
-    entity: list[AlterClientQuotasAnswerEntity]
+    entity: list[AlterClientQuotasResponseEntity]
 
 
-class AlterClientQuotasAnswer(TypedDict, total=False):
+class AlterClientQuotasResponse(TypedDict, total=False):
     throttle_time_ms: int
-    entries: list[AlterClientQuotasAnswerEntries]
+    entries: list[AlterClientQuotasResponseEntries]
 
 
 class DescribeUserScramCredentialsRequestUsers(TypedDict, total=False):
@@ -258,35 +258,35 @@ class DescribeUserScramCredentialsRequest(TypedDict, total=False):
     users: list[DescribeUserScramCredentialsRequestUsers] | None
 
 
-class DescribeUserScramCredentialsAnswerCredentialInfos(TypedDict, total=False):
+class DescribeUserScramCredentialsResponseCredentialInfos(TypedDict, total=False):
     mechanism: int
     iterations: int
 
 
-class DescribeUserScramCredentialsAnswerResults(TypedDict, total=False):
+class DescribeUserScramCredentialsResponseResults(TypedDict, total=False):
     user: str
     error_code: int
     error_message: str | None
-    credential_infos: list[DescribeUserScramCredentialsAnswerCredentialInfos]
+    credential_infos: list[DescribeUserScramCredentialsResponseCredentialInfos]
 
 
-class DescribeUserScramCredentialsAnswer(TypedDict, total=False):
+class DescribeUserScramCredentialsResponse(TypedDict, total=False):
     throttle_time_ms: int
     error_code: int
     error_message: str | None
-    results: list[DescribeUserScramCredentialsAnswerResults]
+    results: list[DescribeUserScramCredentialsResponseResults]
 
 
 class DescribeTransactionsRequest(TypedDict, total=False):
     transactional_ids: list[str]
 
 
-class DescribeTransactionsAnswerTopics(TypedDict, total=False):
+class DescribeTransactionsResponseTopics(TypedDict, total=False):
     topic: str
     partitions: list[int]
 
 
-class DescribeTransactionsAnswerTransactionStates(TypedDict, total=False):
+class DescribeTransactionsResponseTransactionStates(TypedDict, total=False):
     error_code: int
     transactional_id: str
     transaction_state: str
@@ -294,12 +294,12 @@ class DescribeTransactionsAnswerTransactionStates(TypedDict, total=False):
     transaction_start_time_ms: int
     producer_id: int
     producer_epoch: int
-    topics: list[DescribeTransactionsAnswerTopics]
+    topics: list[DescribeTransactionsResponseTopics]
 
 
-class DescribeTransactionsAnswer(TypedDict, total=False):
+class DescribeTransactionsResponse(TypedDict, total=False):
     throttle_time_ms: int
-    transaction_states: list[DescribeTransactionsAnswerTransactionStates]
+    transaction_states: list[DescribeTransactionsResponseTransactionStates]
 
 
 class ListTransactionsRequest(TypedDict, total=False):
@@ -309,14 +309,14 @@ class ListTransactionsRequest(TypedDict, total=False):
     transactional_id_pattern: str | None  # v2+
 
 
-class ListTransactionsAnswerTransactionStates(TypedDict, total=False):
+class ListTransactionsResponseTransactionStates(TypedDict, total=False):
     transactional_id: str
     producer_id: int
     transaction_state: str
 
 
-class ListTransactionsAnswer(TypedDict, total=False):
+class ListTransactionsResponse(TypedDict, total=False):
     throttle_time_ms: int
     error_code: int
     unknown_state_filters: list[str]
-    transaction_states: list[ListTransactionsAnswerTransactionStates]
+    transaction_states: list[ListTransactionsResponseTransactionStates]

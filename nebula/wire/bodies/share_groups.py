@@ -16,23 +16,23 @@ class ShareGroupHeartbeatRequest(TypedDict, total=False):
     from_start: bool
 
 
-class ShareGroupHeartbeatAnswerTopicPartitions(TypedDict, total=False):
+class ShareGroupHeartbeatResponseTopicPartitions(TypedDict, total=False):
     topic_id: bytes
     partitions: list[int]
 
 
-class ShareGroupHeartbeatAnswerAssignment(TypedDict, total=False):
-    topic_partitions: list[ShareGroupHeartbeatAnswerTopicPartitions]
+class ShareGroupHeartbeatResponseAssignment(TypedDict, total=False):
+    topic_partitions: list[ShareGroupHeartbeatResponseTopicPartitions]
 
 
-class ShareGroupHeartbeatAnswer(TypedDict, total=False):
+class ShareGroupHeartbeatResponse(TypedDict, total=False):
     throttle_time_ms: int
     error_code: int
     error_message: str | None
     member_id: str | None
     member_epoch: int
     heartbeat_interval_ms: int
-    assignment: ShareGroupHeartbeatAnswerAssignment | None
+    assignment: ShareGroupHeartbeatResponseAssignment | None
 
 
 class ShareGroupDescribeRequest(TypedDict, total=False):
@@ -40,27 +40,27 @@ class ShareGroupDescribeRequest(TypedDict, total=False):
     include_authorized_operations: bool
 
 
-class ShareGroupDescribeAnswerTopicPartitions(TypedDict, total=False):
+class ShareGroupDescribeResponseTopicPartitions(TypedDict, total=False):
     topic_id: bytes
     topic_name: str
     partitions: list[int]
 
 
-class ShareGroupDescribeAnswerAssignment(TypedDict, total=False):
-    topic_partitions: list[ShareGroupDescribeAnswerTopicPartitions]
+class ShareGroupDescribeResponseAssignment(TypedDict, total=False):
+    topic_partitions: list[ShareGroupDescribeResponseTopicPartitions]
 
 
-class ShareGroupDescribeAnswerMembers(TypedDict, total=False):
+class ShareGroupDescribeResponseMembers(TypedDict, total=False):
     member_id: str
     rack_id: str | None
     member_epoch: int
     client_id: str
     client_host: str
     subscribed_topic_names: list[str]
-    assignment: ShareGroupDescribeAnswerAssignment
+    assignment: ShareGroupDescribeResponseAssignment
 
 
-class ShareGroupDescribeAnswerGroups(TypedDict, total=False):
+class ShareGroupDescribeResponseGroups(TypedDict, total=False):
     error_code: int
     error_message: str | None
     group_id: str
@@ -68,13 +68,13 @@ class ShareGroupDescribeAnswerGroups(TypedDict, total=False):
     group_epoch: int
     assignment_epoch: int
     assignor_name: str
-    members: list[ShareGroupDescribeAnswerMembers]
+    members: list[ShareGroupDescribeResponseMembers]
     authorized_operations: int
 
 
-class ShareGroupDescribeAnswer(TypedDict, total=False):
+class ShareGroupDescribeResponse(TypedDict, total=False):
     throttle_time_ms: int
-    groups: list[ShareGroupDescribeAnswerGroups]
+    groups: list[ShareGroupDescribeResponseGroups]
 
 
 class ShareFetchRequestAcknowledgementBatches(TypedDict, total=False):
@@ -114,47 +114,47 @@ class ShareFetchRequest(TypedDict, total=False):
     last_tries: int
 
 
-class ShareFetchAnswerCurrentLeader(TypedDict, total=False):
+class ShareFetchResponseCurrentLeader(TypedDict, total=False):
     leader_id: int
     leader_epoch: int
 
 
-class ShareFetchAnswerAcquiredRecords(TypedDict, total=False):
+class ShareFetchResponseAcquiredRecords(TypedDict, total=False):
     first_offset: int
     last_offset: int
     delivery_count: int
 
 
-class ShareFetchAnswerPartitions(TypedDict, total=False):
+class ShareFetchResponsePartitions(TypedDict, total=False):
     partition_index: int
     error_code: int
     error_message: str | None
     acknowledge_error_code: int
     acknowledge_error_message: str | None
-    current_leader: ShareFetchAnswerCurrentLeader
+    current_leader: ShareFetchResponseCurrentLeader
     records: list[Buffer] | Buffer
-    acquired_records: list[ShareFetchAnswerAcquiredRecords]
+    acquired_records: list[ShareFetchResponseAcquiredRecords]
 
 
-class ShareFetchAnswerResponses(TypedDict, total=False):
+class ShareFetchResponseResponses(TypedDict, total=False):
     topic_id: bytes
-    partitions: list[ShareFetchAnswerPartitions]
+    partitions: list[ShareFetchResponsePartitions]
 
 
-class ShareFetchAnswerNodeEndpoints(TypedDict, total=False):
+class ShareFetchResponseNodeEndpoints(TypedDict, total=False):
     node_id: int
     host: str
     port: int
     rack: str | None
 
 
-class ShareFetchAnswer(TypedDict, total=False):
+class ShareFetchResponse(TypedDict, total=False):
     throttle_time_ms: int
     error_code: int
     error_message: str | None
     acquisition_lock_timeout_ms: int
-    responses: list[ShareFetchAnswerResponses]
-    node_endpoints: list[ShareFetchAnswerNodeEndpoints]
+    responses: list[ShareFetchResponseResponses]
+    node_endpoints: list[ShareFetchResponseNodeEndpoints]
     last_try: bool
     delay_max_ms: int
 
@@ -184,37 +184,37 @@ class ShareAcknowledgeRequest(TypedDict, total=False):
     topics: list[ShareAcknowledgeRequestTopics]
 
 
-class ShareAcknowledgeAnswerCurrentLeader(TypedDict, total=False):
+class ShareAcknowledgeResponseCurrentLeader(TypedDict, total=False):
     leader_id: int
     leader_epoch: int
 
 
-class ShareAcknowledgeAnswerPartitions(TypedDict, total=False):
+class ShareAcknowledgeResponsePartitions(TypedDict, total=False):
     partition_index: int
     error_code: int
     error_message: str | None
-    current_leader: ShareAcknowledgeAnswerCurrentLeader
+    current_leader: ShareAcknowledgeResponseCurrentLeader
 
 
-class ShareAcknowledgeAnswerResponses(TypedDict, total=False):
+class ShareAcknowledgeResponseResponses(TypedDict, total=False):
     topic_id: bytes
-    partitions: list[ShareAcknowledgeAnswerPartitions]
+    partitions: list[ShareAcknowledgeResponsePartitions]
 
 
-class ShareAcknowledgeAnswerNodeEndpoints(TypedDict, total=False):
+class ShareAcknowledgeResponseNodeEndpoints(TypedDict, total=False):
     node_id: int
     host: str
     port: int
     rack: str | None
 
 
-class ShareAcknowledgeAnswer(TypedDict, total=False):
+class ShareAcknowledgeResponse(TypedDict, total=False):
     throttle_time_ms: int
     error_code: int
     error_message: str | None
     acquisition_lock_timeout_ms: int  # v2+
-    responses: list[ShareAcknowledgeAnswerResponses]
-    node_endpoints: list[ShareAcknowledgeAnswerNodeEndpoints]
+    responses: list[ShareAcknowledgeResponseResponses]
+    node_endpoints: list[ShareAcknowledgeResponseNodeEndpoints]
 
 
 class DescribeShareGroupOffsetsRequestTopics(TypedDict, total=False):
@@ -232,7 +232,7 @@ class DescribeShareGroupOffsetsRequest(TypedDict, total=False):
     groups: list[DescribeShareGroupOffsetsRequestGroups]
 
 
-class DescribeShareGroupOffsetsAnswerPartitions(TypedDict, total=False):
+class DescribeShareGroupOffsetsResponsePartitions(TypedDict, total=False):
     partition_index: int
     start_offset: int
     leader_epoch: int
@@ -242,23 +242,23 @@ class DescribeShareGroupOffsetsAnswerPartitions(TypedDict, total=False):
     spans: Buffer
 
 
-class DescribeShareGroupOffsetsAnswerTopics(TypedDict, total=False):
+class DescribeShareGroupOffsetsResponseTopics(TypedDict, total=False):
     topic_name: str
     topic_id: bytes
-    partitions: list[DescribeShareGroupOffsetsAnswerPartitions]
+    partitions: list[DescribeShareGroupOffsetsResponsePartitions]
 
 
-class DescribeShareGroupOffsetsAnswerGroups(TypedDict, total=False):
+class DescribeShareGroupOffsetsResponseGroups(TypedDict, total=False):
     group_id: str
-    topics: list[DescribeShareGroupOffsetsAnswerTopics]
+    topics: list[DescribeShareGroupOffsetsResponseTopics]
     error_code: int
     error_message: str | None
     with_spans: bool
 
 
-class DescribeShareGroupOffsetsAnswer(TypedDict, total=False):
+class DescribeShareGroupOffsetsResponse(TypedDict, total=False):
     throttle_time_ms: int
-    groups: list[DescribeShareGroupOffsetsAnswerGroups]
+    groups: list[DescribeShareGroupOffsetsResponseGroups]
 
 
 class AlterShareGroupOffsetsRequestPartitions(TypedDict, total=False):
@@ -277,23 +277,23 @@ class AlterShareGroupOffsetsRequest(TypedDict, total=False):
     topics: list[AlterShareGroupOffsetsRequestTopics]
 
 
-class AlterShareGroupOffsetsAnswerPartitions(TypedDict, total=False):
+class AlterShareGroupOffsetsResponsePartitions(TypedDict, total=False):
     partition_index: int
     error_code: int
     error_message: str | None
 
 
-class AlterShareGroupOffsetsAnswerResponses(TypedDict, total=False):
+class AlterShareGroupOffsetsResponseResponses(TypedDict, total=False):
     topic_name: str
     topic_id: bytes
-    partitions: list[AlterShareGroupOffsetsAnswerPartitions]
+    partitions: list[AlterShareGroupOffsetsResponsePartitions]
 
 
-class AlterShareGroupOffsetsAnswer(TypedDict, total=False):
+class AlterShareGroupOffsetsResponse(TypedDict, total=False):
     throttle_time_ms: int
     error_code: int
     error_message: str | None
-    responses: list[AlterShareGroupOffsetsAnswerResponses]
+    responses: list[AlterShareGroupOffsetsResponseResponses]
 
 
 class DeleteShareGroupOffsetsRequestTopics(TypedDict, total=False):
@@ -305,15 +305,15 @@ class DeleteShareGroupOffsetsRequest(TypedDict, total=False):
     topics: list[DeleteShareGroupOffsetsRequestTopics]
 
 
-class DeleteShareGroupOffsetsAnswerResponses(TypedDict, total=False):
+class DeleteShareGroupOffsetsResponseResponses(TypedDict, total=False):
     topic_name: str
     topic_id: bytes
     error_code: int
     error_message: str | None
 
 
-class DeleteShareGroupOffsetsAnswer(TypedDict, total=False):
+class DeleteShareGroupOffsetsResponse(TypedDict, total=False):
     throttle_time_ms: int
     error_code: int
     error_message: str | None
-    responses: list[DeleteShareGroupOffsetsAnswerResponses]
+    responses: list[DeleteShareGroupOffsetsResponseResponses]

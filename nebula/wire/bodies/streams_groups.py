@@ -107,48 +107,48 @@ class StreamsGroupHeartbeatRequest(TypedDict, total=False):
     shutdown_application: bool
 
 
-class StreamsGroupHeartbeatAnswerStatus(TypedDict, total=False):
+class StreamsGroupHeartbeatResponseStatus(TypedDict, total=False):
     status_code: int
     status_detail: str
 
 
-class StreamsGroupHeartbeatAnswerActiveTasks(TypedDict, total=False):
+class StreamsGroupHeartbeatResponseActiveTasks(TypedDict, total=False):
     subtopology_id: str
     partitions: list[int]
 
 
-class StreamsGroupHeartbeatAnswerStandbyTasks(TypedDict, total=False):
+class StreamsGroupHeartbeatResponseStandbyTasks(TypedDict, total=False):
     subtopology_id: str
     partitions: list[int]
 
 
-class StreamsGroupHeartbeatAnswerWarmupTasks(TypedDict, total=False):
+class StreamsGroupHeartbeatResponseWarmupTasks(TypedDict, total=False):
     subtopology_id: str
     partitions: list[int]
 
 
-class StreamsGroupHeartbeatAnswerUserEndpoint(TypedDict, total=False):
+class StreamsGroupHeartbeatResponseUserEndpoint(TypedDict, total=False):
     host: str
     port: int
 
 
-class StreamsGroupHeartbeatAnswerActivePartitions(TypedDict, total=False):
+class StreamsGroupHeartbeatResponseActivePartitions(TypedDict, total=False):
     topic: str
     partitions: list[int]
 
 
-class StreamsGroupHeartbeatAnswerStandbyPartitions(TypedDict, total=False):
+class StreamsGroupHeartbeatResponseStandbyPartitions(TypedDict, total=False):
     topic: str
     partitions: list[int]
 
 
-class StreamsGroupHeartbeatAnswerPartitionsByUserEndpoint(TypedDict, total=False):
-    user_endpoint: StreamsGroupHeartbeatAnswerUserEndpoint
-    active_partitions: list[StreamsGroupHeartbeatAnswerActivePartitions]
-    standby_partitions: list[StreamsGroupHeartbeatAnswerStandbyPartitions]
+class StreamsGroupHeartbeatResponsePartitionsByUserEndpoint(TypedDict, total=False):
+    user_endpoint: StreamsGroupHeartbeatResponseUserEndpoint
+    active_partitions: list[StreamsGroupHeartbeatResponseActivePartitions]
+    standby_partitions: list[StreamsGroupHeartbeatResponseStandbyPartitions]
 
 
-class StreamsGroupHeartbeatAnswer(TypedDict, total=False):
+class StreamsGroupHeartbeatResponse(TypedDict, total=False):
     throttle_time_ms: int
     error_code: int
     error_message: str | None
@@ -157,12 +157,12 @@ class StreamsGroupHeartbeatAnswer(TypedDict, total=False):
     heartbeat_interval_ms: int
     acceptable_recovery_lag: int
     task_offset_interval_ms: int
-    status: list[StreamsGroupHeartbeatAnswerStatus] | None
-    active_tasks: list[StreamsGroupHeartbeatAnswerActiveTasks] | None
-    standby_tasks: list[StreamsGroupHeartbeatAnswerStandbyTasks] | None
-    warmup_tasks: list[StreamsGroupHeartbeatAnswerWarmupTasks] | None
+    status: list[StreamsGroupHeartbeatResponseStatus] | None
+    active_tasks: list[StreamsGroupHeartbeatResponseActiveTasks] | None
+    standby_tasks: list[StreamsGroupHeartbeatResponseStandbyTasks] | None
+    warmup_tasks: list[StreamsGroupHeartbeatResponseWarmupTasks] | None
     endpoint_information_epoch: int
-    partitions_by_user_endpoint: list[StreamsGroupHeartbeatAnswerPartitionsByUserEndpoint] | None
+    partitions_by_user_endpoint: list[StreamsGroupHeartbeatResponsePartitionsByUserEndpoint] | None
 
 
 class StreamsGroupDescribeRequest(TypedDict, total=False):
@@ -170,108 +170,108 @@ class StreamsGroupDescribeRequest(TypedDict, total=False):
     include_authorized_operations: bool
 
 
-class StreamsGroupDescribeAnswerTopicConfigs(TypedDict, total=False):
+class StreamsGroupDescribeResponseTopicConfigs(TypedDict, total=False):
     key: str
     value: str
 
 
-class StreamsGroupDescribeAnswerStateChangelogTopics(TypedDict, total=False):
+class StreamsGroupDescribeResponseStateChangelogTopics(TypedDict, total=False):
     name: str
     partitions: int
     replication_factor: int
-    topic_configs: list[StreamsGroupDescribeAnswerTopicConfigs]
+    topic_configs: list[StreamsGroupDescribeResponseTopicConfigs]
 
 
-class StreamsGroupDescribeAnswerRepartitionSourceTopicsTopicConfigs(TypedDict, total=False):
+class StreamsGroupDescribeResponseRepartitionSourceTopicsTopicConfigs(TypedDict, total=False):
     key: str
     value: str
 
 
-class StreamsGroupDescribeAnswerRepartitionSourceTopics(TypedDict, total=False):
+class StreamsGroupDescribeResponseRepartitionSourceTopics(TypedDict, total=False):
     name: str
     partitions: int
     replication_factor: int
-    topic_configs: list[StreamsGroupDescribeAnswerRepartitionSourceTopicsTopicConfigs]
+    topic_configs: list[StreamsGroupDescribeResponseRepartitionSourceTopicsTopicConfigs]
 
 
-class StreamsGroupDescribeAnswerSubtopologies(TypedDict, total=False):
+class StreamsGroupDescribeResponseSubtopologies(TypedDict, total=False):
     subtopology_id: str
     source_topics: list[str]
     repartition_sink_topics: list[str]
-    state_changelog_topics: list[StreamsGroupDescribeAnswerStateChangelogTopics]
-    repartition_source_topics: list[StreamsGroupDescribeAnswerRepartitionSourceTopics]
+    state_changelog_topics: list[StreamsGroupDescribeResponseStateChangelogTopics]
+    repartition_source_topics: list[StreamsGroupDescribeResponseRepartitionSourceTopics]
 
 
-class StreamsGroupDescribeAnswerTopology(TypedDict, total=False):
+class StreamsGroupDescribeResponseTopology(TypedDict, total=False):
     epoch: int
-    subtopologies: list[StreamsGroupDescribeAnswerSubtopologies] | None
+    subtopologies: list[StreamsGroupDescribeResponseSubtopologies] | None
 
 
-class StreamsGroupDescribeAnswerUserEndpoint(TypedDict, total=False):
+class StreamsGroupDescribeResponseUserEndpoint(TypedDict, total=False):
     host: str
     port: int
 
 
-class StreamsGroupDescribeAnswerClientTags(TypedDict, total=False):
+class StreamsGroupDescribeResponseClientTags(TypedDict, total=False):
     key: str
     value: str
 
 
-class StreamsGroupDescribeAnswerTaskOffsets(TypedDict, total=False):
+class StreamsGroupDescribeResponseTaskOffsets(TypedDict, total=False):
     subtopology_id: str
     partition: int
     offset: int
 
 
-class StreamsGroupDescribeAnswerTaskEndOffsets(TypedDict, total=False):
+class StreamsGroupDescribeResponseTaskEndOffsets(TypedDict, total=False):
     subtopology_id: str
     partition: int
     offset: int
 
 
-class StreamsGroupDescribeAnswerActiveTasks(TypedDict, total=False):
+class StreamsGroupDescribeResponseActiveTasks(TypedDict, total=False):
     subtopology_id: str
     partitions: list[int]
 
 
-class StreamsGroupDescribeAnswerStandbyTasks(TypedDict, total=False):
+class StreamsGroupDescribeResponseStandbyTasks(TypedDict, total=False):
     subtopology_id: str
     partitions: list[int]
 
 
-class StreamsGroupDescribeAnswerWarmupTasks(TypedDict, total=False):
+class StreamsGroupDescribeResponseWarmupTasks(TypedDict, total=False):
     subtopology_id: str
     partitions: list[int]
 
 
-class StreamsGroupDescribeAnswerAssignment(TypedDict, total=False):
-    active_tasks: list[StreamsGroupDescribeAnswerActiveTasks]
-    standby_tasks: list[StreamsGroupDescribeAnswerStandbyTasks]
-    warmup_tasks: list[StreamsGroupDescribeAnswerWarmupTasks]
+class StreamsGroupDescribeResponseAssignment(TypedDict, total=False):
+    active_tasks: list[StreamsGroupDescribeResponseActiveTasks]
+    standby_tasks: list[StreamsGroupDescribeResponseStandbyTasks]
+    warmup_tasks: list[StreamsGroupDescribeResponseWarmupTasks]
 
 
-class StreamsGroupDescribeAnswerTargetAssignmentActiveTasks(TypedDict, total=False):
+class StreamsGroupDescribeResponseTargetAssignmentActiveTasks(TypedDict, total=False):
     subtopology_id: str
     partitions: list[int]
 
 
-class StreamsGroupDescribeAnswerTargetAssignmentStandbyTasks(TypedDict, total=False):
+class StreamsGroupDescribeResponseTargetAssignmentStandbyTasks(TypedDict, total=False):
     subtopology_id: str
     partitions: list[int]
 
 
-class StreamsGroupDescribeAnswerTargetAssignmentWarmupTasks(TypedDict, total=False):
+class StreamsGroupDescribeResponseTargetAssignmentWarmupTasks(TypedDict, total=False):
     subtopology_id: str
     partitions: list[int]
 
 
-class StreamsGroupDescribeAnswerTargetAssignment(TypedDict, total=False):
-    active_tasks: list[StreamsGroupDescribeAnswerTargetAssignmentActiveTasks]
-    standby_tasks: list[StreamsGroupDescribeAnswerTargetAssignmentStandbyTasks]
-    warmup_tasks: list[StreamsGroupDescribeAnswerTargetAssignmentWarmupTasks]
+class StreamsGroupDescribeResponseTargetAssignment(TypedDict, total=False):
+    active_tasks: list[StreamsGroupDescribeResponseTargetAssignmentActiveTasks]
+    standby_tasks: list[StreamsGroupDescribeResponseTargetAssignmentStandbyTasks]
+    warmup_tasks: list[StreamsGroupDescribeResponseTargetAssignmentWarmupTasks]
 
 
-class StreamsGroupDescribeAnswerMembers(TypedDict, total=False):
+class StreamsGroupDescribeResponseMembers(TypedDict, total=False):
     member_id: str
     member_epoch: int
     instance_id: str | None
@@ -280,27 +280,27 @@ class StreamsGroupDescribeAnswerMembers(TypedDict, total=False):
     client_host: str
     topology_epoch: int
     process_id: str
-    user_endpoint: StreamsGroupDescribeAnswerUserEndpoint | None
-    client_tags: list[StreamsGroupDescribeAnswerClientTags]
-    task_offsets: list[StreamsGroupDescribeAnswerTaskOffsets]
-    task_end_offsets: list[StreamsGroupDescribeAnswerTaskEndOffsets]
-    assignment: StreamsGroupDescribeAnswerAssignment
-    target_assignment: StreamsGroupDescribeAnswerTargetAssignment
+    user_endpoint: StreamsGroupDescribeResponseUserEndpoint | None
+    client_tags: list[StreamsGroupDescribeResponseClientTags]
+    task_offsets: list[StreamsGroupDescribeResponseTaskOffsets]
+    task_end_offsets: list[StreamsGroupDescribeResponseTaskEndOffsets]
+    assignment: StreamsGroupDescribeResponseAssignment
+    target_assignment: StreamsGroupDescribeResponseTargetAssignment
     is_classic: bool
 
 
-class StreamsGroupDescribeAnswerGroups(TypedDict, total=False):
+class StreamsGroupDescribeResponseGroups(TypedDict, total=False):
     error_code: int
     error_message: str | None
     group_id: str
     group_state: str
     group_epoch: int
     assignment_epoch: int
-    topology: StreamsGroupDescribeAnswerTopology | None
-    members: list[StreamsGroupDescribeAnswerMembers]
+    topology: StreamsGroupDescribeResponseTopology | None
+    members: list[StreamsGroupDescribeResponseMembers]
     authorized_operations: int
 
 
-class StreamsGroupDescribeAnswer(TypedDict, total=False):
+class StreamsGroupDescribeResponse(TypedDict, total=False):
     throttle_time_ms: int
-    groups: list[StreamsGroupDescribeAnswerGroups]
+    groups: list[StreamsGroupDescribeResponseGroups]

@@ -29,7 +29,7 @@ class CreateTopicsRequest(TypedDict, total=False):
     validate_only: bool  # v1+
 
 
-class CreateTopicsAnswerConfigs(TypedDict, total=False):
+class CreateTopicsResponseConfigs(TypedDict, total=False):
     name: str
     value: str | None  # v5+
     read_only: bool
@@ -37,7 +37,7 @@ class CreateTopicsAnswerConfigs(TypedDict, total=False):
     is_sensitive: bool
 
 
-class CreateTopicsAnswerTopics(TypedDict, total=False):
+class CreateTopicsResponseTopics(TypedDict, total=False):
     name: str
     topic_id: bytes  # v7+
     error_code: int
@@ -45,12 +45,12 @@ class CreateTopicsAnswerTopics(TypedDict, total=False):
     topic_config_error_code: int  # v5+
     num_partitions: int  # v5+
     replication_factor: int  # v5+
-    configs: list[CreateTopicsAnswerConfigs] | None  # v5+
+    configs: list[CreateTopicsResponseConfigs] | None  # v5+
 
 
-class CreateTopicsAnswer(TypedDict, total=False):
+class CreateTopicsResponse(TypedDict, total=False):
     throttle_time_ms: int  # v2+
-    topics: list[CreateTopicsAnswerTopics]
+    topics: list[CreateTopicsResponseTopics]
 
 
 class DeleteTopicsRequestTopics(TypedDict, total=False):
@@ -64,13 +64,13 @@ class DeleteTopicsRequest(TypedDict, total=False):
     timeout_ms: int
 
 
-class DeleteTopicsAnswerResponses(TypedDict, total=False):
+class DeleteTopicsResponseResponses(TypedDict, total=False):
     name: str | None
     topic_id: bytes  # v6+
     error_code: int
     error_message: str | None  # v5+
 
 
-class DeleteTopicsAnswer(TypedDict, total=False):
+class DeleteTopicsResponse(TypedDict, total=False):
     throttle_time_ms: int  # v1+
-    responses: list[DeleteTopicsAnswerResponses]
+    responses: list[DeleteTopicsResponseResponses]

@@ -31,36 +31,36 @@ class AddPartitionsToTxnRequest(TypedDict, total=False):
     v3_and_below_topics: list[AddPartitionsToTxnRequestV3AndBelowTopics]  # v0-3
 
 
-class AddPartitionsToTxnAnswerResultsByPartition(TypedDict, total=False):
+class AddPartitionsToTxnResponseResultsByPartition(TypedDict, total=False):
     partition_index: int
     partition_error_code: int
 
 
-class AddPartitionsToTxnAnswerTopicResults(TypedDict, total=False):
+class AddPartitionsToTxnResponseTopicResults(TypedDict, total=False):
     name: str
-    results_by_partition: list[AddPartitionsToTxnAnswerResultsByPartition]
+    results_by_partition: list[AddPartitionsToTxnResponseResultsByPartition]
 
 
-class AddPartitionsToTxnAnswerResultsByTransaction(TypedDict, total=False):
+class AddPartitionsToTxnResponseResultsByTransaction(TypedDict, total=False):
     transactional_id: str
-    topic_results: list[AddPartitionsToTxnAnswerTopicResults]
+    topic_results: list[AddPartitionsToTxnResponseTopicResults]
 
 
-class AddPartitionsToTxnAnswerResultsByTopicV3AndBelowResultsByPartition(TypedDict, total=False):
+class AddPartitionsToTxnResponseResultsByTopicV3AndBelowResultsByPartition(TypedDict, total=False):
     partition_index: int
     partition_error_code: int
 
 
-class AddPartitionsToTxnAnswerResultsByTopicV3AndBelow(TypedDict, total=False):
+class AddPartitionsToTxnResponseResultsByTopicV3AndBelow(TypedDict, total=False):
     name: str
-    results_by_partition: list[AddPartitionsToTxnAnswerResultsByTopicV3AndBelowResultsByPartition]
+    results_by_partition: list[AddPartitionsToTxnResponseResultsByTopicV3AndBelowResultsByPartition]
 
 
-class AddPartitionsToTxnAnswer(TypedDict, total=False):
+class AddPartitionsToTxnResponse(TypedDict, total=False):
     throttle_time_ms: int
     error_code: int  # v4+
-    results_by_transaction: list[AddPartitionsToTxnAnswerResultsByTransaction]  # v4+
-    results_by_topic_v3_and_below: list[AddPartitionsToTxnAnswerResultsByTopicV3AndBelow]  # v0-3
+    results_by_transaction: list[AddPartitionsToTxnResponseResultsByTransaction]  # v4+
+    results_by_topic_v3_and_below: list[AddPartitionsToTxnResponseResultsByTopicV3AndBelow]  # v0-3
 
 
 class AddOffsetsToTxnRequest(TypedDict, total=False):
@@ -70,7 +70,7 @@ class AddOffsetsToTxnRequest(TypedDict, total=False):
     group_id: str
 
 
-class AddOffsetsToTxnAnswer(TypedDict, total=False):
+class AddOffsetsToTxnResponse(TypedDict, total=False):
     throttle_time_ms: int
     error_code: int
 
@@ -82,7 +82,7 @@ class EndTxnRequest(TypedDict, total=False):
     committed: bool
 
 
-class EndTxnAnswer(TypedDict, total=False):
+class EndTxnResponse(TypedDict, total=False):
     throttle_time_ms: int
     error_code: int
     producer_id: int  # v5+
@@ -112,19 +112,19 @@ class TxnOffsetCommitRequest(TypedDict, total=False):
     topics: list[TxnOffsetCommitRequestTopics]
 
 
-class TxnOffsetCommitAnswerPartitions(TypedDict, total=False):
+class TxnOffsetCommitResponsePartitions(TypedDict, total=False):
     partition_index: int
     error_code: int
 
 
-class TxnOffsetCommitAnswerTopics(TypedDict, total=False):
+class TxnOffsetCommitResponseTopics(TypedDict, total=False):
     name: str
-    partitions: list[TxnOffsetCommitAnswerPartitions]
+    partitions: list[TxnOffsetCommitResponsePartitions]
 
 
-class TxnOffsetCommitAnswer(TypedDict, total=False):
+class TxnOffsetCommitResponse(TypedDict, total=False):
     throttle_time_ms: int
-    topics: list[TxnOffsetCommitAnswerTopics]
+    topics: list[TxnOffsetCommitResponseTopics]
 
 
 class WriteTxnMarkersRequestTopics(TypedDict, total=False):
@@ -145,20 +145,20 @@ class WriteTxnMarkersRequest(TypedDict, total=False):
     markers: list[WriteTxnMarkersRequestMarkers]
 
 
-class WriteTxnMarkersAnswerPartitions(TypedDict, total=False):
+class WriteTxnMarkersResponsePartitions(TypedDict, total=False):
     partition_index: int
     error_code: int
 
 
-class WriteTxnMarkersAnswerTopics(TypedDict, total=False):
+class WriteTxnMarkersResponseTopics(TypedDict, total=False):
     name: str
-    partitions: list[WriteTxnMarkersAnswerPartitions]
+    partitions: list[WriteTxnMarkersResponsePartitions]
 
 
-class WriteTxnMarkersAnswerMarkers(TypedDict, total=False):
+class WriteTxnMarkersResponseMarkers(TypedDict, total=False):
     producer_id: int
-    topics: list[WriteTxnMarkersAnswerTopics]
+    topics: list[WriteTxnMarkersResponseTopics]
 
 
-class WriteTxnMarkersAnswer(TypedDict, total=False):
-    markers: list[WriteTxnMarkersAnswerMarkers]
+class WriteTxnMarkersResponse(TypedDict, total=False):
+    markers: list[WriteTxnMarkersResponseMarkers]

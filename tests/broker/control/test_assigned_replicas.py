@@ -296,7 +296,9 @@ class AssignmentTests(Beside):
             self.start()
             self.assignment.restored(self.state)
             self.assignment.caught_up()
-            self.assertEqual((sorted(self.node.replicas.groups), self.node.replicas.damaged()), ([0, 1, 2, 3], 0), stop)
+            self.assertEqual(
+                (sorted(self.node.replicas.groups), self.node.replicas.count_corrupt()), ([0, 1, 2, 3], 0), stop
+            )
         self.assertTrue(survived)
 
     def test_new_replicas_that_cannot_be_made_durable(self) -> None:
@@ -350,7 +352,7 @@ class NoRoomTests(Beside):
         self.assertEqual(sorted(self.node.replicas.groups), list(range(21)))
         self.assertEqual((len(set(self.opened)), len(self.opened)), (20, 20))
         self.assertTrue(all(replica.serving for replica in self.node.replicas.groups.values()))
-        self.assertEqual(self.node.replicas.damaged(), 0)
+        self.assertEqual(self.node.replicas.count_corrupt(), 0)
 
     def test_a_start_on_a_full_disk(self) -> None:
         """If this failed, what a full disk kept from being opened at a start would stay away; or what is damaged would raise
@@ -373,10 +375,10 @@ class NoRoomTests(Beside):
         self.assignment.restored(self.state)
         self.assignment.caught_up()
         self.tick()
-        self.assertEqual((sorted(self.node.replicas.groups), self.node.replicas.damaged()), ([0, 3], 1))
+        self.assertEqual((sorted(self.node.replicas.groups), self.node.replicas.count_corrupt()), ([0, 3], 1))
         self.disk.capacity = 1 << 62
         self.tick()
-        self.assertEqual((sorted(self.node.replicas.groups), self.node.replicas.damaged()), ([0, 2, 3], 1))
+        self.assertEqual((sorted(self.node.replicas.groups), self.node.replicas.count_corrupt()), ([0, 2, 3], 1))
         self.assertEqual((self.told(LogLevel.warn), self.told(LogLevel.critical)), (["t-1"], ["t-0"]))
 
 

@@ -35,7 +35,7 @@ from nebula.model import START, DecodeError, NotLeading, Position, Voter
 from nebula.records.batch import read_header
 from nebula.records.entries import StartRecord
 from nebula.records.record import build_batch
-from nebula.storage import DamagedLog
+from nebula.storage import CorruptLog
 from tests.simulator.disk import SimulatedDisk
 from tests.simulator.host import ME, ManualHost
 from tests.storage.world import PowerCut, StoppableDisk
@@ -201,7 +201,7 @@ class SnapshotTests(SynchronousTestCase):
         log.flip(bytes(log.seen).index(b'"second"') + 1, 0)
         controller = node.controller
         controller.installed(controller.replica.log.start_record())  # it applies everything again
-        self.assertRaises(DamagedLog, controller.committed, controller.replica.raft.commit)
+        self.assertRaises(CorruptLog, controller.committed, controller.replica.raft.commit)
         self.assertEqual(set(node.state.topics.topics), {"first"})
 
     def test_the_log_stays_small(self) -> None:

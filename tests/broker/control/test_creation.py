@@ -12,7 +12,7 @@ from twisted.logger import Logger
 from twisted.trial.unittest import SynchronousTestCase
 
 import nebula.cluster
-from nebula.broker.control.change_refusals import KINDS, ReplicaCountRefused, TopicNameTaken, judged
+from nebula.broker.control.change_refusals import KINDS, ReplicaCountRefused, TopicNameTaken, result_or_raise
 from nebula.broker.control.creation import TopicCreation, leaders, spread
 from nebula.broker.settings import load_settings
 from nebula.cluster import state
@@ -35,9 +35,9 @@ class RefusedTests(SynchronousTestCase):
 
     def test_outcomes(self) -> None:
         """If this failed, what was refused would be answered as done."""
-        self.assertEqual(judged({"groups": [1]}), {"groups": [1]})
+        self.assertEqual(result_or_raise({"groups": [1]}), {"groups": [1]})
         with self.assertRaises(TopicNameTaken) as caught:
-            judged({"kind": "TopicExists", "error": "there is one"})
+            result_or_raise({"kind": "TopicExists", "error": "there is one"})
         self.assertEqual(str(caught.exception), "there is one")
 
 

@@ -11,7 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.broker.control.membership import ReplicaRemoval
 from nebula.cluster.commands import CreateTopic, DeleteTopic, FinishReassign, Reassign, RegisterNode
 from nebula.model import NebulaError
-from nebula.storage import DamagedLog
+from nebula.storage import CorruptLog
 from tests.broker.control.test_controller import Alone
 from tests.simulator.disk import SimulatedDisk
 
@@ -81,7 +81,7 @@ class ReplicaRemovalTests(SynchronousTestCase):
         replica = replicas.groups[1]
         replica.raft.become_follower(replica.raft.term, None)
         self.alone.do(Reassign("t", 0, ("n2",)), FinishReassign(1, ("n2",)))
-        replicas.give_up(replica, DamagedLog("rot"))
+        replicas.give_up(replica, CorruptLog("rot"))
         self.assertEqual((1 in replicas.groups, 1 in replicas.held()), (False, True))
         self.tick()
         self.assertNotIn(1, replicas.held())

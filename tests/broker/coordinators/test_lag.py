@@ -10,7 +10,7 @@ from twisted.internet.defer import Deferred, fail, succeed
 from nebula.broker.coordinators.lag import ROUND_S, LagWatch
 from nebula.broker.network.peers import PeerGone
 from nebula.cluster.groups import Committed
-from nebula.storage import DamagedLog
+from nebula.storage import CorruptLog
 from tests.broker.monitoring import test_health
 
 
@@ -78,13 +78,13 @@ class LagTests(test_health.StandIn):
     def test_a_disk_that_does_not_read(self) -> None:
         """Broken: one partition that cannot be read hides the lag of all, and fills the log with tracebacks."""
         damaged: list[Exception] = []
-        broken = DamagedLog("by this test")
+        broken = CorruptLog("by this test")
 
         def fails(*_: Any) -> None:
             raise broken
 
         replica: Any = self.replicas[1]
-        replica.log, replica.damaged = SimpleNamespace(read_records_at=fails), damaged.append
+        replica.log, replica.read_failed = SimpleNamespace(read_records_at=fails), damaged.append
         self.assertEqual(self.watch.here([("t", 0, 4), ("t", 1, 4)])[0], None)
         self.assertEqual(damaged, [broken])
         self.assertIsNotNone(self.watch.here([("t", 1, 4)])[0])

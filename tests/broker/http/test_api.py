@@ -9,7 +9,7 @@ from unittest import mock
 from twisted.internet.defer import Deferred, succeed
 from twisted.web.http import Request
 
-from nebula.broker.http.console.tables import BadQuestion
+from nebula.broker.http.console.tables import BadRequest
 from nebula.broker.http.events import MAX_STREAMS
 from nebula.broker.http.server import MAX_BODY_BYTES, MAX_DISCARDED_BYTES, HttpServer
 from tests.broker.http.test_server import SiteCase
@@ -24,16 +24,16 @@ class FakeConsole:
 
     def reader(self, authorization: str, host: str) -> str:
         if authorization in self.wrong:
-            raise BadQuestion("Log in.", "", 401)
+            raise BadRequest("Log in.", "", 401)
         return authorization
 
     def admit(self, authorization: str, host: str, whole: bool) -> None:
         if self.reader(authorization, host) == "alice" and whole:
-            raise BadQuestion("She has not that right.", "", 403)
+            raise BadRequest("She has not that right.", "", 403)
 
     async def records(self, query: Any, reader: str) -> Any:
         if "topic" not in query:
-            raise BadQuestion("Name a topic.")
+            raise BadRequest("Name a topic.")
         for number in range(3):
             yield {"record": {"offset": number}}
             if query["topic"] == ["live"]:
@@ -42,7 +42,7 @@ class FakeConsole:
 
     async def answer(self, path: list[str], query: Any, reader: str) -> dict[str, Any]:
         if path == ["wrong"]:
-            raise BadQuestion("There is no /api/wrong.", "Did you mean 'right'?", 404)
+            raise BadRequest("There is no /api/wrong.", "Did you mean 'right'?", 404)
         if path == ["broken"]:
             raise ValueError("a secret")
         return {"path": path, **query}
@@ -52,7 +52,7 @@ class FakeConsole:
 
     def follow(self, query: Any, after: str, reader: str) -> Any:
         if "wrong" in query:
-            raise BadQuestion("Nobody can watch that.")
+            raise BadRequest("Nobody can watch that.")
         self.after = after
 
         def begin(tell: Any) -> Any:

@@ -311,9 +311,9 @@ class EventTests(SiteCase):
 
     def test_past_and_future(self) -> None:
         """Broken: whoever connects after a fail-over does not see it, or nobody sees the next."""
-        self.node.events.tell("raft", "elected", group="a-0", from_="n2", to="n1", term=3, offset=7)
+        self.node.events.emit("raft", "elected", group="a-0", from_="n2", to="n1", term=3, offset=7)
         transport = self.ask("/events")
-        self.node.events.tell("gossip", "dead", to="n2")
+        self.node.events.emit("gossip", "dead", to="n2")
         first, second = self.events(transport)
         self.assertEqual(
             first,
@@ -325,7 +325,7 @@ class EventTests(SiteCase):
     def test_kinds_and_the_last_id(self) -> None:
         """Broken: a console shows everything twice after a lost connection, or more than it asked for."""
         for number in range(6):
-            self.node.events.tell("raft" if number % 2 else "group", "t", cause=str(number))
+            self.node.events.emit("raft" if number % 2 else "group", "t", cause=str(number))
         transport = self.ask("/events?kind=raft", headers="Last-Event-ID: 2\r\n")
         self.assertEqual([event["id"] for event in self.events(transport)], [4, 6])
         transport = self.ask("/events", headers="Last-Event-ID: 999\r\n")  # of a life before this one
@@ -333,7 +333,7 @@ class EventTests(SiteCase):
 
     def test_hostile_text(self) -> None:
         """Broken: a client id with newlines in it forges events, or a long one fills everybody's memory (scenario 80)."""
-        self.node.events.tell("group", "rebalance", group="g\ndata: {}\n\n", cause="x" * 32_000)
+        self.node.events.emit("group", "rebalance", group="g\ndata: {}\n\n", cause="x" * 32_000)
         (event,) = self.events(self.ask("/events"))
         self.assertEqual(event["group"], "g\ndata: {}\n\n")
         self.assertEqual(len(event["cause"]), 200)
@@ -345,13 +345,13 @@ class EventTests(SiteCase):
         fine = self.ask("/events")
         slow.pauseProducing()
         for number in range(MAX_WAITING):
-            self.node.events.tell("node", str(number))
+            self.node.events.emit("node", str(number))
         self.assertFalse(transport.aborted)
         slow.resumeProducing()
         self.assertEqual(len(self.events(transport)), MAX_WAITING)
         slow.pauseProducing()
         for number in range(MAX_WAITING + 1):
-            self.node.events.tell("node", str(number))
+            self.node.events.emit("node", str(number))
         self.assertTrue(transport.aborted)
         self.assertEqual(len(self.events(fine)), 2 * MAX_WAITING + 1)
         self.assertEqual(len(self.server.events.streams), 1)

@@ -103,7 +103,9 @@ class SocketCase(SynchronousTestCase):
             self.leader.replicas, self.leader.drain, links, syncs, self.leader.clock.seconds, self.leader.wall_ms
         )
         self.fast_path.produce_times = server.timings[0]
-        server.sockets = ClientSockets(self.leader.clock, server.everyday, self.leader.broker.fetches, self.fast_path)
+        server.sockets = ClientSockets(
+            self.leader.clock, server.produce_shortcut, self.leader.broker.fetches, self.fast_path
+        )
         self.port = listen_tcp(self.reactor, "127.0.0.1", 0, self.leader.server)
         self.clients: list[Client] = []
 

@@ -220,7 +220,7 @@ class CallsTests(SynchronousTestCase):
 
     def test_many_offsets(self) -> None:
         """If this failed, a question for all offsets would cost the square of the topics, or one for a single offset all of them."""
-        self.patch(self.node.cluster, "still_meant", lambda _topic, _row: True)
+        self.patch(self.node.cluster, "is_current_topic", lambda _topic, _row: True)
 
         def prepare(topics: Any, size: int) -> Any:
             name = f"g{size}"

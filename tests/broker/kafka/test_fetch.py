@@ -16,7 +16,7 @@ from nebula.broker.kafka.apis.produce import _refuse, _row
 from nebula.broker.kafka.long_poll import MAX_WAIT_MS
 from nebula.broker.kafka.refusals import CallRefused
 from nebula.model import DiskFull, NotLeading, Position, TopicPartition
-from nebula.storage import DamagedLog
+from nebula.storage import CorruptLog
 from nebula.wire import errors
 from tests.simulator.broker import BrokerInHand
 
@@ -232,7 +232,7 @@ class PollTests(FetchTestCase):
 
     def test_damage_stays_with_its_partition(self) -> None:
         """Broken: one bad sector closes the connections of everybody who reads anything next to it."""
-        for error in (DamagedLog("rot"), OSError(5, "Input/output error")):
+        for error in (CorruptLog("rot"), OSError(5, "Input/output error")):
             for part in self.parts:
                 part.high = 1
             self.parts[1].error = error

@@ -20,11 +20,11 @@ from nebula.wire import errors
 SERVER = ("model", "records", "raft", "storage", "gossip", "cluster", "wire", "broker")
 NEVER_ANSWERED = {
     # A client's bytes that do not decode: its connection is closed.
-    "DecodeError", "UnsupportedVersion", "SpeaksHTTP",
+    "DecodeError", "UnsupportedVersion", "UnexpectedHTTP",
     # They stop a replica or a node.
     "InvariantBroken", "StartRefused", "UnsafePath",
     # Between nodes: a peer hears the text, and what asked it gets a PeerGone.
-    "ChangeRefused", "UnknownCall",
+    "ChangeRefused", "UnknownPeerCall",
     # The console's: answered over HTTP.
     "BadRequest", "LeaderMoving", "CredentialsRequired", "NotHere", "RecordRequestRefused", "ForeignRequest", "IncompleteDownload",
     "TopicRecreated",

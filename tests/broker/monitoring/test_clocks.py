@@ -108,7 +108,7 @@ class WholeNodeTests(SynchronousTestCase):
                 self.assertEqual(scene.leader("orders").log_start, 0)
                 self.assertApproximates(leader.node.wall_ms() / 1000, EPOCH_S + scene.clock.now, 1)
                 self.assertEqual(
-                    [each["text"] for each in leader.node.troubles.all()],
+                    [each["text"] for each in leader.node.health_checks.all()],
                     [f"The clock of {leader.name} is {said} the others."],
                 )
             self.assertEqual(scene.leader("orders").high_watermark, 15)
@@ -133,7 +133,9 @@ class WholeNodeTests(SynchronousTestCase):
                 if member.node.replicas.by_name["logs", 0].leads:
                     member.machine.wrong_by = 10 * DAY
                     scene.run_for(3)
-                    self.assertIn("The clocks of n1 and n2 differ by 10 days", member.node.troubles.all()[0]["text"])
+                    self.assertIn(
+                        "The clocks of n1 and n2 differ by 10 days", member.node.health_checks.all()[0]["text"]
+                    )
             self.assertEqual(scene.leader("logs").log_start, 0)
             for member in scene.members.values():
                 member.machine.wrong_by = 10 * DAY

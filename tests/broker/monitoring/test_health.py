@@ -56,7 +56,7 @@ class StandIn(SynchronousTestCase):
             me=VOTERS[0], formed=True, caught_up=True, live_leader=lambda group: (self.leaders[group], 1),
             state=SimpleNamespace(topics=SimpleNamespace(topics={"t": topic}), nodes=both), topic={"t": topic}.get,
             is_there=lambda name: name == "n1" or name in self.others,
-            still_meant=lambda _name, _row: True, up=lambda: {"n1": VOTERS[0].incarnation, **self.others},
+            is_current_topic=lambda _name, _row: True, up=lambda: {"n1": VOTERS[0].incarnation, **self.others},
         )  # fmt: skip
         self.held: Any = SimpleNamespace(
             groups=self.replicas,

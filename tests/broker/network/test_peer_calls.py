@@ -7,7 +7,7 @@ from typing import Any
 from twisted.internet.defer import Deferred, succeed
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.network.peer_calls import PeerCalls, UnknownCall
+from nebula.broker.network.peer_calls import PeerCalls, UnknownPeerCall
 from nebula.model import DecodeError
 
 
@@ -48,5 +48,5 @@ class PeerCallsTests(SynchronousTestCase):
 
     def test_what_nobody_answers(self) -> None:
         """Broken: a call that an older node does not know costs the caller its connection."""
-        said = self.failureResultOf(self.ask("new", None), UnknownCall).getErrorMessage()
+        said = self.failureResultOf(self.ask("new", None), UnknownPeerCall).getErrorMessage()
         self.assertEqual(said, "this node does not answer the call 'new'")

@@ -160,7 +160,7 @@ class SecuredLinksTests(TestCase):
 
         def replace(_guest: Guest) -> None:
             self.trust.use(THEIRS)
-            self.peers.judge_again()
+            self.peers.recheck_trust()
 
         self.patch(Guest, "replace", replace)
         self.kind = Guest

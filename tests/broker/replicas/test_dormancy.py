@@ -21,7 +21,7 @@ from nebula.model import DecodeError, InvariantBroken, NebulaError, NotLeading, 
 from nebula.raft.messages import PreVote
 from nebula.records.batch import read_header
 from nebula.records.record import build_batch
-from nebula.storage import DamagedLog
+from nebula.storage import CorruptLog
 from tests.simulator.disk import SimulatedDisk
 from tests.simulator.host import ManualHost
 from tests.work import growth
@@ -293,7 +293,7 @@ class DormancyTests(SynchronousTestCase):
         broken = next(p for p in self.world.of(1) if not p.leads)
         node = self.world.nodes[broken.raft.me.node]
         node.disk.durable_files("/d/partitions/00000001-t-1/", ".log")[0].flip(70, 0)
-        damage = self.assertRaises(DamagedLog, broken.log.report_corruption, "by this test")
+        damage = self.assertRaises(CorruptLog, broken.log.report_corruption, "by this test")
         node.replicas.give_up(broken, damage)
         node.dormancy.gave_up(broken)
         self.world.run(6)

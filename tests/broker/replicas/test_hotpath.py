@@ -46,7 +46,7 @@ class Leader(BrokerInHand):
 
     def only_generic(self) -> None:
         """Let every request go the generic way."""
-        self.server.everyday = None
+        self.server.produce_shortcut = None
 
     def wall_ms(self) -> int:
         return 1000

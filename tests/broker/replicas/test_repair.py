@@ -12,7 +12,7 @@ from nebula.raft.messages import Append, Vote, VoteReply
 from nebula.records import control
 from nebula.records.batch import stamp
 from nebula.records.entries import Run
-from nebula.storage import DamagedLog
+from nebula.storage import CorruptLog
 from tests.broker.replicas.test_replica import batch
 from tests.broker.upkeep.test_cleaner import Steps
 from tests.simulator.disk import SimulatedDisk
@@ -39,7 +39,7 @@ class RepairsTests(SynchronousTestCase):
         return self.replicas.groups[1]
 
     def open(self, group: int) -> Replica | None:
-        return self.replicas.open_or_tell(group, "t-0", (ME, LEADER, OTHER), None, 300)
+        return self.replicas.try_open(group, "t-0", (ME, LEADER, OTHER), None, 300)
 
     def feed(self) -> None:
         """The leader sends all it has."""
@@ -54,7 +54,7 @@ class RepairsTests(SynchronousTestCase):
         """A reader meets a bit that flipped in the second segment."""
         replica = self.replica
         self.disk.durable_files(PATH + "/", ".log")[1].flip(90, 0)
-        with self.assertRaises(DamagedLog) as damage:
+        with self.assertRaises(CorruptLog) as damage:
             replica.log.report_corruption("by this test")
         self.replicas.give_up(replica, damage.exception)
 
@@ -68,7 +68,7 @@ class RepairsTests(SynchronousTestCase):
         """If this failed, a partition would be short of a replica from the first flipped bit on until somebody restarts the node; or the
         replica would help to elect one that lacks what it had acknowledged."""
         self.rot()
-        self.assertEqual((self.replicas.groups, self.replicas.damaged()), ({}, 1))
+        self.assertEqual((self.replicas.groups, self.replicas.count_corrupt()), ({}, 1))
         self.clock.advance(FIRST_S)
         self.steps.finish()
         self.assertEqual(self.replica.raft.quarantine, self.end)
@@ -78,7 +78,7 @@ class RepairsTests(SynchronousTestCase):
         chunks = self.replica.log.end()
         self.feed_from(chunks)
         self.assertEqual((self.replica.log.end().offset, self.replica.raft.quarantine), (10, None))
-        self.assertEqual(self.replicas.damaged(), 0)
+        self.assertEqual(self.replicas.count_corrupt(), 0)
 
     def feed_from(self, place: Position) -> None:
         """The leader of a later term sends what is missing, and its marker."""

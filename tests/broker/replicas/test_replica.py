@@ -20,7 +20,7 @@ from nebula.records import control
 from nebula.records.batch import read_header, stamp
 from nebula.records.entries import Run
 from nebula.records.record import build_batch
-from nebula.storage import DamagedLog, NebulaLog, SyncMarks
+from nebula.storage import CorruptLog, NebulaLog, SyncMarks
 from nebula.storage.segment import walk
 from tests.simulator.disk import SimulatedDisk
 from tests.simulator.host import ME, ManualHost
@@ -168,7 +168,7 @@ class ReplicasTests(SynchronousTestCase):
         for start in range(2):
             node = ManualHost(disk)
             replicas = node.replicas
-            opened = [replicas.open_or_tell(group, f"t-{group}", (ME,), None, 1 << 20) for group in (1, 2)]
+            opened = [replicas.try_open(group, f"t-{group}", (ME,), None, 1 << 20) for group in (1, 2)]
             if not start:
                 for replica in opened:
                     assert replica is not None
@@ -194,7 +194,7 @@ class ReplicasTests(SynchronousTestCase):
             again = replicas.open(1, "t-1", (), None, 1 << 20)
             replicas.step(stale, 1, Vote(2, Position(1, 0)))
             node.run()
-            self.assertEqual((node.said.pop()[2].granted, replicas.damaged()), (False, 0))
+            self.assertEqual((node.said.pop()[2].granted, replicas.count_corrupt()), (False, 0))
             replicas.close()
             node = ManualHost(disk)
             replicas = node.replicas
@@ -221,7 +221,7 @@ class ReplicasTests(SynchronousTestCase):
         node.run()
         lost = [self.committed(node, replica, batch(0))]
         lost.append(replica.append(memoryview(data := batch(1)), read_header(data)))  # waits for the end of the turn
-        replica.damaged(DamagedLog("a reader met rot"))
+        replica.read_failed(CorruptLog("a reader met rot"))
         self.assertEqual(node.broken, [replica])
         replica.close()
         rounds.end()
@@ -244,9 +244,9 @@ class ReplicasTests(SynchronousTestCase):
         )[2]
         image.flip(second.at + 16, 4)  # its format's version
         for _ in range(2):
-            with self.assertRaises(DamagedLog) as damage:
+            with self.assertRaises(CorruptLog) as damage:
                 replica.read(2, 1000)
-            replica.damaged(damage.exception)
+            replica.read_failed(damage.exception)
         self.assertEqual(node.broken, [])
         self.assertEqual(self.successResultOf(self.committed(node, replica, batch(3))), 3)
         self.assertEqual(len(replica.read(0, 10)), 1)
@@ -259,7 +259,7 @@ class ReplicasTests(SynchronousTestCase):
         heir = Voter("n2", "i")
         self.patch(NebulaLog, "is_alone", False)
         self.patch(replica.raft.lead, "successor", lambda: heir)
-        replica.damaged(DamagedLog("a reader met rot"))
+        replica.read_failed(CorruptLog("a reader met rot"))
         self.assertEqual(node.said, [(heir, 1, TimeoutNow(replica.raft.term))])
 
     def committed(self, node: ManualHost, replica: Replica, data: bytearray) -> Any:

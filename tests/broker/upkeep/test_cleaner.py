@@ -12,7 +12,7 @@ from nebula.broker.disk.space import Space
 from nebula.broker.process.jobs import Job, JobCallback
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.upkeep.cleaner import Cleaner
-from nebula.broker.upkeep.compaction import CompactionPass, judge
+from nebula.broker.upkeep.compaction import CompactionPass, estimate_gain
 from nebula.cluster.cleaning import CompactionConfig, is_due
 from nebula.model import NotLeading
 from nebula.records.batch import read_header
@@ -52,7 +52,7 @@ class Setting:
 
     def start(self, count: int = 0) -> None:
         self.replica = self.node.open(1, segment_bytes=300)
-        self.cleaner = Cleaner(self.steps, self.node.drain.guard, lambda replica: replica is self.replica)
+        self.cleaner = Cleaner(self.steps, self.node.drain.call_replica, lambda replica: replica is self.replica)
         self.node.replicas.listen(self.cleaner)
         self.cleaner.move(self.replica)
         for sequence in range(count):
@@ -173,7 +173,7 @@ class CleanerTests(SynchronousTestCase):
             space = world.node.drain.space = Space(world.disk, "/d", ballast=ballast, room=1000)
             space.hold()
             world.disk.capacity = world.disk.used()
-            began = world.node.drain.guard(world.replica, world.replica.roll)
+            began = world.node.drain.call_replica(world.replica, world.replica.roll)
             self.assertEqual((began, space.full, world.node.failures), (ballast > 0, True, []))
 
     def test_lookups_begin_at_the_start(self) -> None:
@@ -199,7 +199,7 @@ class PassTests(SynchronousTestCase):
         world.replica.log.checkpoint()
 
     def compact(self, world: Setting) -> None:
-        count = judge(world.replica, 0, self.policy).segments
+        count = estimate_gain(world.replica, 0, self.policy).segments
         CompactionPass(world.cleaner, world.replica, count, 1000, self.policy)
         world.settle()
 
@@ -217,15 +217,15 @@ class PassTests(SynchronousTestCase):
         world = Setting(0)
         self.fill(world)
         before, size = self.values(world), world.replica.log.size_bytes
-        self.assertTrue(is_due(judge(world.replica, 0, self.policy), self.policy))
+        self.assertTrue(is_due(estimate_gain(world.replica, 0, self.policy), self.policy))
         self.compact(world)
         self.assertEqual(self.values(world), before)
         self.assertLess(world.replica.log.size_bytes, size)
         self.assertFalse(world.cleaner.is_busy(world.replica))
-        self.assertFalse(is_due(judge(world.replica, 0, self.policy), self.policy), "nothing is dirty now")
+        self.assertFalse(is_due(estimate_gain(world.replica, 0, self.policy), self.policy), "nothing is dirty now")
         world.restart()
         self.assertEqual(self.values(world), before)
-        self.assertFalse(is_due(judge(world.replica, 0, self.policy), self.policy), "and that is remembered")
+        self.assertFalse(is_due(estimate_gain(world.replica, 0, self.policy), self.policy), "and that is remembered")
 
     def test_a_log_that_waited_too_long(self) -> None:
         """Broken: `max.compaction.lag.ms` goes by the wrong segment's first record, or by what is clean."""
@@ -236,7 +236,7 @@ class PassTests(SynchronousTestCase):
             self.keyed(world, b"k%d" % (number % 3), b"%d" % number, 1000 + number)
         world.replica.log.checkpoint()
         for now_ms, due in ((1050, False), (1100, True)):
-            found = judge(world.replica, now_ms, lag)
+            found = estimate_gain(world.replica, now_ms, lag)
             self.assertLess(found.dirty, lag.ratio)
             self.assertEqual(is_due(found, lag), due, now_ms)
 
@@ -248,7 +248,9 @@ class PassTests(SynchronousTestCase):
         self.keyed(world, b"gone", None)
         for now_ms, kept in ((1000, True), (1499, True), (1500, False)):
             self.fill(world)
-            CompactionPass(world.cleaner, world.replica, judge(world.replica, now_ms, policy).segments, now_ms, policy)
+            CompactionPass(
+                world.cleaner, world.replica, estimate_gain(world.replica, now_ms, policy).segments, now_ms, policy
+            )
             world.settle()
             self.assertEqual(b"gone" in self.values(world), kept, now_ms)
 
@@ -276,7 +278,7 @@ class PassTests(SynchronousTestCase):
         """Broken: a deletion waits for a whole pass, or the two change the same files."""
         world = Setting(0)
         self.fill(world)
-        count = judge(world.replica, 0, self.policy).segments
+        count = estimate_gain(world.replica, 0, self.policy).segments
         CompactionPass(world.cleaner, world.replica, count, 1000, self.policy)
         world.steps.finish()
         deleted = world.replica.delete_records(20)

@@ -10,7 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.broker.upkeep.compaction import CompactionRounds
 from nebula.cluster.state import ClusterState
 from nebula.model import TopicPartition
-from nebula.storage import DamagedLog
+from nebula.storage import CorruptLog
 
 
 class RoundsTests(SynchronousTestCase):
@@ -23,16 +23,16 @@ class RoundsTests(SynchronousTestCase):
         def replica(name: str) -> Any:
             def save(_at_least: int) -> None:
                 looked.append(name)
-                raise DamagedLog(name)
+                raise CorruptLog(name)
 
             return SimpleNamespace(
                 log=SimpleNamespace(compaction=SimpleNamespace(awaits_checkpoint=lambda: True)), save_soon=save
             )
 
-        def guard(replica: Any, call: Any, *arguments: Any) -> Any:
+        def call_replica(replica: Any, call: Any, *arguments: Any) -> Any:
             try:
                 return call(*arguments)
-            except DamagedLog:
+            except CorruptLog:
                 del replicas.by_name[next(place for place, each in replicas.by_name.items() if each is replica)]
                 return None
 
@@ -41,7 +41,7 @@ class RoundsTests(SynchronousTestCase):
             configs={"cleanup.policy": "compact"}, partitions=range(2)
         )
         replicas: Any = SimpleNamespace(by_name={TopicPartition("t", n): replica(f"t-{n}") for n in range(2)})
-        cleaner: Any = SimpleNamespace(guard=guard, is_busy=lambda _replica: False)
+        cleaner: Any = SimpleNamespace(call_replica=call_replica, is_busy=lambda _replica: False)
         now = [0.0]
         clock: Any = SimpleNamespace(seconds=lambda: now[0], wall_ms=lambda: 0, doubt_ms=lambda: 0)
         rounds = CompactionRounds(1.0, lambda: state, "n1", replicas, cleaner, clock)

@@ -29,7 +29,7 @@ class ScrubberTests(SynchronousTestCase):
                 records = batch(sequence)
                 replica.append(memoryview(records), read_header(records))
                 self.node.run()
-        self.scrubber = Scrubber(self.steps, lambda: self.partitions, self.node.drain.guard)
+        self.scrubber = Scrubber(self.steps, lambda: self.partitions, self.node.drain.call_replica)
 
     def stored(self) -> int:
         return sum(row.size for replica in self.partitions for row in replica.log.rows())
@@ -127,7 +127,7 @@ class ScrubberTests(SynchronousTestCase):
 
     def test_rounds_wait(self) -> None:
         """If this failed, an idle node would read its few records every second, or one that starts would wait before it reads them."""
-        self.scrubber = Scrubber(self.steps, lambda: self.partitions, self.node.drain.guard, 1000)
+        self.scrubber = Scrubber(self.steps, lambda: self.partitions, self.node.drain.call_replica, 1000)
         self.scrubber.tick(hurry=True)
         self.rounds(200)
         self.assertEqual(self.scrubber.checked_bytes, 2 * self.stored())

@@ -5,7 +5,7 @@ from __future__ import annotations
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.replicas.replica import Replica
-from nebula.broker.upkeep.compaction import CompactionPass, judge
+from nebula.broker.upkeep.compaction import CompactionPass, estimate_gain
 from nebula.client.core.building import read
 from nebula.cluster.cleaning import CompactionConfig
 from nebula.model import TopicPartition
@@ -44,7 +44,7 @@ class PassTests(SynchronousTestCase):
         for number in range(40):
             world.append(build_batch([(b"f%d" % (number % 3), b"%d" % number, (), 0)]))
         world.replica.save_soon(0)
-        CompactionPass(world.cleaner, world.replica, judge(world.replica, 0, POLICY).segments, 1000, POLICY)
+        CompactionPass(world.cleaner, world.replica, estimate_gain(world.replica, 0, POLICY).segments, 1000, POLICY)
         world.settle()
 
     def test_replaced_segments_go_a_few_at_a_time(self) -> None:
@@ -80,7 +80,7 @@ class PassTests(SynchronousTestCase):
         self.world.append(build_batch([(b"k", b"good", (), 0)]))
         self.world.append(record(7, 0))
         self.compact()
-        self.assertEqual(judge(self.world.replica, 0, POLICY).segments, 0)
+        self.assertEqual(estimate_gain(self.world.replica, 0, POLICY).segments, 0)
         finish(self.world.replica, 7, committed=False)
         self.world.node.run()
         for _ in range(2):

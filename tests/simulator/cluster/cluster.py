@@ -263,10 +263,10 @@ class SimulatedCluster:
         """A client got an acknowledgement: a majority of the voters must have the record on disk."""
         self.acks += 1
         packed = topic.configs.get("compression.type", "producer") != "producer"
-        if topic.ended is not None or packed or topic.told.retained or topic.told.compacted:
+        if topic.ended is not None or packed or topic.recorded.retained or topic.recorded.compacted:
             return
         replica = self.leader(topic.name, partition)
-        if replica is None or topic.told.part(partition).trimmed:
+        if replica is None or topic.recorded.part(partition).trimmed:
             return
         folder = NodeLayout(DATA).log(replica.group, replica.name)
         voters = replica.raft.voters

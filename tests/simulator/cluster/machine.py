@@ -39,7 +39,7 @@ class Process:
             machine.files.flock, machine.files.syncfs, machine.files.syncfs_from_now,
         )  # fmt: skip
         self.files: FileCalls = machine.files
-        self.hurry: Callable[[int], None] = lambda _fd: None
+        self.start_writeback: Callable[[int], None] = lambda _fd: None
         self.spent = 0.0
         """Seconds that the present event has taken until now."""
         self._busy_until = 0.0

@@ -99,7 +99,7 @@ def differing(cluster: SimulatedCluster) -> str:
 
     They are equal from where all of them begin. Replicas of a compacted topic are not, because each compacts its own.
     """
-    kept = {topic.name for topic in cluster.topics.live() if not topic.told.compacted}
+    kept = {topic.name for topic in cluster.topics.live() if not topic.recorded.compacted}
     groups: dict[GroupID, dict[str, Replica]] = {}
     nodes = {name: member.node for name, member in cluster.members.items() if member.node is not None}
     for name, node in nodes.items():

@@ -80,7 +80,7 @@ class Writer(User):
     def publish(self, topic: OperatedTopic, partition: int | None = None) -> None:
         """Send one record."""
         key = b"k%d" % self.rng.randrange(KEYS)
-        number = self.sender.send(topic.told, key)
+        number = self.sender.send(topic.recorded, key)
         value = encode(self.name, number, self.rng.choice([0, 50, 500]))
         self.waiting += 1
         now_ms = int(self.process.time() * 1000)
@@ -121,7 +121,7 @@ class PartitionReader(User):
             await self.pause(self.rng.uniform(0.05, 1.0))
 
     async def _stint(self, topic: OperatedTopic, partition: int) -> None:
-        reader = topic.told.reader(self.name, partition)
+        reader = topic.recorded.reader(self.name, partition)
         records = await self.client.consume(topic.name, partition, timeout=5.0)
         until = self.cluster.clock.now + self.rng.choice([0.5, 2.0, 8.0])
         try:
@@ -209,5 +209,5 @@ class LastReader(User):
             found = [decode(each.offset, each.key, each.value) async for each in reader]
         except OffsetOutOfRange:
             return False
-        topic.told.read_back(partition, ends.low, ends.high, found)
+        topic.recorded.read_back(partition, ends.low, ends.high, found)
         return True

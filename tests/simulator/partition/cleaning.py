@@ -68,7 +68,7 @@ class Cleaning:
     def attend(self, node: SimulatedNode) -> None:
         """A node starts: its replica will be cleaned."""
         jobs = SteppedJobs(node.later, lambda: self._world.strike(node), self.rng)
-        node.cleaner = Cleaner(jobs, node.host.drain.guard, lambda p: node.replica is p)
+        node.cleaner = Cleaner(jobs, node.host.drain.call_replica, lambda p: node.replica is p)
         node.host.replicas.listen(node.cleaner)
 
     def started(self, node: SimulatedNode, replica: Replica) -> None:

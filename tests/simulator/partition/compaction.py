@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from nebula.broker.upkeep.cleaner import Cleaner
-from nebula.broker.upkeep.compaction import CompactionPass, judge
+from nebula.broker.upkeep.compaction import CompactionPass, estimate_gain
 from nebula.cluster.cleaning import CompactionConfig, is_due
 from nebula.model import Offset
 from nebula.records.batch import walk
@@ -53,11 +53,11 @@ class Compacting(Cleaning):
             return
         now_ms = int(world.clock.now * 1000)
         if not cleaner.is_busy(replica):
-            node.host.drain.guard(replica, self._compact, replica, cleaner, now_ms)
+            node.host.drain.call_replica(replica, self._compact, replica, cleaner, now_ms)
         world.clock.later(self.rng.expovariate(1 / self._look_s), lambda: self._look(node, boot, replica, cleaner))
 
     def _compact(self, replica: Replica, cleaner: Cleaner, now_ms: int) -> None:
-        found = judge(replica, now_ms, self._policy)
+        found = estimate_gain(replica, now_ms, self._policy)
         if is_due(found, self._policy):
             self.passes += 1
             CompactionPass(cleaner, replica, found.segments, now_ms, self._policy)

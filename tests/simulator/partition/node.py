@@ -16,7 +16,7 @@ from nebula.broker.replicas.replica import Replica
 from nebula.broker.upkeep.cleaner import Cleaner
 from nebula.model import GroupID, NebulaError, Voter
 from nebula.raft import codec
-from nebula.storage import DamagedLog
+from nebula.storage import CorruptLog
 from nebula.storage.disk import is_full
 from nebula.storage.layout import NodeLayout
 from tests.simulator.disk import PowerLost, SimulatedDisk
@@ -120,7 +120,7 @@ class SimulatedNode:
 
     def _broken(self, replica: Replica, error: BaseException) -> None:
         """A read or a peer has found bit rot. Restart the node, so that the log is checked whole, as `broker/replicas/repair.py` does."""
-        if not (self.rotting and isinstance(error, DamagedLog)):
+        if not (self.rotting and isinstance(error, CorruptLog)):
             raise error
         self.up, self.replica = False, None
         self.world.restart_soon(self)

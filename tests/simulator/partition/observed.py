@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 from nebula.model import NebulaError, NotLeading, Offset
 from nebula.records.batch import crc_ok, read_header, walk
 from nebula.records.record import build_batch, read_records
-from nebula.storage import DamagedLog
+from nebula.storage import CorruptLog
 from nebula.testing.history.recorder import History, RecordedObserver, RecordedReader, RecordedTopic
 from tests.simulator.partition.sleeping import Sleeping
 from tests.simulator.partition.world import World
@@ -162,8 +162,8 @@ def read(replica: Replica, place: Offset) -> list[tuple[Offset, str, int]]:
     found: list[tuple[Offset, str, int]] = []
     try:
         chunks = replica.read(place, READ_BYTES)
-    except DamagedLog as error:
-        replica.damaged(error)
+    except CorruptLog as error:
+        replica.read_failed(error)
         return []
     for chunk in chunks:
         for at, header in walk(chunk):

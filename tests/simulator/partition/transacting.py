@@ -20,7 +20,7 @@ from nebula.model import InvalidBatch, NebulaError, Offset, TopicPartition
 from nebula.records.batch import TRANSACTIONAL, crc_ok, read_header, walk
 from nebula.records.control import TransactionEnd, end_batch
 from nebula.records.record import Record, build_batch
-from nebula.storage import DamagedLog
+from nebula.storage import CorruptLog
 from tests.simulator.partition.compaction import CompactedWorld
 from tests.simulator.partition.world import World
 
@@ -177,8 +177,8 @@ class CommittedReader:
         """Whole batches up to the first that is damaged, and the offset behind them."""
         try:
             data = b"".join(map(bytes, replica.read(self._place, READ_BYTES, stable)))
-        except DamagedLog as error:
-            replica.damaged(error)
+        except CorruptLog as error:
+            replica.read_failed(error)
             return b"", self._place
         end, size = self._place, 0
         with suppress(InvalidBatch):

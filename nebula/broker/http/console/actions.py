@@ -10,24 +10,24 @@ from functools import partial
 
 from nebula.broker.http.console.chaos import Chaos
 from nebula.broker.http.console.cluster_snapshot import ClusterSnapshot
-from nebula.broker.http.console.groups import GroupDetails, OpenHere, open_everywhere
+from nebula.broker.http.console.groups import GroupDetails, LocalTransactions, open_everywhere
 from nebula.broker.http.console.internal_calls import InternalCalls, offsets_of
 from nebula.broker.http.console.partition_health import partitions_in_words
 from nebula.broker.http.console.permissions import operation_of, principal_of, resource_of, words
 from nebula.broker.http.console.record_actions import RecordActions
 from nebula.broker.http.console.responses.changes import ActionResponse, ChangedValue
-from nebula.broker.http.console.tables import ActionBody, ActionOutcome, BadQuestion, near, text, whole
+from nebula.broker.http.console.tables import ActionBody, ActionOutcome, BadRequest, near, text, whole
 from nebula.broker.http.console.topics import no_topic
 from nebula.broker.kafka.apis.configs import BROKERS, ORDER
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.monitoring.health_checks import HANGS_S
-from nebula.cluster.access.acls import ANYWHERE, CLUSTER_NAME, Filter, Operation, Pattern, Resource, Rule, told
+from nebula.cluster.access.acls import ANYWHERE, CLUSTER_NAME, Filter, Operation, Pattern, Resource, Rule, describe_rule
 from nebula.cluster.config_units import in_words, plain_number
 from nebula.cluster.configs import DEFINITIONS, BadConfig
 from nebula.cluster.placement import drained
 from nebula.cluster.topics import Topic
 from nebula.cluster.transactions.records import TOPIC as TRANSACTIONS_TOPIC
-from nebula.errors.rights import user
+from nebula.errors.permissions import user
 from nebula.errors.words import counted
 from nebula.levels import FIFTH
 from nebula.model import NodeName, Offset
@@ -82,9 +82,9 @@ class Actions:
         }  # fmt: skip
 
     async def act(self, name: str, body: ActionBody, reader: Caller) -> ActionResponse:
-        """Do what an action says, or tell what it would do. :raises BadQuestion: it cannot be done."""
+        """Do what an action says, or tell what it would do. :raises BadRequest: it cannot be done."""
         if name not in self._all:
-            raise BadQuestion(f"There is no action {name!r}.", near(name, self._all), 404)
+            raise BadRequest(f"There is no action {name!r}.", near(name, self._all), 404)
         doing = not body.get("preview")
         done = await self._all[name](body, reader, doing)
         changes = list(done.changes[:SHOWN])
@@ -216,7 +216,7 @@ class Actions:
         strange = sorted(to.keys() - map(str, range(len(known.partitions)))) if isinstance(to, Mapping) else []
         if strange or to == {}:
             said = f"{topic} has no partition {strange[0]!r}." if strange else "to names no partition."
-            raise BadQuestion(said, f"It has 0 to {len(known.partitions) - 1}.")
+            raise BadRequest(said, f"It has 0 to {len(known.partitions) - 1}.")
         only = whole(body, "partition", -1, len(known.partitions) - 1)
         described = await self._internal_calls.group(group)
         before = offsets_of(described, topic)
@@ -250,7 +250,7 @@ class Actions:
             if str(index) not in to:
                 return None
             if to[str(index)] is None:
-                raise BadQuestion(f"The offset of partition {index} is null.", "It is a whole number.")
+                raise BadRequest(f"The offset of partition {index} is null.", "It is a whole number.")
             start, end, _size = await self._span(topic, index, 0, 1 << 62)
             return min(max(start, whole(to, str(index), 0)), end)  # beyond them the group could not read on
         if to in ("earliest", "latest"):
@@ -258,7 +258,7 @@ class Actions:
             return int(start if to == "earliest" else end)
         if isinstance(to, int | float) and not isinstance(to, bool) and 0 <= to < 1 << 40:
             return int((await self._span(topic, index, int(to * 1000), 1 << 62))[0])
-        raise BadQuestion(
+        raise BadRequest(
             f"to is {to!r}.", "It is earliest, latest, a moment in seconds, or an offset for each partition."
         )
 
@@ -275,11 +275,11 @@ def _plain(body: ActionBody) -> dict[str, str | None]:
     """The configs of a topic: `3d` is understood as well."""
     configs = body.get("configs") or {}
     if not isinstance(configs, Mapping):
-        raise BadQuestion(f"configs is {configs!r}.", 'It is an object: {"retention.ms": "3d"}.')
+        raise BadRequest(f"configs is {configs!r}.", 'It is an object: {"retention.ms": "3d"}.')
     try:
         return {name: None if value is None else plain_number(name, str(value)) for name, value in configs.items()}
     except BadConfig as wrong:
-        raise BadQuestion(f"{wrong}.") from wrong
+        raise BadRequest(f"{wrong}.") from wrong
 
 
 def _edited(own: Mapping[str, str], changes: Mapping[str, str | None]) -> dict[str, str]:
@@ -335,7 +335,7 @@ class TransactionAborter:
         self,
         snapshot: ClusterSnapshot,
         internal_calls: InternalCalls,
-        ask: Callable[[NodeName], Awaitable[OpenHere]],
+        ask: Callable[[NodeName], Awaitable[LocalTransactions]],
         check: Callable[[Caller, Operation, Resource, str], None],
     ) -> None:
         self._snapshot = snapshot
@@ -357,9 +357,9 @@ class TransactionAborter:
             rows = [row for report in reports.values() for row in report["held"] if str(row[1]) == name]
             # A transaction that any coordinator may still commit must not be ended behind its back.
             if not rows or rows[0][1] in coordinated.values() or max(row[0] for row in rows) < HANGS_S:
-                raise BadQuestion(f"No open or hanging transaction is called {name!r}.", "It may have ended.", 404)
+                raise BadRequest(f"No open or hanging transaction is called {name!r}.", "It may have ended.", 404)
             if not self._all_coordinators_in(reports):
-                raise BadQuestion("A transaction coordinator does not respond.", "Retry when it is back.", 503)
+                raise BadRequest("A transaction coordinator does not respond.", "Retry when it is back.", 503)
             for _seconds, producer, topic, partition in rows if doing else ():
                 await self._write_marker(producer, topic, partition, reader)
         return ActionOutcome(
@@ -368,7 +368,7 @@ class TransactionAborter:
             warning="Consumers of committed records never receive its records, and its producer has to restart.",
         )
 
-    def _all_coordinators_in(self, reports: Mapping[NodeName, OpenHere]) -> bool:
+    def _all_coordinators_in(self, reports: Mapping[NodeName, LocalTransactions]) -> bool:
         topic = self._snapshot.state.topics.topics.get(TRANSACTIONS_TOPIC)
         return topic is None or all(each.leader in reports for each in self._snapshot.of_topic(topic))
 
@@ -401,7 +401,7 @@ DENY, ALLOW = 2, 3
 
 
 def rule_of(body: ActionBody) -> Rule:
-    """Parse an ACL from the fields that /api/rights uses. :raises BadQuestion: it is invalid."""
+    """Parse an ACL from the fields that /api/rights uses. :raises BadRequest: it is invalid."""
     resource, name = resource_of(text(body, "kind"), str(body.get("name") or ""))
     return Rule(
         principal_of(text(body, "user")), str(body.get("host") or ANYWHERE), operation_of(text(body, "do")), resource,
@@ -426,7 +426,7 @@ class Granter:
         self._check(reader, Operation.ALTER, Resource.CLUSTER, CLUSTER_NAME)
         rule = rule_of(body)
         if rule in self._snapshot.state.access.acls.rules:
-            raise BadQuestion(f"There is this rule already: {told(rule)}.", "", 409)
+            raise BadRequest(f"There is this rule already: {describe_rule(rule)}.", "", 409)
         if doing:
             row = {
                 "principal": rule.principal, "host": rule.host, "operation": rule.operation, "resource_type": rule.resource,
@@ -435,7 +435,7 @@ class Granter:
             }  # fmt: skip
             await self._internal_calls.run("CreateAcls", {"creations": [row]}, reader, "results")
         return ActionOutcome(
-            f"{'Added' if doing else 'This would be added'}: {told(rule)}.", _rule_command("add", rule, True)
+            f"{'Added' if doing else 'This would be added'}: {describe_rule(rule)}.", _rule_command("add", rule, True)
         )
 
     async def remove(self, body: ActionBody, reader: Caller, doing: bool) -> ActionOutcome:
@@ -443,7 +443,7 @@ class Granter:
         self._check(reader, Operation.ALTER, Resource.CLUSTER, CLUSTER_NAME)
         rule, acls = rule_of(body), self._snapshot.state.access.acls
         if rule not in acls.rules:
-            raise BadQuestion(f"There is no such rule: {told(rule)}.", "", 404)
+            raise BadRequest(f"There is no such rule: {describe_rule(rule)}.", "", 404)
         alike = acls.listed(Filter(rule.principal, None, rule.operation, rule.resource, Pattern.ANY, rule.name))
         if doing:
             row = {
@@ -453,7 +453,7 @@ class Granter:
             }  # fmt: skip
             await self._internal_calls.run("DeleteAcls", {"filters": [row]}, reader, "filter_results")
         said = "Removed" if doing else "This would be removed"
-        return ActionOutcome(f"{said}: {told(rule)}.", _rule_command("remove", rule, len(alike) > 1))
+        return ActionOutcome(f"{said}: {describe_rule(rule)}.", _rule_command("remove", rule, len(alike) > 1))
 
 
 def _rule_command(do: str, rule: Rule, exact: bool) -> str:
@@ -492,14 +492,14 @@ class NodeRemoval:
         self._check(reader, Operation.ALTER, Resource.CLUSTER, CLUSTER_NAME)
         name = text(body, "node")
         if name not in self._snapshot.news:
-            raise BadQuestion(f"There is no node {name!r}.", near(name, self._snapshot.news), 404)
+            raise BadRequest(f"There is no node {name!r}.", near(name, self._snapshot.news), 404)
         return name
 
     async def give_up(self, body: ActionBody, reader: Caller, doing: bool) -> ActionOutcome:
         """Have a node give its leaderships to others. Partitions that prefer it come back to it after some seconds."""
         name = self._node(body, reader)
         if name not in self._snapshot.heard:
-            raise BadQuestion(f"{name} is not heard.", "Others lead in its place if they can.", 409)
+            raise BadRequest(f"{name} is not heard.", "Others lead in its place if they can.", 409)
         led = [health.place.name for health in self._snapshot.health.values() if health.leader == name]
         if doing:
             await self._hand_over(name)
@@ -521,7 +521,7 @@ class NodeRemoval:
         if stuck:
             names = ", ".join(f"{topic}-{index}" for topic, index in stuck[:3])
             said = f"There is no node for the replicas of {names}{' and others' if len(stuck) > 3 else ''}."
-            raise BadQuestion(
+            raise BadRequest(
                 said, "Start one more node first, or let these partitions have fewer replicas: fewer.", 409
             )
         if doing and state.finalized(FIFTH):
@@ -559,15 +559,15 @@ class NodeRemoval:
         await self._internal_calls.run("AlterPartitionReassignments", ask, reader, "responses.partitions")
 
     def _check_gone(self, name: NodeName) -> None:
-        """:raises BadQuestion: the node cannot be removed yet."""
+        """:raises BadRequest: the node cannot be removed yet."""
         partitions = (info for topic in self._snapshot.state.topics.topics.values() for info in topic.partitions)
         copies = sum(name in info.listed for info in partitions)
         if copies:
-            raise BadQuestion(
+            raise BadRequest(
                 f"{name} has copies of {counted(copies, 'partition')}.", "Drain it first, then stop it.", 409
             )
         if name in self._snapshot.heard:
-            raise BadQuestion(f"{name} runs.", "Stop it first.", 409)
+            raise BadRequest(f"{name} runs.", "Stop it first.", 409)
 
     async def remove(self, body: ActionBody, reader: Caller, doing: bool) -> ActionOutcome:
         """Have the cluster forget a node that was drained and stopped."""

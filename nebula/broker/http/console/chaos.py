@@ -18,7 +18,7 @@ from twisted.internet.threads import deferToThread
 
 from nebula.broker.http.console.injected_faults import SLOW_S, InjectedFault, current, note
 from nebula.broker.http.console.responses.changes import ChaosResponse, FaultRow
-from nebula.broker.http.console.tables import ActionBody, ActionOutcome, BadQuestion, near, text, whole
+from nebula.broker.http.console.tables import ActionBody, ActionOutcome, BadRequest, near, text, whole
 from nebula.model import NodeName
 from nebula.platforms import short_path
 
@@ -49,7 +49,7 @@ class Chaos:
         path = self._path()
         return [*(PROCESS if path and os.path.exists(path) else ()), *(FAULTS if path else ()), "heal"]
 
-    def told(self) -> ChaosResponse:
+    def status(self) -> ChaosResponse:
         """The available faults, and the active ones."""
         rows: list[FaultRow] = [
             {"do": each.do, "node": each.node, "other": each.other, "until": each.until, "text": _said(each)}
@@ -58,18 +58,18 @@ class Chaos:
         return {"deeds": self._deeds() if self.there else [], "mishaps": rows}
 
     async def act(self, body: ActionBody, nodes: list[NodeName], doing: bool) -> ActionOutcome:
-        """Do to a node what somebody asks for. :raises BadQuestion: this is no cluster for coding, or it cannot be done."""
+        """Do to a node what somebody asks for. :raises BadRequest: this is no cluster for coding, or it cannot be done."""
         if not self.there:
-            raise BadQuestion("These nodes are not broken on purpose.", "`nebula demo --keep` has nodes for that.", 403)
+            raise BadRequest("These nodes are not broken on purpose.", "`nebula demo --keep` has nodes for that.", 403)
         do = text(body, "do")
         if do not in self._deeds():
-            raise BadQuestion(f"Nodes cannot be told to {do!r} here.", near(do, self._deeds()), 404)
+            raise BadRequest(f"Nodes cannot be told to {do!r} here.", near(do, self._deeds()), 404)
         if do == "heal":
             return await self._heal(doing)
         node, other = (str(body.get(name) or "") for name in ("node", "other"))
         for name in (node, *filter(None, [other])):
             if name not in nodes:
-                raise BadQuestion(f"There is no node {name!r}.", near(name, nodes), 404)
+                raise BadRequest(f"There is no node {name!r}.", near(name, nodes), 404)
         if do in FAULTS:
             return self._inject(InjectedFault(do, node, other, time.time() + self._lasts(body)), doing)
         return await self._order(node, do) if doing else ActionOutcome(f"{do} would be done to {node}.")
@@ -77,7 +77,7 @@ class Chaos:
     def _lasts(self, body: ActionBody) -> int:
         seconds = whole(body, "seconds", LASTS_S)
         if not 0 < seconds <= MAX_FAULT_S:
-            raise BadQuestion(f"seconds is {seconds}.", f"It is from 1 to {MAX_FAULT_S}.")
+            raise BadRequest(f"seconds is {seconds}.", f"It is from 1 to {MAX_FAULT_S}.")
         return seconds
 
     def _inject(self, fault: InjectedFault, doing: bool) -> ActionOutcome:
@@ -97,7 +97,7 @@ class Chaos:
     async def _order(self, node: str, do: str) -> ActionOutcome:
         told = await self._aside(self._tell, node, do)
         if "error" in told:
-            raise BadQuestion(told["error"], "", 409)
+            raise BadRequest(told["error"], "", 409)
         return ActionOutcome(told["text"], told["command"])
 
     def _tell(self, node: str, do: str) -> dict[str, Any]:

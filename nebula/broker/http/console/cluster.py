@@ -374,8 +374,8 @@ def may_stop(names: Collection[NodeName], nodes: Sequence[NodeSeen], health: Ite
     """May these nodes be stopped now, all together?"""
     stopped = []
     for each in health:
-        left = each.in_step.difference(names)
-        if len(left) < each.voters // 2 + 1 and (each.leader is None or left != each.in_step):
+        left = each.isr.difference(names)
+        if len(left) < each.voters // 2 + 1 and (each.leader is None or left != each.isr):
             stopped.append(each)
     stopped.sort(key=lambda each: each.internal)
     if not stopped:
@@ -387,7 +387,7 @@ def may_stop(names: Collection[NodeName], nodes: Sequence[NodeSeen], health: Ite
         first = remedy(missing)
     elif all(each.voters < 3 for each in stopped):
         first = "Give them three replicas, or accept that they pause."
-    elif any(len(each.in_step) < each.voters for each in stopped):
+    elif any(len(each.isr) < each.voters for each in stopped):
         first = "Wait until all replicas have caught up."
     else:
         first = "Stop one node at a time."

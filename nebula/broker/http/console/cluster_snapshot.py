@@ -6,8 +6,8 @@ from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple, cast
 
-from nebula.broker.http.console.node_report import GroupReport, NodeAbout, NodeAccount, NodeGauges, ReplicaRow
-from nebula.broker.http.console.partition_health import ExpectedPartition, PartitionHealth, Totals, judge
+from nebula.broker.http.console.node_report import GroupReport, NodeFacts, NodeGauges, NodeReport, ReplicaRow
+from nebula.broker.http.console.partition_health import ExpectedPartition, PartitionHealth, Totals, assess_health
 from nebula.broker.http.console.traffic_history import KEPT, TrafficSample
 from nebula.broker.process.turns import Pace
 from nebula.broker.replicas.environment import CONTROLLER
@@ -129,7 +129,7 @@ class ClusterSnapshot:
                 rows[name] = row
                 if place.group in news.commits:
                     before[name] = news.commits[place.group]
-        return judge(place, self.heard, rows, before, self._beyond)
+        return assess_health(place, self.heard, rows, before, self._beyond)
 
     # ── what is asked ───────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -191,7 +191,7 @@ class NodeSnapshot:
         self.heard_at = float("-inf")
         """When its latest account was true, in seconds of the reader's clock."""
         self.life = ""
-        self.about = cast(NodeAbout, {})
+        self.about = cast(NodeFacts, {})
         self.now = cast(NodeGauges, {})
         """Both are empty until the node is heard."""
         self.replicas: dict[GroupID, ReplicaRow] = {}
@@ -230,7 +230,7 @@ class NodeSnapshot:
         """Is the latest account young enough to be believed?"""
         return now - self.heard_at < HEARD_S
 
-    def take(self, account: NodeAccount, now: float) -> None:
+    def take(self, account: NodeReport, now: float) -> None:
         """Add an account that has come, or the next part of one."""
         same = account["life"] == self.life
         self.whole = not account["more"]
@@ -248,7 +248,7 @@ class NodeSnapshot:
         for name in gone:
             self.groups.pop(name, None)
 
-    def _begin(self, account: NodeAccount, at: float, same: bool) -> None:
+    def _begin(self, account: NodeReport, at: float, same: bool) -> None:
         """The account is of another look than the one before."""
         before, self.now, self._look = self.now, account["now"], account["look"]
         self._seconds, self.heard_at = (at - self.heard_at if same else 0.0), at

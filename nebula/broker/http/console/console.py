@@ -50,11 +50,11 @@ from nebula.broker.http.console.responses.cluster import (
 from nebula.broker.http.console.responses.events import ErrorText, WatchedResponse
 from nebula.broker.http.console.responses.lists import ResponseTime
 from nebula.broker.http.console.responses.partitions import HistoryResponse, MapResponse, MemoryGap, TopicLetters
-from nebula.broker.http.console.responses.paths import ApiPages, ApiThings, ItemResponse, PageResponse
+from nebula.broker.http.console.responses.paths import ApiDetailPages, ApiPages, ItemResponse, PageResponse
 from nebula.broker.http.console.responses.records import SearchLine
 from nebula.broker.http.console.responses.topics import TopicResponse
 from nebula.broker.http.console.search import Search, asked
-from nebula.broker.http.console.tables import BadQuestion, moment, near, number, one, patch
+from nebula.broker.http.console.tables import BadRequest, moment, near, number, one, patch
 from nebula.broker.http.console.topics import TopicHandlers, no_topic
 from nebula.broker.http.console.traffic_history import joined
 from nebula.broker.http.source import Query, Tell
@@ -136,7 +136,7 @@ class Console:
         self._followers = LiveStreams(events, self._answer)
         self._rounds = ReportRounds(
             self._snapshot, lambda name, params: self._ask(name, "account", params), self._clock, turns, events.add,
-            self._followers.told,
+            self._followers.send_updates,
         )  # fmt: skip
         self._searches = 0
         internal_calls = InternalCalls(cluster, self._clock, kafka, self._ask)
@@ -217,7 +217,7 @@ class Console:
     def admit(self, authorization: str, host: str, whole: bool) -> None:
         """May whoever sends this header see the pages, or those that tell of the whole cluster?
 
-        :raises BadQuestion: they are no user with the right password, or lack the right.
+        :raises BadRequest: they are no user with the right password, or lack the right.
         """
         reader = self.reader(authorization, host)
         if whole:
@@ -226,7 +226,7 @@ class Console:
     async def answer(self, path: list[str], query: Query, reader: Caller) -> ResponseBody:
         """The response for a path below /api.
 
-        :raises BadQuestion: there is no such path or thing, a parameter is not valid, or the reader is not authorized.
+        :raises BadRequest: there is no such path or thing, a parameter is not valid, or the reader is not authorized.
         """
         await self._rounds.fresh()
         return await self._answer(path, query, reader)
@@ -234,7 +234,7 @@ class Console:
     async def report(self, path: str, reader: Caller) -> ResponseBody:
         """Like `answer`, for the part of a URL after /api/.
 
-        :raises BadQuestion: there is no such path or thing, a parameter is not valid, or the reader is not authorized.
+        :raises BadRequest: there is no such path or thing, a parameter is not valid, or the reader is not authorized.
         """
         place, _, query = path.partition("?")
         return await self.answer([unquote(part) for part in place.split("/")], parse_qs(query), reader)
@@ -248,7 +248,7 @@ class Console:
         """Return a function that starts a stream of events and watched responses. It takes the receiver, and returns a
         stop function.
 
-        :raises BadQuestion: a path cannot be watched.
+        :raises BadRequest: a path cannot be watched.
         """
         follower = LiveStream(reader, after or one(query, "after"), query.get("kind", []), query.get("watch", []))
 
@@ -266,7 +266,7 @@ class Console:
     def records(self, query: Query, reader: Caller) -> AsyncIterator[SearchLine]:
         """The lines of a search through a topic's records.
 
-        :raises BadQuestion: there is no such topic, a parameter is not valid, or the reader may not read it.
+        :raises BadRequest: there is no such topic, a parameter is not valid, or the reader may not read it.
         """
         name = one(query, "topic")
         self._readers.check(reader, Operation.READ, Resource.TOPIC, name)
@@ -276,7 +276,7 @@ class Console:
                 raise no_topic(name, self._snapshot)
         wish = asked(query, len(topic.partitions), self._wall_ms())
         if self._searches >= MAX_SEARCHES:
-            raise BadQuestion(f"{self._searches} searches go on already.", "Wait for one to end, or stop one.", 503)
+            raise BadRequest(f"{self._searches} searches go on already.", "Wait for one to end, or stop one.", 503)
 
         def ask(index: int, call: str, params: list[object]) -> Deferred[Any]:
             self._readers.check(reader, Operation.READ, Resource.TOPIC, name)  # a live search may outlast the right
@@ -297,14 +297,14 @@ class Console:
     async def act(self, name: str, body: object, reader: Caller) -> ActionResponse:
         """Change something, or tell what would change.
 
-        :raises BadQuestion: this node's console changes nothing, the reader may not do that, or it cannot be done.
+        :raises BadRequest: this node's console changes nothing, the reader may not do that, or it cannot be done.
         """
         if self._settings.console != "write":
-            raise BadQuestion(
+            raise BadRequest(
                 "This node's console changes nothing.", "Start the node with --console write, or use the command.", 403
             )
         if not isinstance(body, dict):
-            raise BadQuestion(
+            raise BadRequest(
                 "The parameters are no JSON object of whole characters and finite numbers.",
                 'Send {"topic": "orders"}, say.',
             )
@@ -378,18 +378,18 @@ class PathHandlers:
             ),
             "history": lambda query, _reader: history.history(query, pace()),
             "timeline": lambda query, _reader: timeline(events.events(), query),
-            "events": lambda query, _reader: {"entries": [each.told for each in events.after(one(query, "after"))]},
-            "rights": lambda query, _reader: permissions.rights(query, pace()),
+            "events": lambda query, _reader: {"entries": [each.as_stream_event for each in events.after(one(query, "after"))]},
+            "rights": lambda query, _reader: permissions.list_acls(query, pace()),
             "users": lambda query, reader: permissions.users(query, reader, pace()),
             "may": lambda query, _reader: permissions.may(query),
-            "chaos": lambda _query, _reader: chaos.told(),
+            "chaos": lambda _query, _reader: chaos.status(),
         }  # fmt: skip
-        self._things: ApiThings = {"topics": self._topic, "groups": lambda name, _reader: self._groups.one(name)}
+        self._things: ApiDetailPages = {"topics": self._topic, "groups": lambda name, _reader: self._groups.one(name)}
 
     async def answer(self, path: list[str], query: Query, reader: Caller) -> ResponseBody:
         """The response for a path below /api, from the current snapshot.
 
-        :raises BadQuestion: there is no such path or thing, or a parameter is not valid.
+        :raises BadRequest: there is no such path or thing, or a parameter is not valid.
         """
         self._events.settle()
         page = cast(PageResponse[ResponseBody] | None, self._pages.get(path[0]))
@@ -401,7 +401,7 @@ class PathHandlers:
             answer = await thing(path[1], reader)
         else:
             hint = near(path[0], self._pages) or "The manual lists the paths of the console's API."
-            raise BadQuestion(f"There is no /api/{'/'.join(path)}.", hint, 404)
+            raise BadRequest(f"There is no /api/{'/'.join(path)}.", hint, 404)
         now: ResponseTime = {"at": self._wall_ms() / 1000, "last_event": self._events.place}
         return {**now, **answer}
 
@@ -426,7 +426,7 @@ class PathHandlers:
         unknown = [name for name in names if name not in self._snapshot.news]
         if unknown or not names:
             known = ", ".join(self._snapshot.news)
-            raise BadQuestion(f"There is no node {unknown[0]!r}." if unknown else "Name a node.", f"There are {known}.")
+            raise BadRequest(f"There is no node {unknown[0]!r}." if unknown else "Name a node.", f"There are {known}.")
         return names
 
 
@@ -498,11 +498,11 @@ PathHandler = Callable[[list[str], Query, Caller], Awaitable[ResponseBody]]
 
 
 def split(path: str) -> tuple[list[str], Query]:
-    """The parts of a path below /api, and its parameters. :raises BadQuestion: it is none."""
+    """The parts of a path below /api, and its parameters. :raises BadRequest: it is none."""
     parts = urlsplit(path)
     words = [unquote(word) for word in parts.path.split("/")]
     if words[:2] != ["", "api"] or len(words) < 3:
-        raise BadQuestion(f"{path!r} cannot be watched.", "Name a path such as /api/cluster.")
+        raise BadRequest(f"{path!r} cannot be watched.", "Name a path such as /api/cluster.")
     return words[2:], parse_qs(parts.query, keep_blank_values=True)
 
 
@@ -513,7 +513,7 @@ class LiveStream:
         empty.
         """
         if len(watched) > MAX_WATCHED_PATHS:
-            raise BadQuestion(f"{len(watched)} paths are too many for one stream.", f"Watch up to {MAX_WATCHED_PATHS}.")
+            raise BadRequest(f"{len(watched)} paths are too many for one stream.", f"Watch up to {MAX_WATCHED_PATHS}.")
         self.watched = {path: split(path) for path in watched}
         self.reader = reader
         self._place = place
@@ -526,7 +526,7 @@ class LiveStream:
         """Send the updates. Every watched response is sent each time, if only to confirm when it was still current."""
         for entry in events.after(self._place):
             if entry.event is None or not self._kinds or entry.event["kind"] in self._kinds:
-                kind, what = entry.told
+                kind, what = entry.as_stream_event
                 self.tell(kind, entry.place, cast(Mapping[str, object], what))
         self._place = events.place
         for path in self.watched:
@@ -569,7 +569,7 @@ class LiveStreams:
         if follower in self._all:
             self._all.remove(follower)
 
-    async def told(self) -> bool:
+    async def send_updates(self) -> bool:
         """There was a look at the cluster. True if anybody follows."""
         await self._news(list(self._all))
         return bool(self._all)
@@ -612,16 +612,16 @@ class TimelineStep(NamedTuple):
 def timeline(events: Iterable[Event], query: Query) -> TimelineResponse:
     """The causes and effects of one recent change.
 
-    :raises BadQuestion: no such row is remembered.
+    :raises BadRequest: no such row is remembered.
     """
     known = list(events)
     bundles = bundled(known)
     said = moment(query, "ts", 0.0), one(query, "node")
     found = next((row for row in bundles.rows if (row.began, row.node) == said), None)
     if found is None:
-        raise BadQuestion("The nodes do not remember this.", "They keep their newest 5,000 events.", 404)
+        raise BadRequest("The nodes do not remember this.", "They keep their newest 5,000 events.", 404)
     steps = sorted(_rebalance(known, found) if found.kind == "group" else _failover(known, found))
-    return {"text": found.told()["text"], "steps": [{"ts": step.ts, "text": step.text} for step in steps]}
+    return {"text": found.as_change()["text"], "steps": [{"ts": step.ts, "text": step.text} for step in steps]}
 
 
 def _rebalance(events: list[Event], row: Bundle) -> Iterator[TimelineStep]:

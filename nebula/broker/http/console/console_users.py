@@ -11,10 +11,10 @@ from typing import cast
 from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.python.failure import Failure
 
-from nebula.broker.http.console.tables import BadQuestion
+from nebula.broker.http.console.tables import BadRequest
 from nebula.broker.kafka.auth.authentication import Authenticator
 from nebula.broker.kafka.auth.authorizer import Authorizer
-from nebula.broker.kafka.auth.exchange import CredentialsRejected, Proved, Reply
+from nebula.broker.kafka.auth.exchange import AuthenticatedUser, CredentialsRejected, Reply
 from nebula.broker.kafka.connection import ANONYMOUS, Caller, KafkaConnection, RefusedBatches
 from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
 
@@ -62,7 +62,7 @@ def _digest(authorization: str) -> bytes:
     return sha256(authorization.encode()).digest()
 
 
-class CredentialsRequired(BadQuestion):
+class CredentialsRequired(BadRequest):
     """The request has no credentials, or wrong ones."""
 
     code = "NEB-2404"
@@ -72,7 +72,7 @@ class ConsoleUsers:
     def __init__(self, authorizer: Authorizer, authenticator: Authenticator) -> None:
         self._authorizer = authorizer
         self._authenticator = authenticator
-        self._known: dict[bytes, tuple[Proved, object]] = {}
+        self._known: dict[bytes, tuple[AuthenticatedUser, object]] = {}
         """By the digest of an `Authorization` header: its user, and the key that verified it (`Authenticator.key_of`)."""
 
     def prove(self, authorization: str, host: str) -> Deferred[None] | None:
@@ -105,7 +105,7 @@ class ConsoleUsers:
             return None
         return maybeDeferred(self._authenticator.by_password, host, user, password).addCallbacks(proved, failed)
 
-    def _who(self, authorization: str) -> Proved | None:
+    def _who(self, authorization: str) -> AuthenticatedUser | None:
         """The user who sends this header, if the password was checked and is still the user's, or the token has not ended."""
         proved, key = self._known.get(_digest(authorization), (None, None))
         if proved is None or (proved.until_ms is not None and proved.until_ms <= self._authenticator.wall_ms()):
@@ -141,16 +141,16 @@ class ConsoleUsers:
         return self._authorizer.may(reader, Operation.WRITE, Resource.TOPIC, topic)
 
     def check(self, reader: Caller, operation: Operation, resource: Resource, name: str) -> None:
-        """:raises BadQuestion: the reader has not that right."""
+        """:raises BadRequest: the reader has not that right."""
         if not self._authorizer.may(reader, operation, resource, name):
-            raise BadQuestion(self._authorizer.denied(reader, operation, resource, name), "", 403)
+            raise BadRequest(self._authorizer.denied(reader, operation, resource, name), "", 403)
 
     @contextmanager
     def without_suggestions(self, reader: Caller) -> Iterator[None]:
         """Name nothing like what was misspelt to somebody who may not see everything."""
         try:
             yield
-        except BadQuestion as wrong:
+        except BadRequest as wrong:
             if wrong.status == 404 and not self.sees(reader, Resource.CLUSTER, CLUSTER_NAME):
                 wrong.remedy = ""
             raise
@@ -159,7 +159,7 @@ class ConsoleUsers:
         """May the reader see this path? The whole cluster is for those who may describe it; a topic or a group for those who may describe
         that. Everybody may ask about themselves, and for lists, which have only what they may see.
 
-        :raises BadQuestion: the right is missing.
+        :raises BadRequest: the right is missing.
         """
         if len(path) == 2 and path[0] == "topics":
             self.check(reader, Operation.DESCRIBE, Resource.TOPIC, path[1])

@@ -26,7 +26,7 @@ from nebula.broker.http.console.responses.groups import (
     TransactionsResponse,
 )
 from nebula.broker.http.console.responses.topics import ConfigRow, TopicReader
-from nebula.broker.http.console.tables import BadQuestion, near, table
+from nebula.broker.http.console.tables import BadRequest, near, table
 from nebula.broker.http.console.topics import config_rows
 from nebula.broker.http.source import Query
 from nebula.broker.monitoring.health_checks import HANGS_S, HealthChecks
@@ -126,7 +126,7 @@ class GroupHandlers:
         return f"The lag of {min(names)}{more} is not measured yet." if names else None
 
     async def one(self, name: str) -> GroupResponse:
-        """All about a group. :raises BadQuestion: there is none of this name."""
+        """All about a group. :raises BadRequest: there is none of this name."""
         coordinator = next((node for node, row in self._all() if row["group"] == name), None)
         found = await self._ask(coordinator, name) if coordinator is not None else None
         others = sorted(self._snapshot.heard - {coordinator}, reverse=True)
@@ -136,7 +136,7 @@ class GroupHandlers:
                 found = await self._ask(coordinator, name)
         if coordinator is None or found is None:
             known = (row["group"] for _name, row in self._all())
-            raise BadQuestion(f"There is no group {name!r}.", near(name, known), 404)
+            raise BadRequest(f"There is no group {name!r}.", near(name, known), 404)
         protocol = found.get("protocol", "classic")
         return {
             **found,
@@ -163,7 +163,7 @@ MAX_REPORTED_ROWS = 2000
 NAMED = 20
 
 
-class OpenHere(TypedDict):
+class LocalTransactions(TypedDict):
     """One node's open transactions. Each row begins with the transaction's age in seconds."""
 
     coordinated: list[tuple[float, int, str, str, float]]
@@ -172,7 +172,7 @@ class OpenHere(TypedDict):
     """The producer's number, a topic and a partition."""
 
 
-async def open_here(coordinators: TransactionCoordinators, troubles: HealthChecks) -> OpenHere:
+async def open_here(coordinators: TransactionCoordinators, troubles: HealthChecks) -> LocalTransactions:
     """Handle the peer call "transactions"."""
     await troubles.note_open()
     coordinated = (
@@ -187,11 +187,11 @@ async def open_here(coordinators: TransactionCoordinators, troubles: HealthCheck
 
 
 async def open_everywhere(
-    snapshot: ClusterSnapshot, ask: Callable[[NodeName], Awaitable[OpenHere]]
-) -> dict[NodeName, OpenHere]:
+    snapshot: ClusterSnapshot, ask: Callable[[NodeName], Awaitable[LocalTransactions]]
+) -> dict[NodeName, LocalTransactions]:
     """The reports of all nodes that respond."""
 
-    async def one(name: NodeName) -> OpenHere | None:
+    async def one(name: NodeName) -> LocalTransactions | None:
         try:
             # Earlier releases have no such call.
             return await ask(name) if "troubles" in snapshot.news[name].now else None
@@ -205,7 +205,7 @@ async def open_everywhere(
 
 async def transactions(
     snapshot: ClusterSnapshot,
-    ask: Callable[[NodeName], Awaitable[OpenHere]],
+    ask: Callable[[NodeName], Awaitable[LocalTransactions]],
     all_readers: Awaitable[Mapping[str, list[TopicReader]]],
     seen: Callable[[str], bool],
     query: Query,

@@ -14,7 +14,7 @@ from nebula.broker.coordinators.shard import coordinating_partition
 from nebula.broker.http.console.console_users import caller
 from nebula.broker.http.console.node_report import GroupPortrait
 from nebula.broker.http.console.partition_search import NotHere
-from nebula.broker.http.console.tables import BadQuestion
+from nebula.broker.http.console.tables import BadRequest
 from nebula.broker.kafka.api_table import Calls
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.network.peers import PeerGone
@@ -48,7 +48,7 @@ class InternalCalls:
     def here(self, call: str, body: dict[str, Any], principal: str, host: str) -> Deferred[Any]:
         """Make a call on this node, for a reader of this or another one."""
         if call not in VERSIONS:
-            raise BadQuestion(f"the console does not make the call {call!r}")
+            raise BadRequest(f"the console does not make the call {call!r}")
         request = wire.Request(wire.NUMBERS[call], VERSIONS[call], 1, "console", body)
         made: Deferred[Any] = maybeDeferred(self._calls.dispatch, request, caller(principal, host))
         return within(self._reactor, CALL_S, made).addCallback(_without_bytes)
@@ -60,7 +60,7 @@ class InternalCalls:
 
         :param rows: the path of the response's lists that hold errors, such as "topics.partitions". Without it, the
         error is at the top level.
-        :raises BadQuestion: the request was refused.
+        :raises BadRequest: the request was refused.
         """
         params = [call, body, reader.principal, reader.host.removeprefix("/")]
         doubt = False
@@ -89,7 +89,7 @@ class InternalCalls:
         cluster = self._cluster
         known = cluster.topic(topic)
         if known is None:
-            raise BadQuestion(f"There is no topic {topic!r}.", "", 404)
+            raise BadRequest(f"There is no topic {topic!r}.", "", 404)
         group = known.partitions[partition].group
         await cluster.wait_until(lambda: cluster.live_leader(group)[0] is not None, ELECTION_S)
         leader = cluster.live_leader(group)[0]
@@ -101,7 +101,7 @@ class InternalCalls:
         """The coordinator of a group or, with the topic of transactions, of a transactional id."""
         known = self._cluster.topic(topic)
         if known is None:
-            raise BadQuestion("There are no groups yet.", "A group begins with its first consumer.", 404)
+            raise BadRequest("There are no groups yet.", "A group begins with its first consumer.", 404)
         try:
             return await self.leader(topic, coordinating_partition(key, len(known.partitions)))
         except LeaderMoving:
@@ -149,13 +149,13 @@ def _without_bytes(response: Any) -> Any:
 
 
 def check(rows: Iterable[dict[str, Any]]) -> None:
-    """:raises BadQuestion: one of the rows has an error."""
+    """:raises BadRequest: one of the rows has an error."""
     for code, message in ((row["error_code"], row.get("error_message")) for row in rows):
         if code:
             known, status = BY_KAFKA.get(code), 403 if code in DENIED else 409
             if message or known is None:  # it says by itself what is to be done
-                raise BadQuestion(message or f"Refused with Kafka's error {code}.", "", status)
-            raise BadQuestion(known.what, known.remedy, status)
+                raise BadRequest(message or f"Refused with Kafka's error {code}.", "", status)
+            raise BadRequest(known.what, known.remedy, status)
 
 
 DENIED = (
@@ -181,7 +181,7 @@ PATIENCE_S, PAUSE_S = 30.0, 0.1
 """Seconds after which no further attempt begins, as in the Python client, and seconds between attempts."""
 
 
-class LeaderMoving(BadQuestion):
+class LeaderMoving(BadRequest):
     """The controller, coordinator or leader that has to be asked is being elected."""
 
     def __init__(self, text: str) -> None:

@@ -17,7 +17,7 @@ from nebula.broker.monitoring.types import Event
 from nebula.model import NodeName
 
 if TYPE_CHECKING:  # `nebula raft` imports this module, also where the broker cannot be imported
-    from nebula.broker.http.console.node_report import NodeAccount
+    from nebula.broker.http.console.node_report import NodeReport
 
 KEPT = 5_000
 
@@ -33,7 +33,7 @@ class MergedEvent(NamedTuple):
     gap: EventGap | None = None
 
     @property
-    def told(self) -> tuple[str, Event | EventGap]:
+    def as_stream_event(self) -> tuple[str, Event | EventGap]:
         """Its name in a stream, and what it says."""
         if self.event is not None:
             return "event", self.event
@@ -59,7 +59,7 @@ class MergedEvents:
         """The end of the list."""
         return "~".join(f"{node}.{number}" for node, number in sorted(self._last.items()))
 
-    def add(self, account: NodeAccount) -> None:
+    def add(self, account: NodeReport) -> None:
         """Add the events of one node's account. They are in the list once `settle` is called."""
         self._new += account["events"]
 
@@ -129,7 +129,7 @@ class Bundle:
             self.to.add(event["node"])
             self.ended = event["ts"]
 
-    def told(self) -> RecentChange:
+    def as_change(self) -> RecentChange:
         """As the API has it."""
         text = self.text
         if self.moved:
@@ -210,7 +210,7 @@ def lately(events: Iterable[Event]) -> list[RecentChange]:
     """The recent changes, newest first."""
     newest = bundled(events).rows[-5 * SHOWN :]
     rows = [row for row in newest if not _mistaken(row, newest)]
-    return [bundle.told() for bundle in reversed(rows[-SHOWN:])]
+    return [bundle.as_change() for bundle in reversed(rows[-SHOWN:])]
 
 
 def _mistaken(row: Bundle, rows: list[Bundle]) -> bool:

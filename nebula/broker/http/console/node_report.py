@@ -101,7 +101,7 @@ class NodeReporter:
         reactor: Clock,
         turns: Turns,
         events: EventLog,
-        about: NodeAbout,
+        about: NodeFacts,
         gauges: Callable[[], NodeGauges],
         groups: Callable[[Pace], Awaitable[dict[str, GroupReport]]],
         traffic: TrafficHistory,
@@ -126,7 +126,7 @@ class NodeReporter:
         """The number of the latest look at all replicas."""
         self._waiting = WaitList[None]()
 
-    async def account(self, life: str, replicas: int, groups: int, event: int, beat: int) -> NodeAccount:
+    async def account(self, life: str, replicas: int, groups: int, event: int, beat: int) -> NodeReport:
         """The news since these serial numbers of `life`."""
         left = self._replica_sheet.serial - replicas + self._group_sheet.serial - groups
         under_way = life == self.life and left > ROWS
@@ -234,7 +234,7 @@ class VersionedRows(Generic[K, V]):
 # Report types: what nodes tell each other for the console, as it travels between them.
 
 
-class NodeAbout(TypedDict):
+class NodeFacts(TypedDict):
     """The facts about a node that are constant while its process runs."""
 
     version: str
@@ -306,12 +306,12 @@ class GroupPortrait(GroupNumbers):
     history: LagSeries
 
 
-class NodeAccount(TypedDict):
+class NodeReport(TypedDict):
     """A node's report on itself, with only what is new to the requester."""
 
     life: str
     """Names the process: all numbers are its own."""
-    about: NodeAbout | None
+    about: NodeFacts | None
     """None if it is known already."""
     now: NodeGauges
     look: int
@@ -330,7 +330,7 @@ class NodeAccount(TypedDict):
 PRODUCE = wire.NUMBERS["Produce"]
 
 
-def about(settings: NodeSettings, addresses: list[str], fast_path: str = "") -> NodeAbout:
+def about(settings: NodeSettings, addresses: list[str], fast_path: str = "") -> NodeFacts:
     """The facts that are constant while the process runs. `addresses` are those for clients."""
     shadowed = {ALIASES[name] for name in settings.given & ALIASES.keys()}  # shown as the operator spelled them
     given = {name: _text(getattr(settings, name)) for name in settings.given - shadowed}

@@ -50,7 +50,7 @@ class PartitionHealth(NamedTuple):
     commit: Offset | None
     start: Offset | None
     nbytes: int | None
-    in_step: frozenset[NodeName]
+    isr: frozenset[NodeName]
     """Voters that have all that was committed a moment ago."""
     voters: int
     newest_ms: int | None = None
@@ -64,7 +64,7 @@ class PartitionHealth(NamedTuple):
     @property
     def spare(self) -> int:
         """The number of in-sync replicas that can fail before writes stop."""
-        return len(self.in_step) - (self.voters // 2 + 1)
+        return len(self.isr) - (self.voters // 2 + 1)
 
 
 class Totals:
@@ -96,13 +96,13 @@ class Totals:
             return
         self.leads[health.leader] += counts
         if health.spare <= 0:
-            for name in health.in_step:
+            for name in health.isr:
                 self.needed[name] += times
             if times > 0:
                 (self.tight if health.voters > 2 else self.few)[group] = health
 
 
-def judge(
+def assess_health(
     place: ExpectedPartition,
     heard: Collection[NodeName],
     rows: Mapping[NodeName, ReplicaRow],
@@ -128,12 +128,10 @@ def judge(
     row = rows[leader]
     had = before.get(leader, row.commit)
     matches = {leader: row.end, **dict(row.matches)}
-    in_step = frozenset(
-        name for name in row.voters if name in rows and rows[name].sound and matches.get(name, -1) >= had
-    )
-    state = _state(place, heard, in_step, len(claims))
+    isr = frozenset(name for name in row.voters if name in rows and rows[name].sound and matches.get(name, -1) >= had)
+    state = _state(place, heard, isr, len(claims))
     return PartitionHealth(
-        place, state, leader, term, claims, row.commit, row.start, row.nbytes, in_step, len(row.voters), row.newest_ms
+        place, state, leader, term, claims, row.commit, row.start, row.nbytes, isr, len(row.voters), row.newest_ms
     )
 
 
@@ -150,14 +148,14 @@ def _by_hearsay(
     newest, had = rows[name], before.get(name, rows[name].commit)
     leader = newest.follows
     follow = {name for name, row in rows.items() if row.follows == leader and row.sound and row.end >= had}
-    in_step = frozenset({leader, *follow}.intersection(newest.voters))
+    isr = frozenset({leader, *follow}.intersection(newest.voters))
     return PartitionHealth(
-        place, "silent", leader, newest.term, (), newest.commit, newest.start, newest.nbytes, in_step, len(newest.voters), newest.newest_ms,
+        place, "silent", leader, newest.term, (), newest.commit, newest.start, newest.nbytes, isr, len(newest.voters), newest.newest_ms,
     )  # fmt: skip
 
 
 def _state(
-    place: ExpectedPartition, heard: Collection[NodeName], in_step: frozenset[NodeName], claims: int
+    place: ExpectedPartition, heard: Collection[NodeName], isr: frozenset[NodeName], claims: int
 ) -> PartitionState:
     if claims > 1:
         return "disputed"
@@ -165,7 +163,7 @@ def _state(
         return "moving"
     if any(name not in heard for name in place.hosts):
         return "silent"
-    return "ok" if in_step.issuperset(place.hosts) else "behind"
+    return "ok" if isr.issuperset(place.hosts) else "behind"
 
 
 def letters(health: PartitionHealth, nodes: Mapping[NodeName, int]) -> tuple[str, str]:

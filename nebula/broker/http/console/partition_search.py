@@ -25,7 +25,7 @@ from nebula.records.batch import HEADER_SIZE, Header, walk
 from nebula.records.compression import decompress
 from nebula.records.record import MAX_RECORDS_BYTES, Record, read_records
 from nebula.schemas.values import framing
-from nebula.storage import DamagedLog
+from nebula.storage import CorruptLog
 
 PART_BYTES = 512 << 10
 """Bytes of a log that are looked through in one piece."""
@@ -131,8 +131,8 @@ class PartitionSearcher:
         try:
             read = replica.log.read_records_at  # it returns whole batches, and the range may end inside one
             chunks = read(low, PART_BYTES, high) or read(low, 1, replica.high_watermark)
-        except (DamagedLog, OSError) as error:
-            replica.damaged(error)
+        except (CorruptLog, OSError) as error:
+            replica.read_failed(error)
             raise NotHere(f"{topic}-{partition} cannot be read here: {error}") from error
         until = min(high, replica.log.read_to) if chunks else high
         uncommitted = UncommittedRecords(replica.producers.state.transactions, low, until)

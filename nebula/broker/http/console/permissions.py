@@ -17,7 +17,7 @@ from nebula.broker.http.console.responses.access import (
     UserRow,
     UsersResponse,
 )
-from nebula.broker.http.console.tables import BadQuestion, near, one, table
+from nebula.broker.http.console.tables import BadRequest, near, one, table
 from nebula.broker.http.source import Query
 from nebula.broker.kafka.auth.authorizer import Authorizer
 from nebula.broker.kafka.connection import Caller
@@ -32,10 +32,10 @@ from nebula.cluster.access.acls import (
     Resource,
     Rule,
     answered,
-    told,
+    describe_rule,
 )
 from nebula.cluster.access.quotas import USER, Entity
-from nebula.errors.rights import KINDS, user
+from nebula.errors.permissions import KINDS, user
 from nebula.model import NebulaError, NodeName
 
 FRESH_S = 5.0
@@ -53,38 +53,38 @@ def words(kind: str) -> str:
 
 
 def operation_of(text: str) -> Operation:
-    """:raises BadQuestion: there is no such operation."""
+    """:raises BadRequest: there is no such operation."""
     known = {words(each.name): each for each in Operation if each is not Operation.ANY}
     if text not in known:
-        raise BadQuestion(
+        raise BadRequest(
             f"{text!r} is nothing that somebody may do.", near(text, known) or f"It is {', '.join(known)}."
         )
     return known[text]
 
 
 def resource_of(text: str, name: str) -> tuple[Resource, str]:
-    """A thing by its kind and name. :raises BadQuestion: there is no such kind, or it needs a name."""
+    """A thing by its kind and name. :raises BadRequest: there is no such kind, or it needs a name."""
     known = {words(each.name): each for each in Resource if each is not Resource.ANY}
     if text not in known:
-        raise BadQuestion(f"{text!r} is no kind of thing.", near(text, known) or f"It is {', '.join(known)}.")
+        raise BadRequest(f"{text!r} is no kind of thing.", near(text, known) or f"It is {', '.join(known)}.")
     if known[text] is Resource.CLUSTER:
         return Resource.CLUSTER, CLUSTER_NAME
     if not name:
-        raise BadQuestion(f"Which {text}?", f"Give its name, or * for every {text}.")
+        raise BadRequest(f"Which {text}?", f"Give its name, or * for every {text}.")
     return known[text], name
 
 
 def principal_of(text: str) -> str:
-    """User:alice for alice; what has a kind stays as it is. :raises BadQuestion: nobody is named."""
+    """User:alice for alice; what has a kind stays as it is. :raises BadRequest: nobody is named."""
     if not text:
-        raise BadQuestion("Who?", "Name a user, or * for everybody.")
+        raise BadRequest("Who?", "Name a user, or * for everybody.")
     return text if ":" in text else f"User:{text}"
 
 
 def row_of(rule: Rule) -> RuleRow:
     """A rule as the API has it."""
     return {
-        "right": told(rule), "user": user(rule.principal), "allow": rule.allow, "do": words(rule.operation.name),
+        "right": describe_rule(rule), "user": user(rule.principal), "allow": rule.allow, "do": words(rule.operation.name),
         "kind": words(rule.resource.name), "name": None if rule.resource is Resource.CLUSTER else rule.name,
         "prefix": rule.pattern is Pattern.PREFIXED, "host": rule.host,
     }  # fmt: skip
@@ -105,7 +105,7 @@ class AclHandlers:
         self._known: tuple[set[Rule], float | None] = set(), None
         self._asked_at = float("-inf")
 
-    async def rights(self, query: Query, pace: Pace) -> AclsResponse:
+    async def list_acls(self, query: Query, pace: Pace) -> AclsResponse:
         """The rules. With `unused` those that nobody needed."""
         rules = self._snapshot.state.access.acls.rules if self._authorizer.enabled else set()
         used, since = await self._needed() if rules else (set(), None)
@@ -181,7 +181,7 @@ class AclHandlers:
             return {"allowed": True, "text": "Everybody may do everything.", "why": OPEN, "rule": None, "command": None}
         verdict = self._authorizer.verdict(Requester(principal, host), operation, resource, about)
         if verdict.rule is not None:
-            why = f"The rule that decides: {told(verdict.rule)}."
+            why = f"The rule that decides: {describe_rule(verdict.rule)}."
         else:
             why = f"{user(principal)} is a super user." if verdict.allowed else "No rule allows it."
         command = ["nebula", "acl", "check", user(principal), words(operation.name), words(resource.name)]

@@ -12,7 +12,7 @@ from typing import NamedTuple, Protocol
 from nebula.broker.http.console.cluster_snapshot import ClusterSnapshot
 from nebula.broker.http.console.partition_search import RAW, SearchedPiece
 from nebula.broker.http.console.responses.records import RecordPart, RecordRow
-from nebula.broker.http.console.tables import ActionBody, ActionOutcome, BadQuestion, text
+from nebula.broker.http.console.tables import ActionBody, ActionOutcome, BadRequest, text
 from nebula.broker.http.console.topics import no_topic
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.publish import InProcessPublisher
@@ -86,10 +86,10 @@ class RecordActions:
         count = len(self._topic(topic, reader, Operation.WRITE).partitions)
         partition = body.get("partition")
         if partition is not None and (type(partition) is not int or partition not in range(count)):
-            raise BadQuestion(f"{topic} has no partition {partition!r}.", f"It has 0 to {count - 1}.")
+            raise BadRequest(f"{topic} has no partition {partition!r}.", f"It has 0 to {count - 1}.")
         rows = body.get("headers") or []
         if not isinstance(rows, list) or not all(isinstance(row, Mapping) for row in rows):
-            raise BadQuestion(f"headers is {rows!r}.", 'It is a list: [{"name": "trace", "value": "4bf9"}].')
+            raise BadRequest(f"headers is {rows!r}.", 'It is a list: [{"name": "trace", "value": "4bf9"}].')
         headers = tuple((text(row, "name"), _parameter(row, "value")) for row in rows)
         record = OutgoingRecord(topic, _parameter(body, "key"), _parameter(body, "value"), headers, partition)
         if not doing:
@@ -105,7 +105,7 @@ class RecordActions:
         if not doing:
             return _resend_outcome(topic.name, *await self._pending(topic, reader), doing)
         if topic.name in self._resending:
-            raise BadQuestion(f"The dead letters of {topic.name} are being sent back.", "Wait until that ends.", 409)
+            raise BadRequest(f"The dead letters of {topic.name} are being sent back.", "Wait until that ends.", 409)
         self._resending.add(topic.name)
         try:
             letters, more = await self._pending(topic, reader)
@@ -167,7 +167,7 @@ class RecordActions:
         except NebulaError as error:
             where = f"offset {letter.offset} of {topic}-{letter.partition}"
             remedy = f"Earlier letters were sent back. Fix the cause, or reset the group {group} to skip this one."
-            raise BadQuestion(f"The dead letter at {where} was not accepted: {error}", remedy, 409) from error
+            raise BadRequest(f"The dead letter at {where} was not accepted: {error}", remedy, 409) from error
         finally:
             if progress:
                 await self._offsets.commit(group, topic, progress, reader)
@@ -181,7 +181,7 @@ def _size(record: OutgoingRecord | None) -> int:
 def _as_stored(row: RecordRow) -> OutgoingRecord:
     def raw(part: RecordPart | None) -> bytes | None:
         if part is not None and part["kind"] != RAW:
-            raise BadQuestion("The partition's leader runs an older release.", "Upgrade all nodes first.", 409)
+            raise BadRequest("The partition's leader runs an older release.", "Upgrade all nodes first.", 409)
         return None if part is None else b64decode(part["text"])
 
     headers = [(each["name"], raw(each["value"])) for each in row["headers"]]
@@ -211,7 +211,7 @@ def _parameter(body: ActionBody, name: str) -> bytes | None:
     try:
         return b64decode(text(given, "base64"), validate=True)
     except ValueError as error:
-        raise BadQuestion(f"{name} is not valid base64.", 'Send bytes as {"base64": "AP8="}.') from error
+        raise BadRequest(f"{name} is not valid base64.", 'Send bytes as {"base64": "AP8="}.') from error
 
 
 def _is_plain(data: bytes | None) -> bool:

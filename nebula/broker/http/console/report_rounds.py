@@ -10,7 +10,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from nebula.broker.http.console.cluster_snapshot import ClusterSnapshot
-from nebula.broker.http.console.node_report import FRESH_S, NodeAccount
+from nebula.broker.http.console.node_report import FRESH_S, NodeReport
 from nebula.broker.process.clock import Clock, Timer
 from nebula.broker.process.turns import Pace, Turns, WaitList
 from nebula.model import NebulaError, NodeName
@@ -20,7 +20,7 @@ PATIENCE_S = 0.5
 """Seconds that a round waits for answers. A node that hangs is not waited for again until it has answered."""
 IDLE_S = 5.0
 """Seconds without a question after which the rounds end."""
-AskReport = Callable[[NodeName, list[object]], Deferred[NodeAccount]]
+AskReport = Callable[[NodeName, list[object]], Deferred[NodeReport]]
 """Asks a node for its account."""
 
 
@@ -35,7 +35,7 @@ class ReportRounds:
         ask: AskReport,
         clock: Clock,
         turns: Turns,
-        told: Callable[[NodeAccount], object],
+        told: Callable[[NodeReport], object],
         after: Callable[[], Awaitable[bool]],
     ) -> None:
         """:param told: called with each report as it arrives.

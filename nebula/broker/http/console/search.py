@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 
 from nebula.broker.http.console.partition_search import PART_BYTES, RecordFilter, SearchedPiece
 from nebula.broker.http.console.responses.records import RecordRow, SearchLine
-from nebula.broker.http.console.tables import BadQuestion, moment, number, one
+from nebula.broker.http.console.tables import BadRequest, moment, number, one
 from nebula.broker.http.source import Query
 from nebula.broker.process.clock import pause
 from nebula.broker.process.turns import Turns
@@ -93,7 +93,7 @@ class SearchRequest(NamedTuple):
 
 
 def asked(query: Query, partitions: int, now_ms: int) -> SearchRequest:
-    """Parse the parameters of a search. :raises BadQuestion: one of them is invalid."""
+    """Parse the parameters of a search. :raises BadRequest: one of them is invalid."""
     since, until = (moment(query, name, now_ms / 1000) for name in ("from", "to"))
     download = one(query, "download") not in ("", "0")  # `nebula.broker.http.downloads` gives them their form
     chosen = [
@@ -102,7 +102,7 @@ def asked(query: Query, partitions: int, now_ms: int) -> SearchRequest:
     offset = number(query, "offset", 0, 0, 1 << 62) if one(query, "offset") else None
     order = one(query, "order", "newest")
     if order not in ("newest", "oldest"):
-        raise BadQuestion(f"order is {order!r}.", "It is newest or oldest.")
+        raise BadRequest(f"order is {order!r}.", "It is newest or oldest.")
     wanted = RecordFilter(
         one(query, "key"),
         one(query, "value"),

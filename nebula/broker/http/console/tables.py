@@ -34,10 +34,6 @@ class BadRequest(NebulaError):
         self.remedy, self.status = remedy, status
 
 
-BadQuestion = BadRequest
-"""Its former name."""
-
-
 def near(name: str, known: Iterable[str]) -> str:
     """A hint for somebody who misspelt a name; empty if nothing is like it."""
     names, name = list(known), name[:MAX_DIGITS]
@@ -61,18 +57,18 @@ def one(query: Query, name: str, default: str = "") -> str:
 def number(query: Query, name: str, default: int, low: int, high: int) -> int:
     """A parameter that is a whole number.
 
-    :raises BadQuestion: it is none, or out of its bounds.
+    :raises BadRequest: it is none, or out of its bounds.
     """
     text = one(query, name, str(default))
     if not text.isdecimal() or len(text) > MAX_DIGITS or not low <= int(text) <= high:
-        raise BadQuestion(f"{name} is {text[:MAX_DIGITS]!r}", f"It is a whole number from {low} to {high:,}.")
+        raise BadRequest(f"{name} is {text[:MAX_DIGITS]!r}", f"It is a whole number from {low} to {high:,}.")
     return int(text)
 
 
 def moment(query: Query, name: str, now: float) -> float | None:
     """A parameter that is a time in seconds since 1970, or before `now` if it is negative; None if it is missing.
 
-    :raises BadQuestion: it is neither.
+    :raises BadRequest: it is neither.
     """
     text = one(query, name)
     try:
@@ -80,7 +76,7 @@ def moment(query: Query, name: str, now: float) -> float | None:
     except ValueError:
         seconds = math.nan
     if seconds is not None and not abs(seconds) < 1 << 40:
-        raise BadQuestion(f"{name} is {text!r}.", "It is a time in seconds since 1970, or before now: -600.")
+        raise BadRequest(f"{name} is {text!r}.", "It is a time in seconds since 1970, or before now: -600.")
     return seconds if seconds is None or seconds >= 0 else seconds + now
 
 
@@ -91,7 +87,7 @@ def table(
 
     Without `sort` they are sorted by the key `by`, or stay in their order if that is empty.
 
-    :raises BadQuestion: there is no such key to sort by, or a number is none.
+    :raises BadRequest: there is no such key to sort by, or a number is none.
     """
     everything = list(rows)
     part = one(query, "q").lower()
@@ -113,7 +109,7 @@ def _sorted(found: list[NamedRow], wanted: str) -> list[NamedRow]:
     column = wanted.removeprefix("-")
     if found and (column not in found[0] or isinstance(found[0][column], list | dict)):
         names = ", ".join(name for name, value in found[0].items() if not isinstance(value, list | dict))
-        raise BadQuestion(f"there is no column {column!r} to sort by", f"There are {names}.")
+        raise BadRequest(f"there is no column {column!r} to sort by", f"There are {names}.")
     known = [row for row in found if row[column] is not None]
     known.sort(key=lambda row: cast(Any, row[column]), reverse=wanted.startswith("-"))
     return known + [row for row in found if row[column] is None]
@@ -134,22 +130,22 @@ def patch(old: object, new: object) -> object:
 
 
 def text(body: ActionBody, name: str) -> str:
-    """A parameter that is a text. :raises BadQuestion: it is none."""
+    """A parameter that is a text. :raises BadRequest: it is none."""
     found = body.get(name)
     if not isinstance(found, str):
-        raise BadQuestion(f"{name} is {found!r}.", "It is a text.")
+        raise BadRequest(f"{name} is {found!r}.", "It is a text.")
     return found
 
 
 def whole(body: ActionBody, name: str, default: int, most: int = 1 << 63) -> int:
-    """A parameter that is a whole number. :raises BadQuestion: it is none, or too large."""
+    """A parameter that is a whole number. :raises BadRequest: it is none, or too large."""
     found = body.get(name)
     if found is None:
         return default
     if not isinstance(found, int) or isinstance(found, bool) or found < 0:
-        raise BadQuestion(f"{name} is {found!r}.", "It is a whole number.")
+        raise BadRequest(f"{name} is {found!r}.", "It is a whole number.")
     if found > most:
-        raise BadQuestion(f"{name} is {found:,}.", "That is too large.")
+        raise BadRequest(f"{name} is {found:,}.", "That is too large.")
     return found
 
 

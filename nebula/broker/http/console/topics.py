@@ -15,7 +15,7 @@ from nebula.broker.http.console.responses.topics import (
     TopicRow,
     TopicsResponse,
 )
-from nebula.broker.http.console.tables import BadQuestion, near, one, page_of, table
+from nebula.broker.http.console.tables import BadRequest, near, one, page_of, table
 from nebula.broker.http.source import Query
 from nebula.broker.process.turns import Pace
 from nebula.cluster.config_units import in_words
@@ -74,7 +74,7 @@ class TopicHandlers:
         }  # fmt: skip
 
     async def one(self, name: str) -> TopicResponse:
-        """A topic with its partitions, groups and configs, for nobody in particular. :raises BadQuestion: there is none of this name."""
+        """A topic with its partitions, groups and configs, for nobody in particular. :raises BadRequest: there is none of this name."""
         snapshot, readers = self._snapshot, await self._readers()
         topic = snapshot.state.topics.topics.get(name)
         if topic is None:
@@ -96,9 +96,9 @@ class TopicHandlers:
         }  # fmt: skip
 
 
-def no_topic(name: str, snapshot: ClusterSnapshot) -> BadQuestion:
+def no_topic(name: str, snapshot: ClusterSnapshot) -> BadRequest:
     """The error for a topic that does not exist."""
-    return BadQuestion(f"There is no topic {name!r}.", near(name, snapshot.state.topics.topics), 404)
+    return BadRequest(f"There is no topic {name!r}.", near(name, snapshot.state.topics.topics), 404)
 
 
 def config_rows(

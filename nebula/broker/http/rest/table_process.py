@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from nebula.client.core.building import AbortedBatches
-from nebula.errors.client import InvalidArgument, OddRecord, TablesMissing
+from nebula.errors.client import InvalidArgument, RecordSchemaMismatch, TablesMissing
 from nebula.model import NebulaError, TopicPartition
 from nebula.schemas import ParsedSchema, RegistryRefusal, SchemaText, parsed
 from nebula.schemas.__main__ import serve
@@ -22,7 +22,7 @@ from nebula.tables import need
 
 KEPT, SAMPLED = 16 << 20, 200
 """Bytes of records that need not be read twice, and how many of each piece say what kind the values are."""
-STATUS: dict[type, int] = {InvalidArgument: 400, OddRecord: 422, TablesMissing: 501}
+STATUS: dict[type, int] = {InvalidArgument: 400, RecordSchemaMismatch: 422, TablesMissing: 501}
 
 
 class TableResponse:

@@ -9,7 +9,7 @@ from operator import itemgetter
 from typing import Any, TypeVar
 
 from nebula.addresses import plain_address, plain_if_address
-from nebula.broker.control.change_refusals import ClusterChangeRefused, judged
+from nebula.broker.control.change_refusals import ClusterChangeRefused, result_or_raise
 from nebula.broker.control.view import ClusterView
 from nebula.broker.kafka.auth.authorizer import Authorizer
 from nebula.broker.kafka.connection import Caller
@@ -59,7 +59,7 @@ class AclApi:
 
     def describe_acls(
         self, body: bodies.DescribeAclsRequest, version: int, caller: Caller
-    ) -> bodies.DescribeAclsAnswer:
+    ) -> bodies.DescribeAclsResponse:
         """Handle DescribeAcls: return the ACLs that match a filter, grouped by resource."""
         try:
             if not self.authorizer.enabled:
@@ -72,7 +72,7 @@ class AclApi:
             for rule in self.cluster.state.access.acls.listed(wanted)
             if version >= USERS_SINCE or rule.resource is not Resource.USER
         ]
-        resources: list[bodies.DescribeAclsAnswerResources] = [
+        resources: list[bodies.DescribeAclsResponseResources] = [
             {"resource_type": kind, "resource_name": name, "pattern_type": pattern, "acls": [_entry(r) for r in same]}
             for (kind, pattern, name), same in groupby(sorted(found, key=_place), _place)
         ]
@@ -94,7 +94,7 @@ class AclApi:
         answer = await self.CREATED.each(body, take)
         try:
             if rules:
-                judged(await self.cluster.submit(AddRules(tuple(rules))))
+                result_or_raise(await self.cluster.submit(AddRules(tuple(rules))))
         except NebulaError as refused:
             return {"results": [row if row["error_code"] else refusal(refused) for row in answer["results"]]}
         return answer
@@ -108,7 +108,7 @@ class AclApi:
                 raise CallRefused(
                     errors.POLICY_VIOLATION, f"At most {MAX_ACLS_PER_REQUEST} filters are taken by one request."
                 )
-            outcome = judged(await self.cluster.submit(RemoveRules(tuple(map(_filter, body["filters"])))))
+            outcome = result_or_raise(await self.cluster.submit(RemoveRules(tuple(map(_filter, body["filters"])))))
         except NebulaError as refused:
             return self.DELETED.refuse_all(body, code_of(refused), str(refused))
         rows = [
@@ -122,14 +122,14 @@ def _place(rule: Rule) -> tuple[Resource, Pattern, str]:
     return rule.resource, rule.pattern, rule.name
 
 
-def _entry(rule: Rule) -> bodies.DescribeAclsAnswerAcls:
+def _entry(rule: Rule) -> bodies.DescribeAclsResponseAcls:
     permission = ALLOW if rule.allow else DENY
     return {
         "principal": rule.principal, "host": rule.host, "operation": rule.operation, "permission_type": permission,
     }  # fmt: skip
 
 
-def _matching(rule: Rule) -> bodies.DeleteAclsAnswerMatchingAcls:
+def _matching(rule: Rule) -> bodies.DeleteAclsResponseMatchingAcls:
     return {
         "error_code": 0, "error_message": None, "resource_type": rule.resource, "resource_name": rule.name,
         "pattern_type": rule.pattern, **_entry(rule),
@@ -202,7 +202,7 @@ class QuotaApi:
 
     def describe_client_quotas(
         self, body: bodies.DescribeClientQuotasRequest, version: int, caller: Caller
-    ) -> bodies.DescribeClientQuotasAnswer:
+    ) -> bodies.DescribeClientQuotasResponse:
         """DescribeClientQuotas: entities that have all components of the filter, and, if it is strict, no others."""
         wanted = {part["entity_type"]: part for part in body["components"]}
         if len(wanted) < len(body["components"]) or any(
@@ -228,7 +228,7 @@ class QuotaApi:
                 for kind, part in wanted.items()
             )
 
-        rows: list[bodies.DescribeClientQuotasAnswerEntries] = [
+        rows: list[bodies.DescribeClientQuotasResponseEntries] = [
             {
                 "entity": [{"entity_type": kind, "entity_name": name} for kind, name in entity],
                 "values": [{"key": key, "value": value} for key, value in sorted(values.items())],
@@ -247,7 +247,7 @@ class QuotaApi:
             if problem := wrong(command) or _no_address(command):
                 raise ClusterChangeRefused(problem)
             if not body["validate_only"]:
-                judged(await self.cluster.submit(command))
+                result_or_raise(await self.cluster.submit(command))
                 self.quotas.tick()
 
         return await self.ALTERED.each(body, alter)

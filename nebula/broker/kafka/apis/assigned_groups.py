@@ -75,7 +75,7 @@ class AssignedGroupApi:
 
     async def consumer_group_heartbeat(
         self, body: bodies.ConsumerGroupHeartbeatRequest, version: int, caller: Caller
-    ) -> bodies.ConsumerGroupHeartbeatAnswer:
+    ) -> bodies.ConsumerGroupHeartbeatResponse:
         """Handle ConsumerGroupHeartbeat. The response waits until the changes that it reports are committed."""
         try:
             ask = self._consumer_asks(body, version, caller)
@@ -90,7 +90,7 @@ class AssignedGroupApi:
             member = group.members.get(ask.member_id)
             if member is not None and member.pattern:
                 self.patterns.refresh(group, member.pattern, caller)
-            answer: bodies.ConsumerGroupHeartbeatAnswer = heartbeat_answer(await done, group)
+            answer: bodies.ConsumerGroupHeartbeatResponse = heartbeat_answer(await done, group)
         except (GroupError, CallRefused) as refused:
             return {"error_code": code_of(refused), "error_message": str(refused), "member_id": body["member_id"]}
         return answer
@@ -120,7 +120,7 @@ class AssignedGroupApi:
 
     def consumer_group_describe(
         self, body: bodies.ConsumerGroupDescribeRequest, version: int, caller: Caller
-    ) -> bodies.ConsumerGroupDescribeAnswer:
+    ) -> bodies.ConsumerGroupDescribeResponse:
         """Handle ConsumerGroupDescribe. A group of another protocol is not found, and Java's Admin then tries DescribeGroups."""
 
         def details(group: ConsumerGroup) -> dict[str, Any]:
@@ -133,7 +133,7 @@ class AssignedGroupApi:
 
     def _consumer_member(
         self, group: ConsumerGroup, member: ConsumerMember
-    ) -> bodies.ConsumerGroupDescribeAnswerMembers:
+    ) -> bodies.ConsumerGroupDescribeResponseMembers:
         return {
             "member_id": member.member_id, "instance_id": member.instance_id, "rack_id": member.rack, "member_epoch": member.epoch,
             "client_id": member.client_id, "client_host": member.client_host, "subscribed_topic_names": sorted(member.topics),
@@ -144,7 +144,7 @@ class AssignedGroupApi:
 
     async def share_group_heartbeat(
         self, body: bodies.ShareGroupHeartbeatRequest, version: int, caller: Caller
-    ) -> bodies.ShareGroupHeartbeatAnswer:
+    ) -> bodies.ShareGroupHeartbeatResponse:
         """Handle ShareGroupHeartbeat. The response waits until its changes are committed. The first member creates the
         share state topic.
         """
@@ -163,7 +163,7 @@ class AssignedGroupApi:
             ask.from_start = bool(body.get("from_start")) and not self.shares.has_start(name)
             shard = self.groups.shard(name)
             group = known_group(shard, name) if ask.epoch != JOINS else shard.share_group(name)
-            answer: bodies.ShareGroupHeartbeatAnswer = heartbeat_answer(await shard.heartbeat(group, ask), group)
+            answer: bodies.ShareGroupHeartbeatResponse = heartbeat_answer(await shard.heartbeat(group, ask), group)
         except (GroupError, CallRefused) as refused:
             return {"error_code": code_of(refused), "error_message": str(refused), "member_id": body["member_id"]}
         return answer
@@ -183,14 +183,14 @@ class AssignedGroupApi:
 
     def share_group_describe(
         self, body: bodies.ShareGroupDescribeRequest, version: int, caller: Caller
-    ) -> bodies.ShareGroupDescribeAnswer:
+    ) -> bodies.ShareGroupDescribeResponse:
 
         def details(group: ShareGroup) -> dict[str, Any]:
             return {"assignor_name": SIMPLE, "members": [self._share_member(member) for member in group.roster]}
 
         return self._describe(body, caller, ShareGroup, "share", details)
 
-    def _share_member(self, member: ShareMember) -> bodies.ShareGroupDescribeAnswerMembers:
+    def _share_member(self, member: ShareMember) -> bodies.ShareGroupDescribeResponseMembers:
         return {
             "member_id": member.member_id, "rack_id": member.rack, "member_epoch": member.epoch, "client_id": member.client_id,
             "client_host": member.client_host, "subscribed_topic_names": sorted(member.topics),
@@ -199,7 +199,7 @@ class AssignedGroupApi:
 
     async def streams_group_heartbeat(
         self, body: bodies.StreamsGroupHeartbeatRequest, version: int, caller: Caller
-    ) -> bodies.StreamsGroupHeartbeatAnswer:
+    ) -> bodies.StreamsGroupHeartbeatResponse:
         """Handle StreamsGroupHeartbeat. The response waits until the changes that it reports are committed."""
         name = body["group_id"]
         try:
@@ -257,8 +257,8 @@ class AssignedGroupApi:
 
     def _streams_answer(
         self, answer: MembershipResult[StreamsTask], group: StreamsGroup, endpoint_epoch: int, caller: Caller
-    ) -> bodies.StreamsGroupHeartbeatAnswer:
-        body: bodies.StreamsGroupHeartbeatAnswer = {
+    ) -> bodies.StreamsGroupHeartbeatResponse:
+        body: bodies.StreamsGroupHeartbeatResponse = {
             "error_code": 0, "error_message": None, "member_id": answer.member_id,
             "member_epoch": answer.epoch, "status": [],
         }  # fmt: skip
@@ -288,7 +288,7 @@ class AssignedGroupApi:
 
     def streams_group_describe(
         self, body: bodies.StreamsGroupDescribeRequest, version: int, caller: Caller
-    ) -> bodies.StreamsGroupDescribeAnswer:
+    ) -> bodies.StreamsGroupDescribeResponse:
         """Handle StreamsGroupDescribe. A group of another kind is not found."""
 
         def details(group: StreamsGroup) -> dict[str, Any]:
@@ -393,7 +393,7 @@ def task_rows(tasks: Iterable[StreamsTask], role: TaskRole) -> list[Any]:
     return [{"subtopology_id": part, "partitions": numbers} for part, numbers in by_subtopology(tasks, role).items()]
 
 
-def _endpoints(group: StreamsGroup) -> list[bodies.StreamsGroupHeartbeatAnswerPartitionsByUserEndpoint]:
+def _endpoints(group: StreamsGroup) -> list[bodies.StreamsGroupHeartbeatResponsePartitionsByUserEndpoint]:
     """The user endpoints at which each partition's state can be queried."""
     return [
         {
@@ -412,11 +412,11 @@ def _endpoints(group: StreamsGroup) -> list[bodies.StreamsGroupHeartbeatAnswerPa
     ]
 
 
-def _described_topology(group: StreamsGroup) -> bodies.StreamsGroupDescribeAnswerTopology | None:
+def _described_topology(group: StreamsGroup) -> bodies.StreamsGroupDescribeResponseTopology | None:
     """Describe the topology. Internal topics include their partition counts once these are decided."""
     if group.topology is None:
         return None
-    decided = group.topics.partitions if group.topics.trouble is None else {}
+    decided = group.topics.partitions if group.topics.problem is None else {}
     parts: list[Any] = [
         {
             "subtopology_id": part.subtopology_id, "source_topics": sorted(part.sources),
@@ -429,7 +429,7 @@ def _described_topology(group: StreamsGroup) -> bodies.StreamsGroupDescribeAnswe
     return {"epoch": group.topology.epoch, "subtopologies": parts}
 
 
-def _streams_member(group: StreamsGroup, member: StreamsMember) -> bodies.StreamsGroupDescribeAnswerMembers:
+def _streams_member(group: StreamsGroup, member: StreamsMember) -> bodies.StreamsGroupDescribeResponseMembers:
     endpoint = member.endpoint
     return {
         "member_id": member.member_id, "member_epoch": member.epoch, "instance_id": member.instance_id, "rack_id": member.rack,

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from nebula import wire
-from nebula.broker.control.change_refusals import ClusterChangeRefused, UnknownNode, judged
+from nebula.broker.control.change_refusals import ClusterChangeRefused, UnknownNode, result_or_raise
 from nebula.broker.control.cluster_level import ClusterLevel
 from nebula.broker.control.creation import TopicCreation
 from nebula.broker.control.identity import Identity
@@ -76,7 +76,7 @@ class ClusterApi:
     level: ClusterLevel
     awaited: Callable[[], str]
 
-    def api_versions(self, body: bodies.ApiVersionsRequest, version: int, caller: Caller) -> bodies.ApiVersionsAnswer:
+    def api_versions(self, body: bodies.ApiVersionsRequest, version: int, caller: Caller) -> bodies.ApiVersionsResponse:
         """ApiVersions (gotchas 1-3). Produce advertises 0 for old librdkafka; 0-2 are not served (gotcha 6)."""
         code = 0
         if version >= 3:
@@ -95,7 +95,7 @@ class ClusterApi:
 
     def describe_cluster(
         self, body: bodies.DescribeClusterRequest, version: int, caller: Caller
-    ) -> bodies.DescribeClusterAnswer:
+    ) -> bodies.DescribeClusterResponse:
         """Handle DescribeCluster. Unreachable nodes count as fenced, and are listed only on request, from version 2."""
         kind = body.get("endpoint_type", 1)
         if kind != BROKERS:
@@ -106,7 +106,7 @@ class ClusterApi:
             text = f"{self.cluster.me.node} belongs to no cluster yet: {self.awaited()}"
             return {"error_code": errors.LEADER_NOT_AVAILABLE, "error_message": text, "cluster_id": "", "brokers": []}
         up = {self.cluster.node_id(name) for name in self.cluster.up()}
-        rows: list[bodies.DescribeClusterAnswerBrokers] = [
+        rows: list[bodies.DescribeClusterResponseBrokers] = [
             {
                 "broker_id": row["node_id"], "host": row["host"], "port": row["port"], "rack": row["rack"],
                 "is_fenced": row["node_id"] not in up,
@@ -139,7 +139,7 @@ class ClusterApi:
                 raise UnknownNode(f"Broker ID {wanted} is not currently registered")
             if self.cluster.is_there(name):
                 raise ClusterChangeRefused(f"{name} (broker {wanted}) is up: stop it first")
-            judged(await self.cluster.submit(UnregisterNode(name)))
+            result_or_raise(await self.cluster.submit(UnregisterNode(name)))
         except NebulaError as refused:
             return refusal(refused)
         return {"error_code": 0, "error_message": ""}
@@ -148,7 +148,7 @@ class ClusterApi:
         known = {name: level for name, (level, since) in KAFKA_FEATURES.items() if self.cluster.finalized(since)}
         return {LEVEL: self.cluster.state.level, **known}
 
-    def _features(self, version: int) -> bodies.ApiVersionsAnswer:
+    def _features(self, version: int) -> bodies.ApiVersionsResponse:
         """The tagged feature fields of ApiVersions; none until the cluster is formed."""
         controller = self.cluster.controller
         if version < 3 or controller is None:
@@ -166,7 +166,7 @@ class ClusterApi:
 
     async def update_features(
         self, body: bodies.UpdateFeaturesRequest, version: int, caller: Caller
-    ) -> bodies.UpdateFeaturesAnswer:
+    ) -> bodies.UpdateFeaturesResponse:
         """Handle UpdateFeatures atomically. Only Nebula's own feature has several levels."""
         wanted = {update["feature"]: update["max_version_level"] for update in body["feature_updates"]}
         refusal = next(filter(None, (self._refusal(name, level) for name, level in wanted.items())), None)
@@ -263,7 +263,7 @@ class QuorumApi:
             "last_caught_up_timestamp": heard if caught_up else -1,
         }
 
-    def _nodes(self, members: set[int]) -> list[bodies.DescribeQuorumAnswerNodes]:
+    def _nodes(self, members: set[int]) -> list[bodies.DescribeQuorumResponseNodes]:
         """The Raft listener of each member."""
         infos = sorted(self.cluster.state.nodes.values(), key=lambda info: info.node_id)
         return [
@@ -309,7 +309,9 @@ class CoordinatorApi:
         place = topic.place_of(key)
         return self.cluster.live_leader(place[1])[0] if place is not None else None
 
-    def _row(self, caller: Caller, key: str, topic: CoordinatedTopic[Any]) -> bodies.FindCoordinatorAnswerCoordinators:
+    def _row(
+        self, caller: Caller, key: str, topic: CoordinatedTopic[Any]
+    ) -> bodies.FindCoordinatorResponseCoordinators:
         wanted = self.cluster.node_id(self._leader(topic, key))
         found = next((b for b in self.partitions.brokers(caller) if b["node_id"] == wanted), None)
         if found is None:
@@ -321,7 +323,7 @@ class CoordinatorApi:
         }  # fmt: skip
 
 
-def _none_of(key: str, kind: int, version: int) -> bodies.FindCoordinatorAnswerCoordinators:
+def _none_of(key: str, kind: int, version: int) -> bodies.FindCoordinatorResponseCoordinators:
     """The error row for a key type that has no coordinators here."""
     if kind not in NAMES:
         return _not_found(key, errors.INVALID_REQUEST, f"there is no kind {kind} of key")
@@ -334,5 +336,5 @@ def _none_of(key: str, kind: int, version: int) -> bodies.FindCoordinatorAnswerC
     return _not_found(key, final, text)
 
 
-def _not_found(key: str, code: int, text: str) -> bodies.FindCoordinatorAnswerCoordinators:
+def _not_found(key: str, code: int, text: str) -> bodies.FindCoordinatorResponseCoordinators:
     return {"key": key, "node_id": -1, "host": "", "port": -1, "error_code": code, "error_message": text}

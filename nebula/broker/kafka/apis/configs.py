@@ -16,7 +16,7 @@ from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator,
 from dataclasses import MISSING, dataclass
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from nebula.broker.control.change_refusals import ConfigRefused, NotCaughtUp, UnknownTopic, judged
+from nebula.broker.control.change_refusals import ConfigRefused, NotCaughtUp, UnknownTopic, result_or_raise
 from nebula.broker.control.links import Addresses
 from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.consumer_groups import Coordinators, usual_configs
@@ -105,7 +105,7 @@ SECRET = ("password", "secret", "token")
 PLACES = ("host", "port", "listen_clients")
 
 
-class Static(NamedTuple):
+class StaticConfig(NamedTuple):
     """One config of a node that only a restart changes; `definition.default` is empty if it has none."""
 
     definition: Definition
@@ -170,7 +170,7 @@ class ConfigApi:
     async def describe_configs(self, body: bodies.DescribeConfigsRequest, version: int, caller: Caller) -> Any:
         """Handle DescribeConfigs. A resource that is named twice appears twice in the response, as in Kafka."""
 
-        async def describe(wanted: bodies.DescribeConfigsRequestResources) -> bodies.DescribeConfigsAnswerResults:
+        async def describe(wanted: bodies.DescribeConfigsRequestResources) -> bodies.DescribeConfigsResponseResults:
             kind, keys = wanted["resource_type"], dict.fromkeys(wanted["configuration_keys"] or ())
             configs = [
                 row for row in self._configs(kind, wanted["resource_name"], keys) if not keys or row["name"] in keys
@@ -186,7 +186,7 @@ class ConfigApi:
 
         return await self.DESCRIBED.each(body, describe)
 
-    def _configs(self, kind: int, name: str, keys: Collection[str]) -> Iterable[bodies.DescribeConfigsAnswerConfigs]:
+    def _configs(self, kind: int, name: str, keys: Collection[str]) -> Iterable[bodies.DescribeConfigsResponseConfigs]:
         """All configs of a resource. `keys`: those that are asked for; none for all. :raises NebulaError: there is no such resource."""
         if kind == TOPIC:
             validate_name(name)
@@ -213,7 +213,7 @@ class ConfigApi:
                 f"Unexpected broker id, expected {self.cluster.my_id} or empty string, but received {name}"
             )
 
-    def _group_configs(self, name: str) -> list[bodies.DescribeConfigsAnswerConfigs]:
+    def _group_configs(self, name: str) -> list[bodies.DescribeConfigsResponseConfigs]:
         """A group's configs, including defaults. The group need not exist."""
         cluster, mine = self.cluster.state.cluster_configs, self.cluster.state.group_configs.get(name, {})
         effective, usual, rows = in_effect(mine, cluster), usual_configs(self.settings), []
@@ -224,13 +224,13 @@ class ConfigApi:
             rows.append(_row(definition, [*chain, _link(key, usual.get(key, definition.default), SOURCE_DEFAULT)]))
         return rows
 
-    def _portrait(self, name: str) -> list[bodies.DescribeConfigsAnswerConfigs]:
+    def _portrait(self, name: str) -> list[bodies.DescribeConfigsResponseConfigs]:
         """The coordinator's description of a group, as a config row. :raises GroupError: another node coordinates the group."""
         told = self.groups.portrait(name)
         link = _link(PORTRAIT.name, json.dumps(told), SOURCE_DEFAULT)
         return [_row(PORTRAIT, [link], read_only=True)] if told else []
 
-    def _broker_configs(self, name: str) -> Iterable[bodies.DescribeConfigsAnswerConfigs]:
+    def _broker_configs(self, name: str) -> Iterable[bodies.DescribeConfigsResponseConfigs]:
         """A broker's dynamic configs (cluster-wide or its own), then its static ones. With an empty name, only the
         cluster-wide ones.
         """
@@ -248,9 +248,9 @@ class ConfigApi:
         rows += [_static_row(static) for static in self.static_configs()]
         return sorted(rows, key=lambda row: row["name"])
 
-    async def _reports(self, keys: Iterable[str], caller: Caller) -> list[bodies.DescribeConfigsAnswerConfigs]:
+    async def _reports(self, keys: Iterable[str], caller: Caller) -> list[bodies.DescribeConfigsResponseConfigs]:
         """Build the reports among the requested configs. An unknown or malformed path yields its error message instead."""
-        rows: list[bodies.DescribeConfigsAnswerConfigs] = []
+        rows: list[bodies.DescribeConfigsResponseConfigs] = []
         for key in keys:
             try:
                 path = key.removeprefix(PREFIX)
@@ -267,7 +267,7 @@ class ConfigApi:
             ]  # fmt: skip
         return rows
 
-    def static_configs(self) -> Iterator[Static]:
+    def static_configs(self) -> Iterator[StaticConfig]:
         """Yield every setting, and the Kafka configs derived from them."""
         settings = self.settings
         for setting in SETTABLE:
@@ -279,16 +279,16 @@ class ConfigApi:
             # Settings that a test has made directly do not say which were given.
             given = setting.name in settings.given if settings.given else value != setting.default
             doc = f"{meanings()[setting.name]} Set at the node's start."
-            yield Static(_definition(name.kafka, name.type, default, doc), _text(value, name), given)
+            yield StaticConfig(_definition(name.kafka, name.type, default, doc), _text(value, name), given)
             if setting.name in DEPRECATED_NAMES and setting.name not in NAMES:
                 former = "nebula." + DEPRECATED_NAMES[setting.name].replace("_", ".")
-                yield Static(
+                yield StaticConfig(
                     _definition(former, name.type, default, f"Deprecated name of {name.kafka}."),
                     _text(value, name),
                     given,
                 )
         for known, kind, value, given in self._derived():
-            yield Static(_definition(known, kind, ""), value, given)
+            yield StaticConfig(_definition(known, kind, ""), value, given)
 
     def _derived(self) -> Iterator[tuple[str, str, str, bool]]:
         """Kafka settings whose values are fixed in Nebula or derived from other settings."""
@@ -332,7 +332,7 @@ class ConfigApi:
             try:
                 edit = self._checked(resource, plan)
                 if not body["validate_only"]:
-                    judged(await self.cluster.submit(edit))
+                    result_or_raise(await self.cluster.submit(edit))
             except BadConfig as bad:  # Kafka reports an invalid broker config as an invalid request
                 raise ConfigRefused(str(bad)) if resource["resource_type"] == BROKERS else bad from None
 
@@ -412,11 +412,11 @@ class ConfigApi:
             or iterations not in range(ITERATIONS, MAX_ITERATIONS + 1)
         ):
             raise ConfigRefused(f"the credential of {user!r} for {mechanism!r} is not valid")
-        judged(await self.cluster.submit(SetCredential(user, mechanism, iterations, salt, stored, server)))
+        result_or_raise(await self.cluster.submit(SetCredential(user, mechanism, iterations, salt, stored, server)))
 
     def list_config_resources(
         self, body: bodies.ListConfigResourcesRequest, version: int, caller: Caller
-    ) -> bodies.ListConfigResourcesAnswer:
+    ) -> bodies.ListConfigResourcesResponse:
         """Handle ListConfigResources (KIP-1142). Version 0 lists client metrics subscriptions, of which there are none."""
         kinds = body.get("resource_types") or (RESOURCES if version else (CLIENT_METRICS,))
         if any(kind not in RESOURCES for kind in kinds):
@@ -429,7 +429,7 @@ class ConfigApi:
             names += [(BROKERS, str(info.node_id)) for info in state.nodes.values()]
         if GROUP in kinds:
             names += [(GROUP, name) for name in sorted(state.group_configs)]
-        rows: list[bodies.ListConfigResourcesAnswerConfigResources] = [
+        rows: list[bodies.ListConfigResourcesResponseConfigResources] = [
             {"resource_name": name, "resource_type": kind} for kind, name in names
         ]
         return {"error_code": 0, "config_resources": rows}
@@ -440,8 +440,8 @@ def _unsupported(kind: int) -> ConfigRefused:
 
 
 def _row(
-    definition: Definition, chain: list[bodies.DescribeConfigsAnswerSynonyms], read_only: bool = False
-) -> bodies.DescribeConfigsAnswerConfigs:
+    definition: Definition, chain: list[bodies.DescribeConfigsResponseSynonyms], read_only: bool = False
+) -> bodies.DescribeConfigsResponseConfigs:
     """A config by its chain of synonyms: the first is the value in force."""
     return {
         "name": definition.name, "value": chain[0]["value"], "read_only": read_only, "is_sensitive": False,
@@ -450,11 +450,13 @@ def _row(
     }  # fmt: skip
 
 
-def _link(name: str, value: str, source: int) -> bodies.DescribeConfigsAnswerSynonyms:
+def _link(name: str, value: str, source: int) -> bodies.DescribeConfigsResponseSynonyms:
     return {"name": name, "value": value, "source": source}
 
 
-def topic_configs(own: Mapping[str, str], cluster: Mapping[str, str]) -> Iterable[bodies.DescribeConfigsAnswerConfigs]:
+def topic_configs(
+    own: Mapping[str, str], cluster: Mapping[str, str]
+) -> Iterable[bodies.DescribeConfigsResponseConfigs]:
     """All configs of a topic: its own, the cluster's default, the built-in one."""
     for name, definition in sorted(DEFINITIONS.items()):
         broker_name = BROKER_NAMES.get(name, name)
@@ -465,7 +467,7 @@ def topic_configs(own: Mapping[str, str], cluster: Mapping[str, str]) -> Iterabl
         yield _row(definition, chain)
 
 
-def _static_row(static: Static) -> bodies.DescribeConfigsAnswerConfigs:
+def _static_row(static: StaticConfig) -> bodies.DescribeConfigsResponseConfigs:
     """The row of a static setting: its value at startup, and its default if it has one."""
     definition, value, given = static
     chain = [_link(definition.name, value, SOURCE_STATIC if given else SOURCE_DEFAULT)]

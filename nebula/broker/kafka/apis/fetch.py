@@ -23,7 +23,7 @@ from nebula.broker.replicas.replicas import Replicas
 from nebula.cluster.access.acls import Operation, Resource
 from nebula.cluster.topics import Topic
 from nebula.model import Buffer
-from nebula.storage import DamagedLog
+from nebula.storage import CorruptLog
 from nebula.wire import bodies, errors
 
 MAX_RESPONSE_BYTES = 52_428_800
@@ -37,13 +37,13 @@ SLICE_US, QUIET_US, EXAMINE_US, READ_US = 10_000, 1, 10, 40
 """The approximate budget of an attempt in one turn, and what a partition takes of it: a quiet one, another, and reading its records."""
 MAX_KEPT_PARTITIONS = 5000
 """A connection keeps the partitions of its latest request without a session up to this number: a few megabytes."""
-NONE: bodies.FetchAnswerPartitions = {
+NONE: bodies.FetchResponsePartitions = {
     "partition_index": 0, "error_code": 0, "high_watermark": -1, "last_stable_offset": -1, "log_start_offset": -1,
     "aborted_transactions": None, "preferred_read_replica": -1, "records": b"",
 }  # fmt: skip
 
 
-AttemptResult = tuple["bodies.FetchAnswer", bool]
+AttemptResult = tuple["bodies.FetchResponse", bool]
 """The answer as of now, and whether it may be given at once."""
 
 
@@ -73,13 +73,13 @@ class FetchAttempts:
         self._min_bytes = max(0, body["min_bytes"])
         self._more = False
         """More is there than the response takes. Then it is sent at once, because whole batches seldom fill the limits exactly."""
-        self._reported: list[tuple[FetchedPartition, bodies.FetchAnswerPartitions]] = []
+        self._reported: list[tuple[FetchedPartition, bodies.FetchResponsePartitions]] = []
         """Rows that the session remembers once the response is sent."""
-        self._bad_news: list[tuple[Replica, bodies.FetchAnswerPartitions]] = []
+        self._bad_news: list[tuple[Replica, bodies.FetchResponsePartitions]] = []
         """Rows that would make a consumer reset its offset."""
         self._max_bytes = int(min(MAX_RESPONSE_BYTES, api.quotas.fetch_bytes(caller)))
 
-    def start(self) -> bodies.FetchAnswer | Deferred[bodies.FetchAnswer]:
+    def start(self) -> bodies.FetchResponse | Deferred[bodies.FetchResponse]:
         self._session.requests += 1
         self._caller.connection.at_close.add(self._abandon)
         steps = self._attempt()
@@ -107,15 +107,15 @@ class FetchAttempts:
             outcome = next(steps)
         return outcome
 
-    def _checked(self, answer: bodies.FetchAnswer) -> bodies.FetchAnswer | Deferred[bodies.FetchAnswer]:
+    def _checked(self, answer: bodies.FetchResponse) -> bodies.FetchResponse | Deferred[bodies.FetchResponse]:
         return Deferred.fromCoroutine(self._confirmed(answer)) if self._bad_news else self._remember(answer)
 
-    async def _confirmed(self, answer: bodies.FetchAnswer) -> bodies.FetchAnswer:
+    async def _confirmed(self, answer: bodies.FetchResponse) -> bodies.FetchResponse:
         """The answer, once no leader that was replaced tells bad news."""
         await all_done(confirm_leadership(replica, row) for replica, row in self._bad_news)
         return self._remember(answer)
 
-    def _remember(self, answer: bodies.FetchAnswer) -> bodies.FetchAnswer:
+    def _remember(self, answer: bodies.FetchResponse) -> bodies.FetchResponse:
         """Record the response in the session, which need not report the same again."""
         session = self._session
         answer["session_id"] = session.id
@@ -155,10 +155,10 @@ class FetchAttempts:
         total = work = 0
         is_long = False
         reported = []
-        responses: list[bodies.FetchAnswerResponses] = []
+        responses: list[bodies.FetchResponseResponses] = []
         for fetched in list(session.topics.values()):  # the next request may change the session between two turns
             topic, is_refused = self._resolve(fetched)
-            rows: list[bodies.FetchAnswerPartitions] = []
+            rows: list[bodies.FetchResponsePartitions] = []
             for part in list((fetched.changed if self._incremental else fetched.partitions).values()):
                 if work >= SLICE_US:
                     yield None
@@ -178,7 +178,7 @@ class FetchAttempts:
             if rows or not self._incremental:
                 responses.append({"topic": fetched.name, "topic_id": fetched.topic_id, "partitions": rows})
         self._reported = reported if session.id else []
-        answer: bodies.FetchAnswer = {"throttle_time_ms": 0, "error_code": 0, "session_id": 0, "responses": responses}
+        answer: bodies.FetchResponse = {"throttle_time_ms": 0, "error_code": 0, "session_id": 0, "responses": responses}
         failed = [row["error_code"] for _part, row in reported if row["error_code"] or "diverging_epoch" in row]
         if self._version >= ENDPOINTS and any(code in MOVED for code in failed):
             answer["node_endpoints"] = self._api.partitions.brokers(self._caller)
@@ -198,7 +198,7 @@ class FetchAttempts:
 
     def _examine(
         self, topic: Topic | None, part: FetchedPartition, left: int, first: bool
-    ) -> tuple[bodies.FetchAnswerPartitions, int]:
+    ) -> tuple[bodies.FetchResponsePartitions, int]:
         """Return a partition's row and the size of its records, and watch the partition."""
         row, size, replica = self._partition(topic, part.asked, left, first)
         if replica is None or self._is_finished or part.topic.partitions.get(part.key) is not part:
@@ -221,7 +221,7 @@ class FetchAttempts:
 
     def _partition(
         self, topic: Topic | None, part: bodies.FetchRequestPartitions, left: int, first: bool
-    ) -> tuple[bodies.FetchAnswerPartitions, int, Replica | None]:
+    ) -> tuple[bodies.FetchResponsePartitions, int, Replica | None]:
         index, offset = part["partition"], part["fetch_offset"]
         row = NONE.copy()
         row["partition_index"] = index
@@ -287,7 +287,7 @@ class FetchAttempts:
         return None
 
     def _diverges(
-        self, replica: Replica, part: bodies.FetchRequestPartitions, row: bodies.FetchAnswerPartitions
+        self, replica: Replica, part: bodies.FetchRequestPartitions, row: bodies.FetchResponsePartitions
     ) -> bool:
         """KIP-595/320: the fetcher's last epoch ends earlier here than it believes."""
         last = part.get("last_fetched_epoch", -1)
@@ -303,10 +303,10 @@ class FetchAttempts:
         self,
         replica: Replica,
         part: bodies.FetchRequestPartitions,
-        row: bodies.FetchAnswerPartitions,
+        row: bodies.FetchResponsePartitions,
         left: int,
         first: bool,
-    ) -> tuple[bodies.FetchAnswerPartitions, int, Replica]:
+    ) -> tuple[bodies.FetchResponsePartitions, int, Replica]:
         limit, committed = min(part["partition_max_bytes"], left), self._body["isolation_level"] == READ_COMMITTED
         below = row["last_stable_offset" if committed else "high_watermark"]
         if limit <= 0 and not first:
@@ -314,8 +314,8 @@ class FetchAttempts:
             return row, 0, replica
         try:
             chunks: list[Buffer] = replica.read(part["fetch_offset"], max(1, limit), below)
-        except (DamagedLog, OSError) as error:
-            replica.damaged(error)
+        except (CorruptLog, OSError) as error:
+            replica.read_failed(error)
             row["error_code"] = known_code("Fetch", self._version, errors.KAFKA_STORAGE_ERROR)
             return row, 0, replica
         size = sum(map(len, chunks))
@@ -346,7 +346,7 @@ class FetchApi:
 
     def fetch(
         self, body: bodies.FetchRequest, version: int, caller: Caller
-    ) -> bodies.FetchAnswer | Deferred[bodies.FetchAnswer]:
+    ) -> bodies.FetchResponse | Deferred[bodies.FetchResponse]:
         """Fetch; `Sessions` says what a session is. It is no coroutine: that would add an eighth to the CPU of a small fetch."""
         replica = body["replica_state"]["replica_id"] if "replica_state" in body else body.get("replica_id", -1)
         if replica >= 0:  # CVE-2018-1288: replicas do not speak on the client port
@@ -375,25 +375,25 @@ class FetchApi:
         return FetchAttempts(self, body, version, caller, session, incremental).start()
 
 
-def _refusal(part: FetchedPartition) -> bodies.FetchAnswerPartitions:
+def _refusal(part: FetchedPartition) -> bodies.FetchResponsePartitions:
     """The row of a topic that the caller may not read, whether it exists or not."""
     index = part.asked["partition"]
     return {**NONE, "partition_index": index, "error_code": errors.TOPIC_AUTHORIZATION_FAILED}
 
 
-def _has_content(row: bodies.FetchAnswerPartitions) -> bool:
+def _has_content(row: bodies.FetchResponsePartitions) -> bool:
     return bool(
         row["records"] or row["error_code"] or "diverging_epoch" in row or row["preferred_read_replica"] != NOBODY
     )
 
 
-def _set_quiet_if_idle(part: FetchedPartition, row: bodies.FetchAnswerPartitions) -> None:
+def _set_quiet_if_idle(part: FetchedPartition, row: bodies.FetchResponsePartitions) -> None:
     """Make a partition quiet if its consumer is at the high watermark, and its leader has not changed since `row` was made."""
     if part.replica is not None and part.replica.serving and not _has_content(row):
         if part.asked["fetch_offset"] == row["high_watermark"]:
             part.set_quiet(row)
 
 
-def _is_news(part: FetchedPartition, row: bodies.FetchAnswerPartitions) -> bool:
+def _is_news(part: FetchedPartition, row: bodies.FetchResponsePartitions) -> bool:
     """Return whether the row has anything that the session has not reported."""
     return _has_content(row) or (row["high_watermark"], row["log_start_offset"]) != part.sent

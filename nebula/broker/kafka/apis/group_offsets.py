@@ -39,7 +39,7 @@ if TYPE_CHECKING:
     OffsetsOfTopics = TypeVar(
         "OffsetsOfTopics", bodies.OffsetCommitRequestTopics, bodies.OffsetFetchRequestGroupsTopics
     )
-    Answered = TypeVar("Answered", bodies.OffsetCommitAnswerTopics, bodies.OffsetFetchAnswerGroupsTopics)
+    Answered = TypeVar("Answered", bodies.OffsetCommitResponseTopics, bodies.OffsetFetchResponseGroupsTopics)
 
 BY_ID = 10
 """The first version of OffsetCommit and OffsetFetch with topic IDs."""
@@ -55,7 +55,7 @@ OFFSET_UNITS = 5
 class CheckedOffsets:
     """The offsets of a commit, validated as far as possible without the group."""
 
-    topics: list[bodies.OffsetCommitAnswerTopics]
+    topics: list[bodies.OffsetCommitResponseTopics]
     """The response rows, with per-partition errors."""
     offsets: dict[tuple[str, int], Committed] = field(default_factory=dict)
     rows: dict[tuple[str, int], KeyedRow] = field(default_factory=dict)
@@ -78,7 +78,7 @@ class OffsetApi:
 
     async def offset_commit(
         self, body: bodies.OffsetCommitRequest, version: int, caller: Caller
-    ) -> bodies.OffsetCommitAnswer:
+    ) -> bodies.OffsetCommitResponse:
         """Handle OffsetCommit. The response waits until a majority has the offsets."""
         if version < BY_ID:
             return {"topics": await self._commit(body, version, await self._checked(body, caller))}
@@ -113,7 +113,7 @@ class OffsetApi:
         version: int,
         checked: CheckedOffsets,
         producer: ProducerEpoch | None = None,
-    ) -> list[bodies.OffsetCommitAnswerTopics]:
+    ) -> list[bodies.OffsetCommitResponseTopics]:
         """Commit the offsets as one batch, in the same reactor turn as the group's check. With `producer`, they are
         part of its transaction.
         """
@@ -142,7 +142,7 @@ class OffsetApi:
                 row["error_code"] = row["error_code"] or code_of(refused)
         return topics
 
-    def _refused(self, body: bodies.OffsetCommitRequest, code: int) -> list[bodies.OffsetCommitAnswerTopics]:
+    def _refused(self, body: bodies.OffsetCommitRequest, code: int) -> list[bodies.OffsetCommitResponseTopics]:
         """Build rows with the error `code`. A nonexistent partition gets its own error instead, as in Kafka."""
         rows = refused_rows(body, code)
         for topic in rows:
@@ -162,7 +162,7 @@ class OffsetApi:
         """
         stable = bool(body.get("require_stable"))
 
-        async def fetch(group: Any) -> bodies.OffsetFetchAnswerGroups:
+        async def fetch(group: Any) -> bodies.OffsetFetchResponseGroups:
             asked, strange = group["topics"], list[Any]()
             if version >= BY_ID and asked is not None:
                 asked, strange = self._named(asked)
@@ -213,7 +213,7 @@ class OffsetApi:
         asked: Sequence[bodies.OffsetFetchRequestTopics] | None,
         caller: Caller,
         stable: bool,
-    ) -> list[bodies.OffsetFetchAnswerGroupsTopics]:
+    ) -> list[bodies.OffsetFetchResponseGroupsTopics]:
         """The group's offsets in topics that the caller may describe. `stable` withholds those that an open transaction may replace."""
         offsets = group.offsets if group is not None else {}
         unstable = group.offsets.waiting if group is not None and stable else ()
@@ -223,7 +223,7 @@ class OffsetApi:
         meant = {
             place: offsets[place]
             for place in places
-            if place in offsets and self.cluster.still_meant(place[0], offsets[place])
+            if place in offsets and self.cluster.is_current_topic(place[0], offsets[place])
         }
         if asked is None:
             topics = groupby(sorted(meant), itemgetter(0))
@@ -244,10 +244,10 @@ class OffsetApi:
 
     async def offset_delete(
         self, body: bodies.OffsetDeleteRequest, version: int, caller: Caller
-    ) -> bodies.OffsetDeleteAnswer:
+    ) -> bodies.OffsetDeleteResponse:
         """OffsetDelete (KIP-496): offsets of topics that no member is subscribed to."""
 
-        def refused(code: int) -> bodies.OffsetDeleteAnswer:
+        def refused(code: int) -> bodies.OffsetDeleteResponse:
             return {"error_code": code, "topics": []}
 
         try:
@@ -260,12 +260,12 @@ class OffsetApi:
         if group.state != "Empty" and isinstance(group, Group) and group.protocol_type != CONSUMER:
             return refused(errors.NON_EMPTY_GROUP)
         read = group.subscribed()
-        topics: list[bodies.OffsetDeleteAnswerTopics] = []
+        topics: list[bodies.OffsetDeleteResponseTopics] = []
         for wanted in body["topics"]:
             topic = self.cluster.topic(wanted["name"])
             subscribed = errors.GROUP_SUBSCRIBED_TO_TOPIC if read is None or wanted["name"] in read else 0
             indexes = [part["partition_index"] for part in wanted["partitions"]]
-            rows: list[bodies.OffsetDeleteAnswerPartitions] = [
+            rows: list[bodies.OffsetDeleteResponsePartitions] = [
                 {"partition_index": index, "error_code": self._unknown(topic, index) or subscribed} for index in indexes
             ]
             topics.append({"name": wanted["name"], "partitions": rows})
@@ -300,7 +300,7 @@ class OffsetApi:
 
     async def txn_offset_commit(
         self, body: bodies.TxnOffsetCommitRequest, version: int, caller: Caller
-    ) -> bodies.OffsetCommitAnswer:
+    ) -> bodies.OffsetCommitResponse:
         """Handle TxnOffsetCommit. The response waits until the offsets are stored; they become visible when the transaction commits."""
         name, producer = body["group_id"], ProducerEpoch(body["producer_id"], body["producer_epoch"])
         named: bodies.OffsetCommitRequest = {
@@ -358,7 +358,7 @@ def _stale(*, in_transaction: bool) -> int:
     return errors.ILLEGAL_GENERATION if in_transaction else errors.STALE_MEMBER_EPOCH
 
 
-def refused_rows(body: bodies.OffsetCommitRequest, code: int) -> list[bodies.OffsetCommitAnswerTopics]:
+def refused_rows(body: bodies.OffsetCommitRequest, code: int) -> list[bodies.OffsetCommitResponseTopics]:
     return [
         {"name": topic["name"],
          "partitions": [{"partition_index": p["partition_index"], "error_code": code} for p in topic["partitions"]]}
@@ -372,9 +372,9 @@ def _fetched(
     offsets: dict[tuple[str, int], Committed],
     code: int,
     unstable: Container[tuple[str, int]] = (),
-) -> bodies.OffsetFetchAnswerGroupsTopics:
+) -> bodies.OffsetFetchResponseGroupsTopics:
     nothing = Committed(-1, -1, "", 0)
-    rows: list[bodies.OffsetFetchAnswerGroupsTopicsPartitions] = []
+    rows: list[bodies.OffsetFetchResponseGroupsTopicsPartitions] = []
     for index in indexes:
         waits = not code and (name, index) in unstable
         committed = nothing if waits else offsets.get((name, index), nothing)
@@ -386,8 +386,8 @@ def _fetched(
     return {"name": name, "partitions": rows}
 
 
-def _unknown_offsets(topic: bodies.OffsetFetchRequestGroupsTopics) -> bodies.OffsetFetchAnswerGroupsTopics:
-    parts: list[bodies.OffsetFetchAnswerGroupsTopicsPartitions] = [
+def _unknown_offsets(topic: bodies.OffsetFetchRequestGroupsTopics) -> bodies.OffsetFetchResponseGroupsTopics:
+    parts: list[bodies.OffsetFetchResponseGroupsTopicsPartitions] = [
         {"partition_index": index, "committed_offset": -1, "metadata": "", "error_code": errors.UNKNOWN_TOPIC_ID}
         for index in topic["partition_indexes"]
     ]

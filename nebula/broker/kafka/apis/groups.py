@@ -29,7 +29,7 @@ class GroupApi:
 
     DELETED = Rows("groups_names", "results", "group_id", in_slices=100)
 
-    async def join_group(self, body: bodies.JoinGroupRequest, version: int, caller: Caller) -> bodies.JoinGroupAnswer:
+    async def join_group(self, body: bodies.JoinGroupRequest, version: int, caller: Caller) -> bodies.JoinGroupResponse:
         """Handle JoinGroup. The response waits until the rebalance is over."""
         session = body["session_timeout_ms"]
         ask = JoinRequest(
@@ -62,7 +62,7 @@ class GroupApi:
         shard.tidy(group)
         return joined
 
-    async def sync_group(self, body: bodies.SyncGroupRequest, version: int, caller: Caller) -> bodies.SyncGroupAnswer:
+    async def sync_group(self, body: bodies.SyncGroupRequest, version: int, caller: Caller) -> bodies.SyncGroupResponse:
         """Handle SyncGroup. The response waits until the leader's assignment is committed."""
         member, now = (body["member_id"], body.get("group_instance_id"), body["generation_id"]), self.groups.now()
         protocol = (body.get("protocol_type"), body.get("protocol_name"))
@@ -85,7 +85,7 @@ class GroupApi:
             "assignment": synced.assignment,
         }
 
-    def heartbeat(self, body: bodies.HeartbeatRequest, version: int, caller: Caller) -> bodies.HeartbeatAnswer:
+    def heartbeat(self, body: bodies.HeartbeatRequest, version: int, caller: Caller) -> bodies.HeartbeatResponse:
         beat = body["member_id"], body.get("group_instance_id"), body["generation_id"], self.groups.now()
         try:
             group = self._known(body["group_id"])
@@ -109,7 +109,7 @@ class GroupApi:
             raise GroupError(errors.UNKNOWN_MEMBER_ID)
         return group
 
-    def leave_group(self, body: bodies.LeaveGroupRequest, version: int, caller: Caller) -> bodies.LeaveGroupAnswer:
+    def leave_group(self, body: bodies.LeaveGroupRequest, version: int, caller: Caller) -> bodies.LeaveGroupResponse:
         """LeaveGroup; from version 3 for several members at once."""
         if version < 3:
             return {"error_code": self._leave(body["group_id"], {"member_id": body["member_id"]})}
@@ -117,7 +117,7 @@ class GroupApi:
             self.groups.shard(body["group_id"])
         except GroupError as refused:
             return {"error_code": code_of(refused), "members": []}
-        rows: list[bodies.LeaveGroupAnswerMembers] = [
+        rows: list[bodies.LeaveGroupResponseMembers] = [
             {"member_id": row["member_id"], "group_instance_id": row.get("group_instance_id"),
              "error_code": self._leave(body["group_id"], row)}
             for row in body["members"]
@@ -138,7 +138,7 @@ class GroupApi:
 
     def describe_groups(
         self, body: bodies.DescribeGroupsRequest, version: int, caller: Caller
-    ) -> bodies.DescribeGroupsAnswer:
+    ) -> bodies.DescribeGroupsResponse:
         """Handle DescribeGroups. An unknown group is reported as Dead, from version 6 with an error (KIP-1043)."""
         rows = [self._described(name, version) for name in body["groups"]]
         for row in rows:
@@ -148,8 +148,8 @@ class GroupApi:
             )
         return {"groups": rows}
 
-    def _described(self, name: str, version: int) -> bodies.DescribeGroupsAnswerGroups:
-        row: bodies.DescribeGroupsAnswerGroups = {
+    def _described(self, name: str, version: int) -> bodies.DescribeGroupsResponseGroups:
+        row: bodies.DescribeGroupsResponseGroups = {
             "error_code": 0, "error_message": None, "group_id": name, "group_state": "", "protocol_type": "",
             "protocol_data": "", "members": [],
         }  # fmt: skip
@@ -164,7 +164,7 @@ class GroupApi:
                 row["error_code"], row["error_message"] = errors.GROUP_ID_NOT_FOUND, text
             return row
         stable = group.state == "Stable"
-        members: list[bodies.DescribeGroupsAnswerMembers] = [
+        members: list[bodies.DescribeGroupsResponseMembers] = [
             {
                 "member_id": m.member_id, "group_instance_id": m.instance_id, "client_id": m.client_id,
                 "client_host": m.client_host, "member_metadata": m.metadata(group.protocol) if stable else b"",
@@ -177,12 +177,12 @@ class GroupApi:
             "protocol_data": (group.protocol or "") if stable else "",
         }  # fmt: skip
 
-    def list_groups(self, body: bodies.ListGroupsRequest, version: int, caller: Caller) -> bodies.ListGroupsAnswer:
+    def list_groups(self, body: bodies.ListGroupsRequest, version: int, caller: Caller) -> bodies.ListGroupsResponse:
         states = {state.lower() for state in body.get("states_filter") or []}
         types = {kind.lower() for kind in body.get("types_filter") or []}
         if self.groups.loading:
             return {"error_code": errors.COORDINATOR_LOAD_IN_PROGRESS, "groups": []}
-        rows: list[bodies.ListGroupsAnswerGroups] = [
+        rows: list[bodies.ListGroupsResponseGroups] = [
             {"group_id": group.name, "protocol_type": group.protocol_type, "group_state": group.state,
              "group_type": _kind(group)}
             for shard in self.groups.shards()

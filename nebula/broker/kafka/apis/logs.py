@@ -28,7 +28,7 @@ from nebula.broker.settings import NodeSettings
 from nebula.cluster.configs import effective
 from nebula.cluster.topics import COORDINATED, Topic
 from nebula.model import NotLeading, TopicPartition
-from nebula.storage import DamagedLog
+from nebula.storage import CorruptLog
 from nebula.wire import bodies, errors
 
 LATEST, EARLIEST, MAX_TIMESTAMP, EARLIEST_LOCAL, LATEST_TIERED, EARLIEST_PENDING = -1, -2, -3, -4, -5, -6
@@ -62,22 +62,22 @@ class LogApi:
 
     async def list_offsets(
         self, body: bodies.ListOffsetsRequest, version: int, caller: Caller
-    ) -> bodies.ListOffsetsAnswer:
+    ) -> bodies.ListOffsetsResponse:
         """ListOffsets: -1 latest (the high watermark), -2 earliest, -3 largest timestamp, else the first record with ts >= t.
 
         With read_committed, the partition ends at the last stable offset.
         A partition asked for twice is refused, as by Kafka.
         """
         waits, pace, committed = [], Pace(self.turns), body.get("isolation_level", 0) == READ_COMMITTED
-        topics: list[bodies.ListOffsetsAnswerTopics] = []
+        topics: list[bodies.ListOffsetsResponseTopics] = []
         for wanted in body["topics"]:
             topic = self.cluster.topic(wanted["name"])
-            rows: list[bodies.ListOffsetsAnswerPartitions] = []
+            rows: list[bodies.ListOffsetsResponsePartitions] = []
             places = Counter(part["partition_index"] for part in wanted["partitions"])
             async for part in pace.through(
                 {part["partition_index"]: part for part in wanted["partitions"]}.values(), 10
             ):
-                row: bodies.ListOffsetsAnswerPartitions = {
+                row: bodies.ListOffsetsResponsePartitions = {
                     "partition_index": part["partition_index"], "error_code": 0, "timestamp": -1, "offset": -1,
                     "leader_epoch": -1,
                 }  # fmt: skip
@@ -97,7 +97,7 @@ class LogApi:
         self,
         topic: Topic | None,
         part: bodies.ListOffsetsRequestPartitions,
-        row: bodies.ListOffsetsAnswerPartitions,
+        row: bodies.ListOffsetsResponsePartitions,
         committed: bool,
         version: int,
     ) -> None:
@@ -113,15 +113,15 @@ class LogApi:
 
     async def offset_for_leader_epoch(
         self, body: bodies.OffsetForLeaderEpochRequest, version: int, caller: Caller
-    ) -> bodies.OffsetForLeaderEpochAnswer:
+    ) -> bodies.OffsetForLeaderEpochResponse:
         """OffsetForLeaderEpoch: where the records of an epoch end here (KIP-101, KIP-320)."""
         waits = []
-        topics: list[bodies.OffsetForLeaderEpochAnswerTopics] = []
+        topics: list[bodies.OffsetForLeaderEpochResponseTopics] = []
         for wanted in body["topics"]:
             topic = self.cluster.topic(wanted["topic"])
-            rows: list[bodies.OffsetForLeaderEpochAnswerPartitions] = []
+            rows: list[bodies.OffsetForLeaderEpochResponsePartitions] = []
             for part in wanted["partitions"]:
-                row: bodies.OffsetForLeaderEpochAnswerPartitions = {
+                row: bodies.OffsetForLeaderEpochResponsePartitions = {
                     "error_code": 0, "partition": part["partition"], "leader_epoch": -1, "end_offset": -1,
                 }  # fmt: skip
                 rows.append(row)
@@ -146,7 +146,7 @@ class LogApi:
 
         async def delete(
             name: str, part: bodies.DeleteRecordsRequestPartitions
-        ) -> bodies.DeleteRecordsAnswerPartitions:
+        ) -> bodies.DeleteRecordsResponsePartitions:
             topic = self.cluster.topic(name)
             if topic is not None and name in COORDINATED:
                 raise CallRefused(errors.INVALID_TOPIC_EXCEPTION)
@@ -170,13 +170,13 @@ class LogApi:
 
     def describe_producers(
         self, body: bodies.DescribeProducersRequest, version: int, caller: Caller
-    ) -> bodies.DescribeProducersAnswer:
+    ) -> bodies.DescribeProducersResponse:
         """DescribeProducers (KIP-664): the idempotent producers that this node's replica remembers, leader or not, and their open
         transactions."""
-        topics: list[bodies.DescribeProducersAnswerTopics] = []
+        topics: list[bodies.DescribeProducersResponseTopics] = []
         count = 0
         for asked in body["topics"]:
-            rows: list[bodies.DescribeProducersAnswerPartitions] = []
+            rows: list[bodies.DescribeProducersResponsePartitions] = []
             topics.append({"name": asked["name"], "partitions": rows})
             for index in asked["partition_indexes"]:
                 row = self._producers(asked["name"], index) if count < MAX_PRODUCERS else _too_many(index)
@@ -184,9 +184,9 @@ class LogApi:
                 count += len(row["active_producers"])
         return {"topics": topics}
 
-    def _producers(self, name: str, index: int) -> bodies.DescribeProducersAnswerPartitions:
+    def _producers(self, name: str, index: int) -> bodies.DescribeProducersResponsePartitions:
         topic = self.cluster.topic(name)
-        row: bodies.DescribeProducersAnswerPartitions = {
+        row: bodies.DescribeProducersResponsePartitions = {
             "partition_index": index, "error_code": 0, "error_message": None, "active_producers": [],
         }  # fmt: skip
         if topic is None:
@@ -208,17 +208,17 @@ class LogApi:
 
     async def describe_log_dirs(
         self, body: bodies.DescribeLogDirsRequest, version: int, caller: Caller
-    ) -> bodies.DescribeLogDirsAnswer:
+    ) -> bodies.DescribeLogDirsResponse:
         """Handle DescribeLogDirs: the sizes of this broker's replicas, and its disk space. A null topic list means all."""
         wanted = None
         if body["topics"] is not None:
             wanted = {TopicPartition(row["topic"], index) for row in body["topics"] for index in row["partitions"]}
-        topics: dict[str, list[bodies.DescribeLogDirsAnswerPartitions]] = {}
+        topics: dict[str, list[bodies.DescribeLogDirsResponsePartitions]] = {}
         async for place, replica in Pace(self.turns).through(self.replicas.by_name.items(), 5):
             if (wanted is None or place in wanted) and not replica.stopped:
                 topics.setdefault(place.topic, []).append(_replica(place.partition, replica))
         room = shutil.disk_usage(self.settings.data_dir)
-        found: bodies.DescribeLogDirsAnswerResults = {
+        found: bodies.DescribeLogDirsResponseResults = {
             "error_code": 0, "log_dir": self._directory(), "total_bytes": room.total, "usable_bytes": room.free,
             "is_cordoned": False,
             "topics": [{"name": name, "partitions": parts} for name, parts in sorted(topics.items())],
@@ -230,9 +230,9 @@ class LogApi:
 
     def alter_replica_log_dirs(
         self, body: bodies.AlterReplicaLogDirsRequest, version: int, caller: Caller
-    ) -> bodies.AlterReplicaLogDirsAnswer:
+    ) -> bodies.AlterReplicaLogDirsResponse:
         """Handle AlterReplicaLogDirs. Replicas never move: their current directory succeeds, and any other is not found."""
-        topics: dict[str, list[bodies.AlterReplicaLogDirsAnswerPartitions]] = {}
+        topics: dict[str, list[bodies.AlterReplicaLogDirsResponsePartitions]] = {}
         for moved in body["dirs"]:
             for row in moved["topics"]:
                 for index in row["partitions"]:
@@ -251,16 +251,16 @@ class LogApi:
         return 0 if TopicPartition(name, index) in self.replicas.by_name else errors.NOT_LEADER_OR_FOLLOWER
 
 
-def _tell_offset(replica: Replica, timestamp: int, row: bodies.ListOffsetsAnswerPartitions, committed: bool) -> None:
+def _tell_offset(replica: Replica, timestamp: int, row: bodies.ListOffsetsResponsePartitions, committed: bool) -> None:
     """Write the offset into `row`. Log corruption fails only this row."""
     try:
         _find(replica, timestamp, row, committed)
-    except (DamagedLog, OSError) as error:
-        replica.damaged(error)
+    except (CorruptLog, OSError) as error:
+        replica.read_failed(error)
         row["error_code"] = errors.KAFKA_STORAGE_ERROR
 
 
-def _find(replica: Replica, timestamp: int, row: bodies.ListOffsetsAnswerPartitions, committed: bool) -> None:
+def _find(replica: Replica, timestamp: int, row: bodies.ListOffsetsResponsePartitions, committed: bool) -> None:
     log, high = replica.log, replica.high_watermark
     if committed:
         high = replica.producers.last_stable(high)
@@ -280,7 +280,7 @@ def _find(replica: Replica, timestamp: int, row: bodies.ListOffsetsAnswerPartiti
         row["leader_epoch"] = log.term_at(found[1])
 
 
-def _too_many(index: int) -> bodies.DescribeProducersAnswerPartitions:
+def _too_many(index: int) -> bodies.DescribeProducersResponsePartitions:
     text = f"the partitions before this one have {MAX_PRODUCERS} producers and more: ask for this one by itself"
     return {
         "partition_index": index,
@@ -290,7 +290,7 @@ def _too_many(index: int) -> bodies.DescribeProducersAnswerPartitions:
     }
 
 
-def _replica(index: int, replica: Replica) -> bodies.DescribeLogDirsAnswerPartitions:
+def _replica(index: int, replica: Replica) -> bodies.DescribeLogDirsResponsePartitions:
     behind = max(0, replica.high_watermark - replica.end.offset)
     return {
         "partition_index": index, "partition_size": replica.log.size_bytes, "offset_lag": behind,

@@ -36,7 +36,7 @@ CREATE_S = 1.0
 """How long a response waits for an automatically created topic. The client can do nothing else meanwhile."""
 START_S = 1.0
 """How long a response waits for a newly started node to load the cluster's metadata."""
-NOTHING: bodies.MetadataAnswer = {"brokers": [], "controller_id": -1, "topics": []}
+NOTHING: bodies.MetadataResponse = {"brokers": [], "controller_id": -1, "topics": []}
 """A response without brokers. librdkafka would never ask again after it, so a starting node sends it only to `ASKS_WHY` clients."""
 ASKS_WHY = ("nebula",)
 """Clients that ignore an empty response, ask the node why it is waiting (DescribeCluster), and try another node."""
@@ -60,7 +60,7 @@ class _Answer:
         self._data: list[Buffer] = []
         self._topic_metadata.fresh()
 
-    async def all_topics(self) -> bodies.MetadataAnswer | None:
+    async def all_topics(self) -> bodies.MetadataResponse | None:
         """List all topics, creating none. Topics that are deleted meanwhile are skipped.
 
         A possibly incomplete list is never returned, because clients would treat a missing topic as deleted.
@@ -77,7 +77,7 @@ class _Answer:
                 await self._spend(FOUND)
         return self._whole()
 
-    async def named(self, topics: list[bodies.MetadataRequestTopics]) -> bodies.MetadataAnswer | None:
+    async def named(self, topics: list[bodies.MetadataRequestTopics]) -> bodies.MetadataResponse | None:
         """Describe the named topics, after creating missing ones and waiting briefly if that improves the response."""
         wants = list(dict.fromkeys(map(_want, topics)))
         await self._known()
@@ -156,7 +156,7 @@ class _Answer:
             raise CloseConnection
         self._data += data
 
-    def _nothing(self) -> bodies.MetadataAnswer | None:
+    def _nothing(self) -> bodies.MetadataResponse | None:
         """The response of a node that has no cluster metadata yet. A Kafka broker would not be listening yet, so most
         clients are disconnected instead, and retry here or on another node.
         """
@@ -169,7 +169,7 @@ class _Answer:
     def _asks_why(self) -> bool:
         return self._caller.connection.software in ASKS_WHY
 
-    def _whole(self) -> bodies.MetadataAnswer | None:
+    def _whole(self) -> bodies.MetadataResponse | None:
         nodes = self._api.partitions.brokers(self._caller)
         if not nodes and not self._asks_why:
             return self._nothing()
@@ -261,7 +261,7 @@ class MetadataApi:
 
     def metadata(
         self, body: bodies.MetadataRequest, version: int, caller: Caller
-    ) -> bodies.MetadataAnswer | Deferred[bodies.MetadataAnswer | None]:
+    ) -> bodies.MetadataResponse | Deferred[bodies.MetadataResponse | None]:
         """Metadata: null topics (v0: an empty list) means all.
 
         Named topics whose leader has just died, or that are just being created, are waited for, a short time.
@@ -273,7 +273,7 @@ class MetadataApi:
             return _refused(wanted)
         return Deferred.fromCoroutine(_Answer(self, body, version, caller).named(wanted))
 
-    def controller_among(self, nodes: list[bodies.MetadataAnswerBrokers]) -> int:
+    def controller_among(self, nodes: list[bodies.MetadataResponseBrokers]) -> int:
         """The node to report as controller. While there is none, this node names itself and waits for a leader, because
         librdkafka would not ask again for minutes. Kafka's brokers also name an arbitrary broker.
         """
@@ -293,8 +293,8 @@ class MetadataApi:
         self.topics.first_use(name)
         return name in self.topics.creating
 
-    def missing_row(self, name: str | None, topic_id: bytes | None) -> bodies.MetadataAnswerTopics:
-        row: bodies.MetadataAnswerTopics = {
+    def missing_row(self, name: str | None, topic_id: bytes | None) -> bodies.MetadataResponseTopics:
+        row: bodies.MetadataResponseTopics = {
             "name": name,
             "topic_id": topic_id or NO_ID,
             "is_internal": False,
@@ -307,7 +307,7 @@ class MetadataApi:
 
     async def describe_topic_partitions(
         self, body: bodies.DescribeTopicPartitionsRequest, version: int, caller: Caller
-    ) -> bodies.DescribeTopicPartitionsAnswer:
+    ) -> bodies.DescribeTopicPartitionsResponse:
         """Handle DescribeTopicPartitions (KIP-966): topics in name order, up to the requested partition limit, with a cursor."""
         await self.cluster.wait_for_seen_topics()  # never older than another node's earlier response
         cursor = body["cursor"]
@@ -318,7 +318,7 @@ class MetadataApi:
         names = [name for name in asked or sorted(self.cluster.state.topics.topics) if name >= first]
         left = max(1, min(body["response_partition_limit"], MAX_PARTITIONS))
         rows = TopicRows(self.cluster, self.replicas)
-        topics: list[bodies.DescribeTopicPartitionsAnswerTopics] = []
+        topics: list[bodies.DescribeTopicPartitionsResponseTopics] = []
         for name in names:
             if left <= 0:
                 return {"topics": topics, "next_cursor": {"topic_name": name, "partition_index": 0}}
@@ -343,9 +343,9 @@ class MetadataApi:
         return {"topics": topics, "next_cursor": None}
 
 
-def _refused(wanted: list[bodies.MetadataRequestTopics]) -> bodies.MetadataAnswer:
+def _refused(wanted: list[bodies.MetadataRequestTopics]) -> bodies.MetadataResponse:
     """The error response for topic IDs or null names, which need version 12 (KAFKA-12394)."""
-    rows: list[bodies.MetadataAnswerTopics] = [
+    rows: list[bodies.MetadataResponseTopics] = [
         {"error_code": errors.INVALID_REQUEST, "name": want.get("name"), "topic_id": want.get("topic_id", NO_ID),
          "partitions": []}
         for want in wanted
@@ -358,14 +358,14 @@ def _want(row: bodies.MetadataRequestTopics) -> WantedTopic:
     return (row.get("name") if topic_id == NO_ID else None), topic_id
 
 
-def _topic(name: str, code: int) -> bodies.DescribeTopicPartitionsAnswerTopics:
+def _topic(name: str, code: int) -> bodies.DescribeTopicPartitionsResponseTopics:
     return {
         "name": name, "error_code": code, "topic_id": NO_ID, "is_internal": False, "partitions": [],
         "topic_authorized_operations": NOT_ASKED,
     }  # fmt: skip
 
 
-def _elected(row: bodies.MetadataAnswerPartitions) -> bodies.DescribeTopicPartitionsAnswerPartitions:
+def _elected(row: bodies.MetadataResponsePartitions) -> bodies.DescribeTopicPartitionsResponsePartitions:
     """Add KIP-966's lists of eligible replicas. They are empty, since Raft elects only voters that have all committed records."""
     return {**row, "eligible_leader_replicas": [], "last_known_elr": []}
 
@@ -511,7 +511,7 @@ class TopicRows:
         self.full = cluster.full_disks()
         self._here = replicas.by_name
 
-    def head(self, topic: Topic) -> bodies.MetadataAnswerTopics:
+    def head(self, topic: Topic) -> bodies.MetadataResponseTopics:
         """The topic's own fields."""
         return {
             "error_code": 0,
@@ -521,7 +521,7 @@ class TopicRows:
             "partitions": [],
         }
 
-    def partition(self, topic: Topic, index: int) -> bodies.MetadataAnswerPartitions:
+    def partition(self, topic: Topic, index: int) -> bodies.MetadataResponsePartitions:
         """Describe one partition. A follower counts as in sync if, as far as this node knows, it is up with its voting
         disk and has free space.
         """

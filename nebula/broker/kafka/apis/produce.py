@@ -73,7 +73,9 @@ class _Produce:
 
     __slots__ = ("answer", "body", "caller", "done", "left", "looked_at", "place", "version")
 
-    def __init__(self, answer: bodies.ProduceAnswer, body: bodies.ProduceRequest, caller: Caller, version: int) -> None:
+    def __init__(
+        self, answer: bodies.ProduceResponse, body: bodies.ProduceRequest, caller: Caller, version: int
+    ) -> None:
         self.answer = answer
         self.body = body
         self.caller = caller
@@ -83,7 +85,7 @@ class _Produce:
         self.looked_at = 0
         """The number of records inspected so far, for topics with per-record requirements."""
         self.left = 0
-        self.done: Deferred[bodies.ProduceAnswer] | None = None
+        self.done: Deferred[bodies.ProduceResponse] | None = None
         """The request's only Deferred, created only if there is something to wait for."""
 
     def look_at(self, count: int) -> None:
@@ -94,7 +96,7 @@ class _Produce:
             raise Overloaded("the request has more records than are looked at in one turn")
         self.looked_at += count
 
-    def waiter(self, replica: Replica, row: bodies.ProduceAnswerPartitionResponses, header: Header) -> CommitCallback:
+    def waiter(self, replica: Replica, row: bodies.ProduceResponsePartitionResponses, header: Header) -> CommitCallback:
         """Return the call that fills in `row` when its batch is done."""
         self.left += 1
         place = self.place
@@ -150,21 +152,21 @@ class ProduceApi:
 
     def produce(
         self, body: bodies.ProduceRequest, version: int, caller: Caller
-    ) -> bodies.ProduceAnswer | Deferred[bodies.ProduceAnswer] | None:
+    ) -> bodies.ProduceResponse | Deferred[bodies.ProduceResponse] | None:
         """Handle Produce. acks=1 waits like acks=all (acknowledgement rule 2). acks=0 gets no response, and an error
         closes the connection.
 
         This is not a coroutine: it only waits for the last commit, and a coroutine would add 10% to the CPU time of a
         small request.
         """
-        responses: list[bodies.ProduceAnswerResponses] = []
+        responses: list[bodies.ProduceResponseResponses] = []
         call = _Produce({"responses": responses, "throttle_time_ms": 0}, body, caller, version)
         refused = caller.connection.refused
         refused.next_request()
         for data in body["topic_data"]:
             name, topic_id = data.get("name", ""), data.get("topic_id", b"")
             topic = self.cluster.topic(name, topic_id)
-            rows: list[bodies.ProduceAnswerPartitionResponses] = []
+            rows: list[bodies.ProduceResponsePartitionResponses] = []
             responses.append({"name": name, "topic_id": topic_id, "partition_responses": rows})
             for part in data["partition_data"]:
                 row = _row(part["index"])
@@ -198,7 +200,7 @@ class ProduceApi:
         topic: Topic | None,
         name: str,
         part: bodies.ProduceRequestPartitionData,
-        row: bodies.ProduceAnswerPartitionResponses,
+        row: bodies.ProduceResponsePartitionResponses,
         version: int,
         call: _Produce,
     ) -> None:
@@ -254,7 +256,7 @@ class ProduceApi:
         replica: Replica,
         topic: Topic,
         part: bodies.ProduceRequestPartitionData,
-        row: bodies.ProduceAnswerPartitionResponses,
+        row: bodies.ProduceResponsePartitionResponses,
         error: RefusedBatch,
     ) -> bool:
         """Reject a transactional batch only after consulting its coordinator, as Kafka does. Return False if that does
@@ -286,12 +288,12 @@ class ProduceApi:
             self.backlog.wait(replica, call.held(self, batch, header, done))
 
 
-def _moved(responses: list[bodies.ProduceAnswerResponses]) -> bool:
+def _moved(responses: list[bodies.ProduceResponseResponses]) -> bool:
     """Whether any row names another leader. The response must then include its address (KIP-951)."""
     return any("current_leader" in row for response in responses for row in response["partition_responses"])
 
 
-def _close_if_refused(responses: list[bodies.ProduceAnswerResponses]) -> None:
+def _close_if_refused(responses: list[bodies.ProduceResponseResponses]) -> None:
     if any(row["error_code"] for response in responses for row in response["partition_responses"]):
         raise CloseConnection  # gotcha 8: the only way to tell an acks=0 producer
 
@@ -310,11 +312,11 @@ def checked(
     return header
 
 
-def _row(index: int) -> bodies.ProduceAnswerPartitionResponses:
+def _row(index: int) -> bodies.ProduceResponsePartitionResponses:
     return {"index": index, "error_code": 0, "base_offset": -1, "log_start_offset": -1}
 
 
-def _refuse(row: bodies.ProduceAnswerPartitionResponses, error: Exception, version: int) -> None:
+def _refuse(row: bodies.ProduceResponsePartitionResponses, error: Exception, version: int) -> None:
     if isinstance(error, RecordsRefused):
         row["record_errors"] = error.record_errors
     row["error_code"], row["error_message"] = known_code("Produce", version, code_of(error)), str(error) or None

@@ -11,10 +11,10 @@ from twisted.internet.defer import Deferred, succeed
 
 from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.led_share_partitions import (
-    Given,
+    AcquiredRecords,
+    FetchLimits,
     LedSharePartition,
     LedSharePartitions,
-    Wanted,
     give,
     waiting_bytes,
 )
@@ -27,11 +27,11 @@ from nebula.broker.kafka.refusals import CallRefused, code_of
 from nebula.broker.process.clock import pause
 from nebula.broker.process.turns import Turns
 from nebula.cluster.access.acls import Operation, Resource
-from nebula.cluster.shares import Answer, ShareRefused
+from nebula.cluster.shares import AcknowledgeType, ShareRefused
 from nebula.cluster.shares.partition import MAX_DELAY_MS, MemberAcknowledgements
 from nebula.cluster.shares.records import ShareKey
 from nebula.levels import FOURTH, SHARE_GROUPS
-from nebula.storage import DamagedLog
+from nebula.storage import CorruptLog
 from nebula.wire import bodies, errors
 
 if TYPE_CHECKING:
@@ -157,11 +157,11 @@ class ShareSessions:
 
 
 if TYPE_CHECKING:
-    ShareRows = dict[TopicIdIndex, bodies.ShareFetchAnswerPartitions]
+    ShareRows = dict[TopicIdIndex, bodies.ShareFetchResponsePartitions]
 
 MAX_RESPONSE_BYTES = 52_428_800
 """The maximum response size, which only the first batch may exceed."""
-NOTHING = Given([], [])
+NOTHING = AcquiredRecords([], [])
 STRICT = 1
 """The mode in which a member gets no more records than it asks for."""
 WITH_OTHERS = 1
@@ -177,7 +177,9 @@ class ShareFetchAttempts:
         self._session = session
         self._wait_ms = body["max_wait_ms"]
         nbytes = int(min(body["max_bytes"], MAX_RESPONSE_BYTES, api.quotas.fetch_bytes(caller)))
-        self._wanted = Wanted(nbytes, body["max_records"], body.get("share_acquire_mode") == STRICT, body["batch_size"])
+        self._wanted = FetchLimits(
+            nbytes, body["max_records"], body.get("share_acquire_mode") == STRICT, body["batch_size"]
+        )
         self._alone = body.get("last_tries") != WITH_OTHERS
         self.last_try = False
         """Whether a record on its last delivery attempt is in the response or waiting."""
@@ -221,7 +223,7 @@ class ShareFetchAttempts:
         self._session.rotate(gave)
         return rows, bool(rows) or self._more or self.last_try
 
-    def _is_enough(self, left: Wanted) -> bool:
+    def _is_enough(self, left: FetchLimits) -> bool:
         """Whether the requested minimum of bytes is available, or there is an error to report."""
         self._watched = []
         wanted = left._replace(nbytes=min(self._least, left.nbytes))
@@ -230,13 +232,15 @@ class ShareFetchAttempts:
                 led = self._api.led_partition(self._caller, self._session.key.group, place)
                 self._watched.append(led)
                 wanted = wanted._replace(nbytes=wanted.nbytes - waiting_bytes(led, wanted))
-            except (CallRefused, DamagedLog, OSError):
+            except (CallRefused, CorruptLog, OSError):
                 return True  # the attempt hits the error again and reports it
             if led.ended or wanted.nbytes <= 0:
                 return True
         return False
 
-    def _partition(self, place: TopicIdIndex, wanted: Wanted) -> tuple[bodies.ShareFetchAnswerPartitions | None, Given]:
+    def _partition(
+        self, place: TopicIdIndex, wanted: FetchLimits
+    ) -> tuple[bodies.ShareFetchResponsePartitions | None, AcquiredRecords]:
         """Return the partition's response row (None if there is nothing to report) and a summary of its content."""
         try:
             led = self._api.led_partition(self._caller, self._session.key.group, place)
@@ -247,8 +251,8 @@ class ShareFetchAttempts:
             return self._refused(place, AcknowledgementOutcome(led.ended)), NOTHING
         try:
             given = give(led, self._session.key.member, wanted, self._api.shares.now())
-        except (DamagedLog, OSError) as error:
-            led.replica.damaged(error)
+        except (CorruptLog, OSError) as error:
+            led.replica.read_failed(error)
             return self._refused(place, AcknowledgementOutcome(errors.KAFKA_STORAGE_ERROR)), NOTHING
         led.store_changes()  # skipped markers and aborted records no longer count as lag
         if not given.rows:
@@ -261,7 +265,7 @@ class ShareFetchAttempts:
         ]
         return row, given
 
-    def _refused(self, place: TopicIdIndex, outcome: AcknowledgementOutcome) -> bodies.ShareFetchAnswerPartitions:
+    def _refused(self, place: TopicIdIndex, outcome: AcknowledgementOutcome) -> bodies.ShareFetchResponsePartitions:
         row = blank(place)
         row["error_code"], row["error_message"] = outcome
         row["current_leader"] = self._api.leader_hint(place, outcome.code)
@@ -309,7 +313,7 @@ class ShareApi:
 
     async def share_fetch(
         self, body: bodies.ShareFetchRequest, version: int, caller: Caller
-    ) -> bodies.ShareFetchAnswer:
+    ) -> bodies.ShareFetchResponse:
         """Handle ShareFetch: apply the member's acknowledgements, then acquire more records for it."""
         try:
             member = self.member_of(body)
@@ -338,7 +342,7 @@ class ShareApi:
 
     def _answer(
         self, caller: Caller, member: MemberKey, rows: ShareRows, told: Mapping[TopicIdIndex, AcknowledgementOutcome]
-    ) -> bodies.ShareFetchAnswer:
+    ) -> bodies.ShareFetchResponse:
         for place, outcome in told.items():
             row = rows.setdefault(place, blank(place))
             row["acknowledge_error_code"], row["acknowledge_error_message"] = outcome
@@ -403,7 +407,7 @@ class ShareApi:
 
     async def share_acknowledge(
         self, body: bodies.ShareAcknowledgeRequest, version: int, caller: Caller
-    ) -> bodies.ShareAcknowledgeAnswer:
+    ) -> bodies.ShareAcknowledgeResponse:
         """Handle ShareAcknowledge. Epoch -1 also closes the session."""
         epoch, renews = body["share_session_epoch"], bool(body.get("is_renew_ack"))
         try:
@@ -431,7 +435,7 @@ class ShareApi:
         }  # fmt: skip
 
 
-def blank(place: TopicIdIndex) -> bodies.ShareFetchAnswerPartitions:
+def blank(place: TopicIdIndex) -> bodies.ShareFetchResponsePartitions:
     """An empty response row for a partition."""
     return {
         "partition_index": place.number, "error_code": 0, "error_message": None, "acknowledge_error_code": 0,
@@ -458,7 +462,7 @@ def _answers(batches: Iterable[Any], renews: bool) -> list[MemberAcknowledgement
         )
         if found and row.first < found[-1].last:
             raise CallRefused(errors.INVALID_REQUEST, f"The answers from offset {row.first} on are not in order.")
-        if Answer.RENEW in row.kinds and not renews:
+        if AcknowledgeType.RENEW in row.kinds and not renews:
             raise CallRefused(errors.INVALID_REQUEST, "Only a request with IsRenewAck may ask for more time.")
         found.append(row)
     return found

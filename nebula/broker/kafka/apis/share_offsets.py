@@ -50,13 +50,13 @@ class ShareOffsetApi:
 
     async def describe_share_group_offsets(
         self, body: bodies.DescribeShareGroupOffsetsRequest, version: int, caller: Caller
-    ) -> bodies.DescribeShareGroupOffsetsAnswer:
+    ) -> bodies.DescribeShareGroupOffsetsResponse:
         """Handle DescribeShareGroupOffsets. A partition that the group has not read has start offset -1."""
         return {"groups": [await self._described(asked, caller) for asked in body["groups"]]}
 
     async def _described(
         self, asked: bodies.DescribeShareGroupOffsetsRequestGroups, caller: Caller
-    ) -> bodies.DescribeShareGroupOffsetsAnswerGroups:
+    ) -> bodies.DescribeShareGroupOffsetsResponseGroups:
         name, topics = asked["group_id"], asked["topics"]
         try:
             shard = self._shard(name)
@@ -115,7 +115,7 @@ class ShareOffsetApi:
 
     async def alter_share_group_offsets(
         self, body: bodies.AlterShareGroupOffsetsRequest, version: int, caller: Caller
-    ) -> bodies.AlterShareGroupOffsetsAnswer:
+    ) -> bodies.AlterShareGroupOffsetsResponse:
         """Handle AlterShareGroupOffsets: set the start offsets of an empty group, creating the group if necessary."""
         name = body["group_id"]
         try:
@@ -194,7 +194,7 @@ class ShareOffsetApi:
 
     async def delete_share_group_offsets(
         self, body: bodies.DeleteShareGroupOffsetsRequest, version: int, caller: Caller
-    ) -> bodies.DeleteShareGroupOffsetsAnswer:
+    ) -> bodies.DeleteShareGroupOffsetsResponse:
         """Handle DeleteShareGroupOffsets for an empty group. If it reads these topics again, it starts as a new group would."""
         name = body["group_id"]
         try:

@@ -14,7 +14,7 @@ from nebula.broker.control.change_refusals import (
     PlacementRefused,
     ReplicaCountRefused,
     UnknownTopic,
-    judged,
+    result_or_raise,
 )
 from nebula.broker.control.creation import MAX_PARTITIONS, TopicCreation, assigned, leaders, spread
 from nebula.broker.control.links import Links
@@ -79,8 +79,8 @@ class TopicApi:
             )
         load, usual = leaders(state), list(topic_configs({}, state.cluster_configs))
 
-        async def create(wanted: bodies.CreateTopicsRequestTopics) -> bodies.CreateTopicsAnswerTopics:
-            row: bodies.CreateTopicsAnswerTopics = {"topic_config_error_code": 0}
+        async def create(wanted: bodies.CreateTopicsRequestTopics) -> bodies.CreateTopicsResponseTopics:
+            row: bodies.CreateTopicsResponseTopics = {"topic_config_error_code": 0}
             name = wanted["name"]
             command = self.topics.plan(
                 name, wanted["num_partitions"], wanted["replication_factor"],
@@ -131,7 +131,7 @@ class TopicApi:
     async def delete_topics(self, body: bodies.DeleteTopicsRequest, version: int, caller: Caller) -> Any:
         """DeleteTopics: by name, or from version 6 by id."""
 
-        async def delete(row: Any) -> bodies.DeleteTopicsAnswerResponses:
+        async def delete(row: Any) -> bodies.DeleteTopicsResponseResponses:
             topic = (
                 self._deleted(row, NO_ID)
                 if isinstance(row, str)
@@ -139,7 +139,7 @@ class TopicApi:
             )
             self.quotas.change(caller, "DeleteTopics", version, len(topic.partitions))
             term = max(self.cluster.leader(info.group)[1] for info in topic.partitions)
-            judged(await self.cluster.submit(DeleteTopic(topic.name, topic.topic_id, term)))
+            result_or_raise(await self.cluster.submit(DeleteTopic(topic.name, topic.topic_id, term)))
             return {"name": topic.name, "topic_id": bytes.fromhex(topic.topic_id)}
 
         return await self.DELETED.each(body, delete, twice="Duplicate topic name or id.")
@@ -260,13 +260,13 @@ class PlacementApi:
 
     def list_partition_reassignments(
         self, body: bodies.ListPartitionReassignmentsRequest, version: int, caller: Caller
-    ) -> bodies.ListPartitionReassignmentsAnswer:
+    ) -> bodies.ListPartitionReassignmentsResponse:
         """ListPartitionReassignments: of the partitions named, or of all."""
 
         def ids(names: Iterable[str]) -> list[int]:
             return [self.cluster.node_id(each) for each in names]
 
-        topics: dict[str, list[bodies.ListPartitionReassignmentsAnswerPartitions]] = {}
+        topics: dict[str, list[bodies.ListPartitionReassignmentsResponsePartitions]] = {}
         for name, index in self._places(body["topics"], "name", "partition_indexes"):
             topic = self.cluster.topic(name)
             if topic is not None and 0 <= index < len(topic.partitions) and (info := topic.partitions[index]).target:
@@ -296,17 +296,17 @@ class PlacementApi:
 
     async def elect_leaders(
         self, body: bodies.ElectLeadersRequest, version: int, caller: Caller
-    ) -> bodies.ElectLeadersAnswer:
+    ) -> bodies.ElectLeadersResponse:
         """Handle ElectLeaders: the current leader transfers leadership to the preferred replica. As in Kafka, a request
         for all partitions lists only those that lack the preferred leader.
         """
         kind, wanted = body.get("election_type", PREFERRED), body["topic_partitions"]
         if kind not in (PREFERRED, UNCLEAN):
             return {"error_code": errors.INVALID_REQUEST, "replica_election_results": []}
-        topics: dict[str, list[bodies.ElectLeadersAnswerPartitionResult]] = {}
-        moving: dict[GroupID, bodies.ElectLeadersAnswerPartitionResult] = {}
+        topics: dict[str, list[bodies.ElectLeadersResponsePartitionResult]] = {}
+        moving: dict[GroupID, bodies.ElectLeadersResponsePartitionResult] = {}
         for name, index in dict.fromkeys(self._places(wanted, "topic", "partitions")):
-            row: bodies.ElectLeadersAnswerPartitionResult = {
+            row: bodies.ElectLeadersResponsePartitionResult = {
                 "partition_id": index,
                 "error_code": 0,
                 "error_message": None,

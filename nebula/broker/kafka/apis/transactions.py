@@ -30,8 +30,8 @@ from nebula.wire import bodies, errors
 
 if TYPE_CHECKING:
     AddedTopics = list[bodies.AddPartitionsToTxnRequestTopics]
-    ResultRow = bodies.AddPartitionsToTxnAnswerResultsByTopicV3AndBelow
-    AddedRow = bodies.AddPartitionsToTxnAnswerResultsByPartition
+    ResultRow = bodies.AddPartitionsToTxnResponseResultsByTopicV3AndBelow
+    AddedRow = bodies.AddPartitionsToTxnResponseResultsByPartition
 
 FENCED_SINCE = 2
 """First version of AddPartitionsToTxn, AddOffsetsToTxn and EndTxn whose clients know PRODUCER_FENCED; of InitProducerId it is 4."""
@@ -57,7 +57,7 @@ class TransactionApi:
 
     async def init_producer_id(
         self, body: bodies.InitProducerIdRequest, version: int, caller: Caller
-    ) -> bodies.InitProducerIdAnswer:
+    ) -> bodies.InitProducerIdResponse:
         """Handle InitProducerId. A producer takes over its transactional ID, and the previous owner is fenced.
 
         Without a transactional ID, each producer gets a new producer ID, whatever ID it sends (some send 0 for none).
@@ -66,7 +66,7 @@ class TransactionApi:
         """
         name = body["transactional_id"]
         given = ProducerEpoch(body.get("producer_id", -1), body.get("producer_epoch", -1))
-        nobody: bodies.InitProducerIdAnswer = {"producer_id": -1, "producer_epoch": -1}
+        nobody: bodies.InitProducerIdResponse = {"producer_id": -1, "producer_epoch": -1}
         if (given.producer_id == -1) != (given.epoch == -1):
             return {**nobody, "error_code": errors.INVALID_REQUEST}
         try:
@@ -84,7 +84,7 @@ class TransactionApi:
 
     async def add_partitions_to_txn(
         self, body: bodies.AddPartitionsToTxnRequest, version: int, caller: Caller
-    ) -> bodies.AddPartitionsToTxnAnswer:
+    ) -> bodies.AddPartitionsToTxnResponse:
         """Handle AddPartitionsToTxn, which precedes writes to these partitions. From version 4, brokers send it for
         several transactions.
         """
@@ -93,7 +93,7 @@ class TransactionApi:
             name, topics = body["v3_and_below_transactional_id"], body["v3_and_below_topics"]
             rows = await self._added(name, asker, topics, version)
             return {"results_by_topic_v3_and_below": rows}
-        answers: list[bodies.AddPartitionsToTxnAnswerResultsByTransaction] = []
+        answers: list[bodies.AddPartitionsToTxnResponseResultsByTransaction] = []
         for one in body["transactions"]:
             name, asker = one["transactional_id"], ProducerEpoch(one["producer_id"], one["producer_epoch"])
             rows = await self._added(name, asker, one["topics"], version, verify=one["verify_only"])
@@ -137,7 +137,7 @@ class TransactionApi:
 
     async def add_offsets_to_txn(
         self, body: bodies.AddOffsetsToTxnRequest, version: int, caller: Caller
-    ) -> bodies.AddOffsetsToTxnAnswer:
+    ) -> bodies.AddOffsetsToTxnResponse:
         """Handle AddOffsetsToTxn, which precedes a transactional offset commit: add the group's offsets partition to
         the transaction.
         """
@@ -155,7 +155,7 @@ class TransactionApi:
                 code = _code(refused, version >= FENCED_SINCE)
         return {"error_code": code}
 
-    async def end_txn(self, body: bodies.EndTxnRequest, version: int, caller: Caller) -> bodies.EndTxnAnswer:
+    async def end_txn(self, body: bodies.EndTxnRequest, version: int, caller: Caller) -> bodies.EndTxnResponse:
         """Handle EndTxn. The response is sent once the outcome is decided; the markers are written afterwards."""
         asker = ProducerEpoch(body["producer_id"], body["producer_epoch"])
         try:
@@ -169,13 +169,13 @@ class TransactionApi:
 
     def describe_transactions(
         self, body: bodies.DescribeTransactionsRequest, version: int, caller: Caller
-    ) -> bodies.DescribeTransactionsAnswer:
+    ) -> bodies.DescribeTransactionsResponse:
         """DescribeTransactions: the transactional ids that are asked for, as far as this node coordinates them."""
         return {
             "transaction_states": [self._described(name) for name in body["transactional_ids"]],
         }
 
-    def _described(self, name: str) -> bodies.DescribeTransactionsAnswerTransactionStates:
+    def _described(self, name: str) -> bodies.DescribeTransactionsResponseTransactionStates:
         try:
             known = not name or self.transactions.place_of(name) is not None or not self.cluster.caught_up
             row = self.transactions.shard(name).rows.get(name) if known else None
@@ -194,7 +194,7 @@ class TransactionApi:
 
     def list_transactions(
         self, body: bodies.ListTransactionsRequest, version: int, caller: Caller
-    ) -> bodies.ListTransactionsAnswer:
+    ) -> bodies.ListTransactionsResponse:
         """Handle ListTransactions for the transactional IDs that this node coordinates. Unknown state filters are reported."""
         strange = [state for state in body["state_filters"] if state not in LABELS]
         if self.transactions.loading:
@@ -208,7 +208,7 @@ class TransactionApi:
             names = compile_pattern(pattern)(list(chosen)) if pattern else chosen
         except GroupError as wrong:
             return {"error_code": wrong.kafka_code, "unknown_state_filters": strange, "transaction_states": []}
-        rows: list[bodies.ListTransactionsAnswerTransactionStates] = [
+        rows: list[bodies.ListTransactionsResponseTransactionStates] = [
             {
                 "transactional_id": name,
                 "producer_id": chosen[name].producer_id,
@@ -235,10 +235,10 @@ class TransactionApi:
 
     async def write_txn_markers(
         self, body: bodies.WriteTxnMarkersRequest, version: int, caller: Caller
-    ) -> bodies.WriteTxnMarkersAnswer:
+    ) -> bodies.WriteTxnMarkersResponse:
         """Handle WriteTxnMarkers for partitions that this node leads. One request covers many transactions."""
         codes: dict[MarkerRow, int] = {}
-        answers: list[bodies.WriteTxnMarkersAnswerMarkers] = []
+        answers: list[bodies.WriteTxnMarkersResponseMarkers] = []
         wanted: list[list[tuple[str, list[MarkerRow]]]] = []
         for marker in body["markers"]:
             ending = (
@@ -255,7 +255,7 @@ class TransactionApi:
         taken = [row for row, code in codes.items() if not code]
         codes.update(zip(taken, await self.transactions.markers.write(taken), strict=True))
         for marker, topics in zip(body["markers"], wanted, strict=True):
-            told: list[bodies.WriteTxnMarkersAnswerTopics] = [
+            told: list[bodies.WriteTxnMarkersResponseTopics] = [
                 {"name": name, "partitions": [{"partition_index": row[1], "error_code": codes[row]} for row in rows]}
                 for name, rows in topics
             ]

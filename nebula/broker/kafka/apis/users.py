@@ -17,7 +17,7 @@ from uuid import uuid4
 from twisted.internet.defer import DeferredList
 
 from nebula import wire
-from nebula.broker.control.change_refusals import judged
+from nebula.broker.control.change_refusals import result_or_raise
 from nebula.broker.control.view import ClusterView
 from nebula.broker.kafka.auth.authorizer import Authorizer
 from nebula.broker.kafka.auth.tokens import TokenKeys
@@ -63,7 +63,7 @@ class UserApi:
         """DescribeUserScramCredentials: mechanisms and iterations of all users, or of those that are named."""
         users = self.cluster.state.access.users.credentials
         wanted = Counter(row["name"] for row in body["users"] or []) or Counter(sorted(users))
-        rows: list[bodies.DescribeUserScramCredentialsAnswerResults] = []
+        rows: list[bodies.DescribeUserScramCredentialsResponseResults] = []
         pace = Pace(self.turns)
         async for user, times in pace.through(wanted.items(), 3):
             code, text = 0, ""
@@ -74,7 +74,7 @@ class UserApi:
                 text = f"Attempt to describe a user credential that does not exist: {user}"
                 code = errors.RESOURCE_NOT_FOUND
             found = users.get(user, {}) if not code else {}
-            infos: list[bodies.DescribeUserScramCredentialsAnswerCredentialInfos] = [
+            infos: list[bodies.DescribeUserScramCredentialsResponseCredentialInfos] = [
                 {"mechanism": number, "iterations": found[name].iterations}
                 for number, name in NUMBERS.items()
                 if name in found
@@ -97,7 +97,8 @@ class UserApi:
 
         async def alter(user: str) -> None:
             submitted = [
-                self.cluster.submit(command).addCallback(judged) for command in self._commands(user, asked[user])
+                self.cluster.submit(command).addCallback(result_or_raise)
+                for command in self._commands(user, asked[user])
             ]
             for done, outcome in await DeferredList(submitted, consumeErrors=True):
                 if not done:
@@ -125,7 +126,7 @@ class UserApi:
 
     async def handshake(
         self, body: bodies.SaslHandshakeRequest, version: int, caller: Caller
-    ) -> bodies.SaslHandshakeAnswer:
+    ) -> bodies.SaslHandshakeResponse:
         login = caller.connection.login
         if login is None:
             return {"error_code": errors.ILLEGAL_SASL_STATE, "mechanisms": []}
@@ -133,7 +134,7 @@ class UserApi:
 
     async def authenticate(
         self, body: bodies.SaslAuthenticateRequest, version: int, caller: Caller
-    ) -> bodies.SaslAuthenticateAnswer:
+    ) -> bodies.SaslAuthenticateResponse:
         login = caller.connection.login
         if login is None:
             return {
@@ -181,10 +182,10 @@ class TokenApi:
 
     async def create_delegation_token(
         self, body: bodies.CreateDelegationTokenRequest, version: int, caller: Caller
-    ) -> bodies.CreateDelegationTokenAnswer:
+    ) -> bodies.CreateDelegationTokenResponse:
         try:
             token = self._new(body, caller)
-            judged(await self.cluster.submit(MakeToken(token)))
+            result_or_raise(await self.cluster.submit(MakeToken(token)))
         except NebulaError as refused:
             kind, name = _parts(caller.principal)
             return {
@@ -210,7 +211,7 @@ class TokenApi:
             str(uuid4()), owner, caller.principal, renewers, now, most, min(most, now + RENEWED_MS), secret
         )
 
-    def _told(self, token: DelegationToken) -> bodies.CreateDelegationTokenAnswer:
+    def _told(self, token: DelegationToken) -> bodies.CreateDelegationTokenResponse:
         kind, name = _parts(token.owner)
         requester_kind, requester = _parts(token.requester)
         return {
@@ -244,14 +245,14 @@ class TokenApi:
             if token.ends_ms <= now and period_ms >= 0:
                 raise CallRefused(errors.DELEGATION_TOKEN_EXPIRED)
             ends = min(now + max(period_ms, 0), token.most_ms)
-            judged(await self.cluster.submit(EndToken(token.id, ends, now)))
+            result_or_raise(await self.cluster.submit(EndToken(token.id, ends, now)))
         except NebulaError as refused:
             return {"error_code": code_of(refused), "expiry_timestamp_ms": -1, "token_id": token.id if token else ""}
         return {"error_code": 0, "expiry_timestamp_ms": ends, "token_id": token.id}
 
     def describe_delegation_token(
         self, body: bodies.DescribeDelegationTokenRequest, version: int, caller: Caller
-    ) -> bodies.DescribeDelegationTokenAnswer:
+    ) -> bodies.DescribeDelegationTokenResponse:
         """Handle DescribeDelegationToken: return the caller's tokens and those it may describe. Unlike Kafka, omit the
         HMACs of the latter, since an HMAC is enough to authenticate.
         """
@@ -283,7 +284,7 @@ class TokenApi:
             caller, Operation.DESCRIBE, Resource.DELEGATION_TOKEN, token.id
         ) or self.authorizer.may(caller, Operation.DESCRIBE_TOKENS, Resource.USER, token.owner)
 
-    def _row(self, token: DelegationToken, whole: bool) -> bodies.DescribeDelegationTokenAnswerTokens:
+    def _row(self, token: DelegationToken, whole: bool) -> bodies.DescribeDelegationTokenResponseTokens:
         told = self._told(token)
         return {
             "principal_type": told["principal_type"], "principal_name": told["principal_name"],

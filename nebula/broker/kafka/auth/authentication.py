@@ -22,7 +22,7 @@ from nebula import wire
 from nebula.broker.control.cluster_listener import ClusterListener
 from nebula.broker.control.view import ClusterView
 from nebula.broker.kafka.auth.authorizer import Authorizer
-from nebula.broker.kafka.auth.exchange import MAX_MESSAGE_BYTES, CredentialsRejected, Exchange, Proved, Reply
+from nebula.broker.kafka.auth.exchange import MAX_MESSAGE_BYTES, AuthenticatedUser, CredentialsRejected, Exchange, Reply
 from nebula.broker.kafka.auth.passwords import credential, fits
 from nebula.broker.kafka.auth.tokens import TokenKeys
 from nebula.broker.kafka.connection import KafkaConnection
@@ -138,7 +138,7 @@ class Authenticator(ClusterListener):
         self.client_ca_version += 1
         self.credentials_changed()
 
-    def key_of(self, proved: Proved, mechanism: str) -> object:
+    def key_of(self, proved: AuthenticatedUser, mechanism: str) -> object:
         """Return the key that currently verifies a credential, or None if the credential has been revoked.
 
         A cached authentication is valid only while this returns what it returned when the client authenticated.
@@ -221,7 +221,7 @@ class Authenticator(ClusterListener):
         """A mechanism for which the user has a password."""
         return next(iter(sorted(self._passwords(user))), next(iter(HASHES)))
 
-    def by_certificate(self, connection: KafkaConnection) -> Proved | None:
+    def by_certificate(self, connection: KafkaConnection) -> AuthenticatedUser | None:
         """Identify the client by its certificate; None if it presented none. :raises CredentialsRejected: no rule maps it to a user."""
         certificate = connection.certificate() if connection.certificate is not None else None
         return user_of(certificate, self._rules) if certificate is not None else None
@@ -301,13 +301,13 @@ def _rule(text: str) -> NameRule:
     return tuple((name, re.compile(re.escape(value).replace(re.escape(USER), "([^/,]+)"))) for name, value in parts)
 
 
-def user_of(certificate: x509.Certificate, rules: Sequence[NameRule]) -> Proved:
+def user_of(certificate: x509.Certificate, rules: Sequence[NameRule]) -> AuthenticatedUser:
     """Map a certificate to a user. :raises CredentialsRejected: no rule matches."""
     for rule in rules:
         found = [_fit(pattern, _names(certificate, name)) for name, pattern in rule]
         if None not in found:
             (user,) = [group for groups in found if groups is not None for group in groups]
-            return Proved(user, int(certificate.not_valid_after_utc.timestamp() * 1000))
+            return AuthenticatedUser(user, int(certificate.not_valid_after_utc.timestamp() * 1000))
     raise CredentialsRejected(f"no rule fits its certificate for {certificate.subject.rfc4514_string()[:200]}")
 
 
@@ -426,7 +426,7 @@ class AuthenticationSession:
         self._timer: Timer | None = (
             authenticator.clock.callLater(AUTHENTICATION_TIMEOUT_S, self._late) if needed else None
         )
-        self._proved: Proved | None = None
+        self._proved: AuthenticatedUser | None = None
         """The latest proof."""
         self._key: object = None
         """The key that verified the latest proof (`Authenticator.key_of`)."""
@@ -486,12 +486,12 @@ class AuthenticationSession:
 
     # ── calls ───────────────────────────────────────────────────────────────────────────────────────────────────────
 
-    async def handshake(self, mechanism: str, version: int) -> bodies.SaslHandshakeAnswer:
+    async def handshake(self, mechanism: str, version: int) -> bodies.SaslHandshakeResponse:
         """Handle SaslHandshake, in which the client selects a mechanism. After an unsupported one, it may try another."""
         known = self._authenticator.mechanisms(self._connection)
         names = sorted(known, reverse=True)
         if mechanism not in known:
-            self._connection.complain(f"wants to log in by {mechanism[:40]!r}; here are {', '.join(names)}")
+            self._connection.log_warning(f"wants to log in by {mechanism[:40]!r}; here are {', '.join(names)}")
             return {"error_code": errors.UNSUPPORTED_SASL_MECHANISM, "mechanisms": names}
         self._exchange, self._mechanism = known[mechanism](), mechanism
         self._stage = AuthenticationStage.BARE if version == 0 else AuthenticationStage.CHOSEN
@@ -500,7 +500,7 @@ class AuthenticationSession:
             self._refuse("wants to log in, but this node has just started and does not know the users yet")
         return {"error_code": 0, "mechanisms": names}
 
-    async def authenticate(self, token: bytes) -> bodies.SaslAuthenticateAnswer:
+    async def authenticate(self, token: bytes) -> bodies.SaslAuthenticateResponse:
         """SaslAuthenticate: the next token of the mechanism."""
         if self._exchange is None:
             return answer(errors.ILLEGAL_SASL_STATE, "SaslHandshake comes first.")
@@ -511,7 +511,7 @@ class AuthenticationSession:
         return answer(0, None, reply.token, self._lasts_ms if reply.proved is not None else 0)
 
     def _say(self, reply: Reply) -> None:
-        self._connection.say(reply.token)
+        self._connection.send_raw(reply.token)
 
     def _say_nothing(self, failure: Failure) -> None:
         """Ignore the failure: the old protocol cannot report it, so the client only sees the connection close."""
@@ -550,7 +550,7 @@ class AuthenticationSession:
             self._begin_session(reply.proved, self._mechanism, SESSION_S)
         return reply
 
-    def _begin_session(self, proved: Proved, mechanism: str, longest_s: float) -> None:
+    def _begin_session(self, proved: AuthenticatedUser, mechanism: str, longest_s: float) -> None:
         """Serve the client from now on."""
         self._first, self._exchange, self._stage = (proved.user, mechanism), None, AuthenticationStage.SERVED
         left_ms = proved.until_ms - self._authenticator.wall_ms() if proved.until_ms is not None else math.inf
@@ -574,7 +574,7 @@ class AuthenticationSession:
         error = failure.value
         if isinstance(error, CredentialsRejected):
             self._authenticator.failed(self._connection.address, self._mechanism, error)
-            self._connection.complain(f"could not log in as {error.user[:80]!r}: {error}")
+            self._connection.log_warning(f"could not log in as {error.user[:80]!r}: {error}")
         return failure
 
     # ── time ────────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -615,7 +615,7 @@ class AuthenticationSession:
             self._connection.gate = self
 
 
-def answer(code: int, text: str | None, token: bytes = b"", lifetime_ms: int = 0) -> bodies.SaslAuthenticateAnswer:
+def answer(code: int, text: str | None, token: bytes = b"", lifetime_ms: int = 0) -> bodies.SaslAuthenticateResponse:
     """Build a SaslAuthenticate response."""
     return {"error_code": code, "error_message": text, "auth_bytes": token, "session_lifetime_ms": lifetime_ms}
 
@@ -688,6 +688,6 @@ class PlainExchange:
         def judged(fits: bool) -> Reply:
             if not fits or self._credential(user) != known:  # it may have been changed meanwhile
                 raise CredentialsRejected("the password is wrong, or there is no such user", user)
-            return Reply(b"", Proved(user))
+            return Reply(b"", AuthenticatedUser(user))
 
         return self._checks.fits(password, known).addCallback(judged)

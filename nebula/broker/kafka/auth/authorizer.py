@@ -20,7 +20,7 @@ from nebula.cluster.access.acls import (
     Rule,
     may,
 )
-from nebula.errors.rights import missing
+from nebula.errors.permissions import missing
 from nebula.wire import errors
 
 CODES = {

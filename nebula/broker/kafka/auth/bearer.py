@@ -17,7 +17,7 @@ from cryptography.hazmat.primitives.asymmetric.rsa import RSAPublicKey
 from twisted.logger import Logger
 
 from nebula import __version__
-from nebula.broker.kafka.auth.exchange import CredentialsRejected, Proved, Reply
+from nebula.broker.kafka.auth.exchange import AuthenticatedUser, CredentialsRejected, Reply
 from nebula.broker.process.jobs import Job, JobRunner
 from nebula.model import StartRefused
 from nebula.text_files import decoded
@@ -42,7 +42,7 @@ class Verifier:
         self._issuer = issuer
         self._audience = audience
 
-    def verify(self, token: str) -> Proved:
+    def verify(self, token: str) -> AuthenticatedUser:
         """Return the token's user and expiry. :raises CredentialsRejected: the token is invalid."""
         try:
             head = jwt.get_unverified_header(token)
@@ -59,7 +59,7 @@ class Verifier:
         user = claims["sub"]
         if not isinstance(user, str) or not user or not user.isprintable():
             raise CredentialsRejected("the token's user has no name")
-        return Proved(user, int(claims["exp"]) * 1000, key_id=key_id)
+        return AuthenticatedUser(user, int(claims["exp"]) * 1000, key_id=key_id)
 
     def public_key(self, key_id: str) -> object:
         """Return the provider's current key with this id, or None if the provider has withdrawn it."""

@@ -19,7 +19,7 @@ class CredentialsRejected(Exception):
         """The user name that the client claimed."""
 
 
-class Proved(NamedTuple):
+class AuthenticatedUser(NamedTuple):
     """The authenticated identity of a client."""
 
     user: str
@@ -35,7 +35,7 @@ class Reply(NamedTuple):
     """The server's reply to a SASL token."""
 
     token: bytes
-    proved: Proved | None = None
+    proved: AuthenticatedUser | None = None
     """Set by the last reply."""
 
 

@@ -1,6 +1,6 @@
 """Request authorization: the ACLs that an API requires, and the response to the denied parts of a request.
 
-`api_table.py` lists the required ACLs of each API. Every request passes `judge` before it is processed. A denied part
+`api_table.py` lists the required ACLs of each API. Every request passes `call_authorized` before it is processed. A denied part
 is removed from the request and gets its own error in the response; the rest proceeds.
 
 Rules:
@@ -68,7 +68,7 @@ class RequiredAcl:
     operation: Operation
     resource: Resource
 
-    def judge(self, _asked: CheckedRequest) -> Finish | None:
+    def authorize(self, _asked: CheckedRequest) -> Finish | None:
         """Remove the denied parts from the request, and return a function that adjusts the response.
 
         :raises RequestRefused: the whole request is denied.
@@ -80,7 +80,7 @@ class RequiredAcl:
 class CheckedByCall(RequiredAcl):
     """An ACL that the handler checks itself, with `Authorizer.may`."""
 
-    def judge(self, _asked: CheckedRequest) -> Finish | None:
+    def authorize(self, _asked: CheckedRequest) -> Finish | None:
         return None
 
 
@@ -92,7 +92,7 @@ class WholeRequest(RequiredAcl):
     refuse: Refuse | None = plain
     """IN_ROWS: each row has the error."""
 
-    def judge(self, asked: CheckedRequest) -> Finish | None:
+    def authorize(self, asked: CheckedRequest) -> Finish | None:
         name = asked.body.get(self.field) if self.field else CLUSTER_NAME
         if name is not None and not asked.may(self.operation, self.resource, name):
             text = asked.denied(self.operation, self.resource, name)
@@ -109,7 +109,7 @@ class EachRow(RequiredAcl):
     or_cluster: bool = False
     """Whether the same permission on the cluster also suffices."""
 
-    def judge(self, asked: CheckedRequest) -> Finish | None:
+    def authorize(self, asked: CheckedRequest) -> Finish | None:
         rows = asked.rows
         field, listed = rows.listed(asked.body)
         if not listed or (self.or_cluster and asked.may(self.operation, Resource.CLUSTER, CLUSTER_NAME)):
@@ -143,7 +143,7 @@ class ShownRows(RequiredAcl):
 
     or_cluster: bool = False
 
-    def judge(self, asked: CheckedRequest) -> Finish | None:
+    def authorize(self, asked: CheckedRequest) -> Finish | None:
         if self.or_cluster and asked.may(self.operation, Resource.CLUSTER, CLUSTER_NAME):
             return None
 
@@ -157,10 +157,10 @@ class ShownRows(RequiredAcl):
         return seen
 
 
-def judge(rights: tuple[RequiredAcl, ...], call: Callable[[Any], Any], asked: CheckedRequest) -> Any:
+def call_authorized(rights: tuple[RequiredAcl, ...], call: Callable[[Any], Any], asked: CheckedRequest) -> Any:
     """Pass the authorized part of a request to `call`, and add errors for the rest to its response."""
     try:
-        finishes = [finish for right in rights if (finish := right.judge(asked)) is not None]
+        finishes = [finish for right in rights if (finish := right.authorize(asked)) is not None]
     except RequestRefused as refused:
         return _unless_silent(asked.body, refused.answer)
     outcome = call(asked.body)
@@ -213,11 +213,11 @@ class TransactionTopics(RequiredAcl):
 
     __slots__ = ()
 
-    def judge(self, asked: CheckedRequest) -> Finish | None:
+    def authorize(self, asked: CheckedRequest) -> Finish | None:
         if asked.version >= 4:
-            return WholeRequest(Operation.CLUSTER_ACTION, CLUSTER).judge(asked)
-        WholeRequest(WRITE, TRANSACTIONAL_ID, "v3_and_below_transactional_id", IN_ROWS).judge(asked)
-        return EachRow(self.operation, self.resource).judge(asked)
+            return WholeRequest(Operation.CLUSTER_ACTION, CLUSTER).authorize(asked)
+        WholeRequest(WRITE, TRANSACTIONAL_ID, "v3_and_below_transactional_id", IN_ROWS).authorize(asked)
+        return EachRow(self.operation, self.resource).authorize(asked)
 
 
 def unadded(topic: Any, code: int, _text: str | None) -> Any:
@@ -242,9 +242,9 @@ class CoordinatorLookup(EachRow):
 
     __slots__ = ()
 
-    def judge(self, asked: CheckedRequest) -> Finish | None:
+    def authorize(self, asked: CheckedRequest) -> Finish | None:
         if asked.version >= 4:
-            return EachRow.judge(self, asked)
+            return EachRow.authorize(self, asked)
         thing = coordinated(asked, asked.body["key"])
         if not asked.may(self.operation, *thing):
             text = asked.denied(self.operation, *thing)
@@ -257,12 +257,12 @@ class Idempotence(RequiredAcl):
 
     __slots__ = ()
 
-    def judge(self, asked: CheckedRequest) -> Finish | None:
+    def authorize(self, asked: CheckedRequest) -> Finish | None:
         name = asked.body["transactional_id"]
         if name is not None:
-            return WholeRequest(WRITE, TRANSACTIONAL_ID, "transactional_id", _no_producer).judge(asked)
+            return WholeRequest(WRITE, TRANSACTIONAL_ID, "transactional_id", _no_producer).authorize(asked)
         if not asked.authorizer.somewhere(asked.caller, WRITE, TOPIC):
-            WholeRequest(Operation.IDEMPOTENT_WRITE, CLUSTER, refuse=_no_producer).judge(asked)
+            WholeRequest(Operation.IDEMPOTENT_WRITE, CLUSTER, refuse=_no_producer).authorize(asked)
         return None
 
 

@@ -13,7 +13,7 @@ from typing import Protocol
 from scramp import ScramException, ScramMechanism
 from twisted.internet.defer import Deferred
 
-from nebula.broker.kafka.auth.exchange import MAX_MESSAGE_BYTES, CredentialsRejected, Proved, Reply
+from nebula.broker.kafka.auth.exchange import MAX_MESSAGE_BYTES, AuthenticatedUser, CredentialsRejected, Reply
 from nebula.cluster.access.users import SetCredential
 from nebula.wire.scram import USUAL_SALT, is_refused
 
@@ -26,7 +26,7 @@ class TokenCredentials(Protocol):
     def credential(self, token_id: str, mechanism: str) -> Deferred[SetCredential | None]:
         """The token's SCRAM credential; None if there is no such token."""
 
-    def proved(self, token_id: str) -> Proved:
+    def proved(self, token_id: str) -> AuthenticatedUser:
         """The identity that a token authenticates. :raises CredentialsRejected: the token has expired."""
 
 
@@ -120,5 +120,5 @@ class ScramExchange:
         elif self._credential(self._user, self._mechanism) != self._known:  # a client may take its time for the proof
             raise CredentialsRejected("the password was changed or taken away meanwhile", self._user)
         else:
-            proved = Proved(self._user)
+            proved = AuthenticatedUser(self._user)
         return Reply(self._server.get_server_final().encode(), proved)

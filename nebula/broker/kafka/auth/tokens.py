@@ -14,7 +14,7 @@ from functools import partial
 from twisted.internet.defer import Deferred, succeed
 
 from nebula.broker.control.view import ClusterView
-from nebula.broker.kafka.auth.exchange import CredentialsRejected, Proved
+from nebula.broker.kafka.auth.exchange import AuthenticatedUser, CredentialsRejected
 from nebula.broker.kafka.auth.passwords import credential
 from nebula.broker.trust.secret import Secret
 from nebula.cluster.access.tokens import MAX_TOKENS, DelegationToken
@@ -99,9 +99,9 @@ class TokenKeys:
 
         return self.compute(partial(credential, token_id, b64encode(password).decode(), mechanism)).addCallback(made)
 
-    def proved(self, token_id: str) -> Proved:
+    def proved(self, token_id: str) -> AuthenticatedUser:
         """The identity that a token authenticates. :raises CredentialsRejected: the token has expired."""
         token = self.living(token_id)
         if token is None:
             raise CredentialsRejected("the token has ended", token_id)
-        return Proved(token.owner.partition(":")[2], token.ends_ms, token_id)
+        return AuthenticatedUser(token.owner.partition(":")[2], token.ends_ms, token_id)

@@ -174,7 +174,7 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyPlace]):
 
         def stored(failed: GroupError | None) -> None:
             if failed is None and member is not None and answer.assigned == tuple(sorted(member.assigned)):
-                member.told = True
+                member.assignment_sent = True
             reply(failed or answer)
 
         self._journal.write(stored)
@@ -200,13 +200,13 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyPlace]):
         self._go_on(now)
         before, revoked = member.assigned.keys(), member.revoking.keys()
         if self.roster.lead(member, self.goal_epoch, self.goals.get(member.member_id, frozenset()), ask.owned):
-            member.told = member.told and before == member.assigned.keys()
+            member.assignment_sent = member.assignment_sent and before == member.assigned.keys()
             self._note(member.member_id, self.kinds.current)
             if not member.revoking:
                 member.revoke_until = NEVER
             elif member.revoking.keys() - revoked:
                 self.expect(member, now)
-        assigned = tuple(sorted(member.assigned)) if ask.full or not member.told else None
+        assigned = tuple(sorted(member.assigned)) if ask.full or not member.assignment_sent else None
         return MembershipResult(member.member_id, member.epoch, assigned)
 
     def expect(self, member: AnyMember, now: float) -> None:
@@ -252,7 +252,7 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyPlace]):
         if ask.nbytes > self.settings.member_bytes_max:
             raise GroupError(errors.INVALID_REQUEST, f"A subscription of {ask.nbytes} characters is too long.")
         more = ask.nbytes - (member.nbytes if member is not None and ask.nbytes else 0)
-        if more > 0 and not self._coordinator.has_room(more, ask.client_host):
+        if more > 0 and not self._coordinator.has_space(more, ask.client_host):
             raise GroupError(errors.GROUP_MAX_SIZE_REACHED, "The coordinator has no room for more members.")
 
     def _add(self, ask: Ask) -> AnyMember:
@@ -607,7 +607,7 @@ class AssignedGroupHost(Protocol):
     def grown(self, group: AssignedGroup[Any, Any, Any], nbytes: int, client_host: str = "") -> None:
         """The group's memory has changed by `nbytes`, for a member at `client_host` or for offsets."""
 
-    def has_room(self, nbytes: int, client_host: str = "") -> bool:
+    def has_space(self, nbytes: int, client_host: str = "") -> bool:
         """May the groups take `nbytes` more of memory, for a member at `client_host` or for offsets?"""
 
 

@@ -57,7 +57,7 @@ class AssignedMember(Generic[AnyPlace]):
     heard_at: float = 0.0
     revoke_until: float = NEVER
     """When it is removed if it has not given up its places."""
-    told: bool = False
+    assignment_sent: bool = False
     """Whether the member has been sent its current assignment."""
 
     @property

@@ -235,7 +235,7 @@ class Group(OffsetsOwner):
         whole = self.roster.nbytes + size - before
         if size > times * limits.member_bytes_max or whole > times * limits.group_bytes_max:
             raise GroupError(errors.MESSAGE_TOO_LARGE, f"{size} bytes of metadata are too many for group {self.name}")
-        if size > before and not self._host.has_room(size - before, ask.client_host):
+        if size > before and not self._host.has_space(size - before, ask.client_host):
             raise GroupError(errors.GROUP_MAX_SIZE_REACHED, f"the coordinator has no room for {size} bytes more")
 
     def _check_alive(self) -> None:
@@ -352,7 +352,7 @@ class Group(OffsetsOwner):
             return
         member.answer_sync(GroupError(errors.REBALANCE_IN_PROGRESS))  # an older try of the same member
         size = sum(len(key) + len(value) for key, value in assignments.items())
-        if member_id == self.leader and (size > self._settings.group_bytes_max or not self._host.has_room(size)):
+        if member_id == self.leader and (size > self._settings.group_bytes_max or not self._host.has_space(size)):
             reply(GroupError(errors.MESSAGE_TOO_LARGE))  # the member is removed, or it would lead and fail again
             self._remove(member, Cause.OTHER, f"leader {called(member_id)} sent assignments of {size} bytes", now)
             return
@@ -586,7 +586,7 @@ class Host(Protocol):
     def grown(self, group: Group, nbytes: int, client_host: str = "") -> None:
         """The group's memory has changed by `nbytes`, for a member at `client_host` or for offsets."""
 
-    def has_room(self, nbytes: int, client_host: str = "") -> bool:
+    def has_space(self, nbytes: int, client_host: str = "") -> bool:
         """May the groups take `nbytes` more of memory, for a member at `client_host` or for offsets?"""
 
 

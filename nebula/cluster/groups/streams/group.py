@@ -194,8 +194,8 @@ class StreamsGroup(AssignedGroup[StreamsHeartbeat, StreamsMember, StreamsTask]):
         if self.epoch > self.goal_epoch:
             text = f"Assignment delayed due to the configured {self._delay}."
             rows.append(StatusRow(StreamsStatus.ASSIGNMENT_DELAYED, text))
-        if self.topics.trouble is not None:
-            rows.append(self.topics.trouble)
+        if self.topics.problem is not None:
+            rows.append(self.topics.problem)
         if self._shutdown_by:
             text = f"Streams group member {self._shutdown_by} encountered a fatal error and requested a shutdown for the entire" \
                 " application."  # fmt: skip
@@ -242,7 +242,7 @@ class StreamsGroup(AssignedGroup[StreamsHeartbeat, StreamsMember, StreamsTask]):
 
     def _known(self, ask: StreamsHeartbeat) -> StreamsMember:
         member = super()._known(ask)
-        for task in ask.owned or () if self.topics.tasks and self.topics.trouble is None else ():
+        for task in ask.owned or () if self.topics.tasks and self.topics.problem is None else ():
             count = self.topics.tasks.get(task.subtopology)
             if count is None:
                 text = f"Subtopology {task.subtopology} does not exist in the topology."
@@ -293,7 +293,7 @@ class StreamsGroup(AssignedGroup[StreamsHeartbeat, StreamsMember, StreamsTask]):
                 self.topics = check_topics(self.topology, self._count)
             except GroupError as refused:
                 self.topics = TopicCheck(StatusRow(StreamsStatus.INCORRECTLY_PARTITIONED_TOPICS, str(refused)))
-        epoch = self.topology.epoch if self.topology is not None and self.topics.trouble is None else -1
+        epoch = self.topology.epoch if self.topology is not None and self.topics.problem is None else -1
         standbys = self.settings.standbys
         if (epoch, standbys) != (self.validated, self.standbys):
             self.validated, self.standbys, self._changed = epoch, standbys, True
@@ -309,7 +309,7 @@ class StreamsGroup(AssignedGroup[StreamsHeartbeat, StreamsMember, StreamsTask]):
             member.member_id: TaskClient(member.process_id, self.goals.get(member.member_id, frozenset()))
             for member in self.roster
         }
-        tasks = self.topics.tasks if self.topics.trouble is None else {}
+        tasks = self.topics.tasks if self.topics.problem is None else {}
         return TaskAssignment(self.epoch, members, tasks, stateful, self.standbys)
 
     # ── what the log holds ──────────────────────────────────────────────────────────────────────────────────────────

@@ -203,7 +203,7 @@ class StatusRow(NamedTuple):
 class TopicCheck(NamedTuple):
     """The result of checking a topology's topics."""
 
-    trouble: StatusRow | None = None
+    problem: StatusRow | None = None
     """Why no task can run yet."""
     partitions: Mapping[str, int] = {}
     """How many each internal topic has, or must have."""
@@ -243,8 +243,8 @@ def check_topics(topology: StreamsTopology, count: CountPartitions) -> TopicChec
             if found not in (None, partitions[name]):
                 text = f"Existing topic {name} has different number of partitions: expected {partitions[name]}, found {found}"
                 raise _TopologyProblem(StreamsStatus.INCORRECTLY_PARTITIONED_TOPICS, text)
-    except _TopologyProblem as trouble:
-        return TopicCheck(trouble.row)
+    except _TopologyProblem as problem:
+        return TopicCheck(problem.row)
     absent = tuple(topic for name, topic in sorted(internal.items()) if count(name) is None)
     if absent:
         text = f"Internal topics are missing: {_some([topic.name for topic in absent])}"

@@ -13,7 +13,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.http.console.chaos import Chaos
 from nebula.broker.http.console.injected_faults import InjectedFault, current, note
-from nebula.broker.http.console.tables import BadQuestion
+from nebula.broker.http.console.tables import BadRequest
 from nebula.testing.breaking import Breaker
 from nebula.testing.processes import ProcessCluster
 
@@ -60,15 +60,15 @@ class ChaosTests(SynchronousTestCase):
         """Broken: a link that was cut for a minute stays cut for ever, or the button that heals everything forgets something."""
         for do, more in (("cut", {"other": "n2"}), ("slow", {}), ("slow", {"seconds": 5}), ("fill", {"preview": True})):
             self.successResultOf(self.act(do, **more))
-        told = self.chaos.told()
+        told = self.chaos.status()
         self.assertEqual([row["text"].partition(" ")[0] for row in told["mishaps"]], ["n1", "each"])
         self.assertLess(told["mishaps"][1]["until"], time.time() + 6)
         note(self.path, [each._replace(until=time.time() - 1) for each in current(self.path)])
-        self.assertEqual(self.chaos.told()["mishaps"], [])
+        self.assertEqual(self.chaos.status()["mishaps"], [])
         self.successResultOf(self.act("cut"))
         self.code = -9
         self.successResultOf(self.act("heal"))
-        self.assertEqual((self.chaos.told()["mishaps"], self.signals), ([], ["n1"]))
+        self.assertEqual((self.chaos.status()["mishaps"], self.signals), ([], ["n1"]))
 
     def test_who_is_apart(self) -> None:
         """Broken: only one end of a link is cut, so that a node hears others who do not hear it."""
@@ -79,10 +79,10 @@ class ChaosTests(SynchronousTestCase):
     def test_refused(self) -> None:
         """Broken: a second click kills what is dead, or a node that is no demo's can be broken."""
         for do, node in (("start", "n1"), ("kill", "n9"), ("burn", "n1"), ("cut", "n9")):
-            self.failureResultOf(self.act(do, node), BadQuestion)
-        self.failureResultOf(self.act("slow", seconds=0), BadQuestion)
+            self.failureResultOf(self.act(do, node), BadRequest)
+        self.failureResultOf(self.act("slow", seconds=0), BadRequest)
         self.path += "x"
-        self.failureResultOf(self.act("kill"), BadQuestion)
+        self.failureResultOf(self.act("kill"), BadRequest)
         self.path = ""
-        self.failureResultOf(self.act("kill"), BadQuestion)
+        self.failureResultOf(self.act("kill"), BadRequest)
         self.assertEqual(self.signals, [])

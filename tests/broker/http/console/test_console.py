@@ -28,7 +28,7 @@ from nebula.broker.http.console.node_report import PRODUCE, NodeReporter, about
 from nebula.broker.http.console.partition_search import PartitionSearcher
 from nebula.broker.http.console.responses.changes import ACTIONS, ActionResponse
 from nebula.broker.http.console.responses.records import SearchLine
-from nebula.broker.http.console.tables import BadQuestion
+from nebula.broker.http.console.tables import BadRequest
 from nebula.broker.http.console.traffic_history import TrafficHistory, TrafficSample, joined
 from nebula.broker.kafka.auth.authentication import EACH, PERIOD_S
 from nebula.broker.kafka.auth.passwords import credential
@@ -79,7 +79,7 @@ class ConsoleCase(SynchronousTestCase):
             reporter, group_reports, searcher, readers, node.peer_calls, node, node.calls, node.broker.publisher, cluster=node.cluster,
             identity=node.broker.identity, settings=node.settings, authorizer=node.broker.authorizer, turns=node.broker.turns,
             wall_ms=node.broker.wall_ms, hand_over=node.replicas.hand_over, past=self.memory.past, chaos=Chaos(str),
-            tell=lambda what, text: self.events.tell("console", what, cause=text),
+            tell=lambda what, text: self.events.emit("console", what, cause=text),
         )  # fmt: skip
         if "login" not in self.settings:
             self.me = self.console.reader("", "127.0.0.1")
@@ -108,11 +108,11 @@ class ConsoleCase(SynchronousTestCase):
     def act(self, name: str, /, **body: Any) -> Any:
         return self.wait(Deferred.fromCoroutine(self.console.act(name, body, self.me)))
 
-    def refused(self, name: str, /, **body: Any) -> BadQuestion:
+    def refused(self, name: str, /, **body: Any) -> BadRequest:
         acted = Deferred.fromCoroutine(self.console.act(name, body, self.me))
         for _ in range(100):
             self.node.step_on(0.01)
-        return self.failureResultOf(acted, BadQuestion).value
+        return self.failureResultOf(acted, BadRequest).value
 
 
 class ConsoleTests(ConsoleCase):
@@ -150,7 +150,7 @@ class ConsoleTests(ConsoleCase):
         """Broken: scripts and pages that were written by the manual find other names in the answers."""
         self.join()
         self.traffic.beat()
-        self.events.tell("raft", "elected", group="orders-0", to="n1", term=5, offset=850)
+        self.events.emit("raft", "elected", group="orders-0", to="n1", term=5, offset=850)
         found = list[str]()
         for path, names in {
             "cluster": {},
@@ -258,7 +258,7 @@ class ConsoleTests(ConsoleCase):
     def test_what_there_is_not(self) -> None:
         """Broken: a misspelt name is a traceback, or an empty page without a hint."""
         for path, hint in ((("xyz",), "lists"), (("topics", "ordres"), "'orders'"), (("groups", "x"), "")):
-            failure = self.failureResultOf(self.fired(*path), BadQuestion)
+            failure = self.failureResultOf(self.fired(*path), BadRequest)
             self.assertEqual((failure.value.status, hint in failure.value.remedy), (404, True))
 
     def test_nobody_looks(self) -> None:
@@ -395,7 +395,7 @@ class SearchTests(ConsoleCase):
         """Broken: a slip in a filter looks like a topic without such records."""
         for query in ({"topic": "x"}, {"from_": "x"}, {"partition": "3"}, {"limit": "0"}, {"order": "x"}):
             said = {"topic": ["orders"], **{name.rstrip("_"): [value] for name, value in query.items()}}
-            self.assertRaises(BadQuestion, self.console.records, said, self.me)
+            self.assertRaises(BadRequest, self.console.records, said, self.me)
 
 
 class ActionTests(ConsoleCase):
@@ -572,12 +572,12 @@ class RightsTests(ConsoleCase):
         self.enter("alice", "secret")
         self.assertEqual([row["topic"] for row in self.get("topics")["rows"]], ["orders"])
         for path in (("cluster",), ("raft",), ("topics", "salaries"), ("groups", "x")):
-            failure = self.failureResultOf(self.fired(*path), BadQuestion)
+            failure = self.failureResultOf(self.fired(*path), BadRequest)
             self.assertEqual(failure.value.status, 403)
             self.assertIn("nebula acl add alice", str(failure.value))
-        self.assertRaises(BadQuestion, self.console.records, {"topic": ["salaries"]}, self.me)
+        self.assertRaises(BadRequest, self.console.records, {"topic": ["salaries"]}, self.me)
         self.console.records({"topic": ["orders"]}, self.me)
-        self.assertRaises(BadQuestion, self.console.admit, self.said, "127.0.0.1", True)
+        self.assertRaises(BadRequest, self.console.admit, self.said, "127.0.0.1", True)
         self.assertIn("nebula acl add alice", str(self.refused("chaos", node="n1", do="kill")))
 
     def test_pages_of_a_user_with_few_rights(self) -> None:
@@ -605,7 +605,7 @@ class RightsTests(ConsoleCase):
         self.enter("alice", "secret")
         self.assertEqual(self.get("topics", "orders")["groups"], [])
         self.assertEqual(self.refused("topic-delete", topic="salarie").remedy, "")
-        self.assertEqual(self.failureResultOf(self.fired("topics", "salarie"), BadQuestion).value.remedy, "")
+        self.assertEqual(self.failureResultOf(self.fired("topics", "salarie"), BadRequest).value.remedy, "")
         for name in ("salaries", "nothing"):
             self.assertEqual(self.refused("topic-configure", topic=name, preview=True).status, 403, name)
 
@@ -629,7 +629,7 @@ class RightsTests(ConsoleCase):
         found, told = Deferred.fromCoroutine(search()), list[Any]()
         self.console.follow({}, "", self.me)(lambda _name, _place, data: told.append(data["type"]))
         for event in ("ready", "stopping"):
-            self.events.tell("node", event)
+            self.events.emit("node", event)
             for _ in range(50):
                 self.node.step_on(0.1)
             self.assertEqual(told, ["ready"])

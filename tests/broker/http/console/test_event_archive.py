@@ -34,12 +34,12 @@ class MemoryTests(SynchronousTestCase):
 
     def test_another_life(self) -> None:
         """Broken: after a restart nobody sees what led to it, or two events have one number."""
-        self.events.tell("node", "one")
+        self.events.emit("node", "one")
         self.memory.flush()
-        self.events.tell("node", "two")
+        self.events.emit("node", "two")
         self.memory.stop()
         self.begin()
-        self.events.tell("node", "three")
+        self.events.emit("node", "three")
         self.assertEqual(
             [(event["id"], event["type"]) for event in self.events.recent], [(1, "one"), (2, "two"), (3, "three")]
         )
@@ -49,7 +49,7 @@ class MemoryTests(SynchronousTestCase):
         self.memory.flush()
         for at, kind, group in ((1005, "elected", "a-2"), (1010, "follows", "a-0"), (1020, "elected", "a-0")):
             self.now = float(at)
-            self.events.tell("raft", kind, group=group)
+            self.events.emit("raft", kind, group=group)
         found = self.past(1012, 1030)
         self.assertEqual(
             (found.led, [event["ts"] for event in found.events], found.gaps), ({"a": [1, 2]}, [1020.0], [])
@@ -67,7 +67,7 @@ class MemoryTests(SynchronousTestCase):
         """Broken: events fill the disk, or a torn line takes the whole memory."""
         self.patch(event_archive, "HALF", 5000)
         for number in range(200):
-            self.events.tell("node", "x", cause=f"{number} \n")
+            self.events.emit("node", "x", cause=f"{number} \n")
             self.memory.flush()
         self.assertLess(os.path.getsize(self.path) + os.path.getsize(f"{self.path}.old"), 11_000)
         with open(self.path, "ab") as file:

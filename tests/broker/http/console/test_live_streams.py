@@ -9,7 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.http.console.console import MAX_WATCHED_PATHS, LiveStream, LiveStreams, split
 from nebula.broker.http.console.merged_events import MergedEvents
-from nebula.broker.http.console.tables import BadQuestion
+from nebula.broker.http.console.tables import BadRequest
 from nebula.broker.kafka.connection import Caller, KafkaConnection
 
 READER = Caller(cast(KafkaConnection, None))
@@ -27,11 +27,11 @@ class FollowerTests(SynchronousTestCase):
     async def answer(self, path: list[str], _query: Any, _reader: Any) -> dict[str, Any]:
         self.asked.append(path)
         if path[0] not in self.answers:
-            raise BadQuestion("It is gone.")
+            raise BadRequest("It is gone.")
         return dict(self.answers[path[0]])
 
     def told(self) -> bool:
-        return self.successResultOf(Deferred.fromCoroutine(self.followers.told()))
+        return self.successResultOf(Deferred.fromCoroutine(self.followers.send_updates()))
 
     def follow(self, *watched: str, kinds: tuple[str, ...] = ()) -> tuple[LiveStream, list[Any]]:
         follower, told = LiveStream(READER, "", list(kinds), list(watched)), list[Any]()
@@ -77,5 +77,5 @@ class FollowerTests(SynchronousTestCase):
 
     def test_refused(self) -> None:
         """Broken: one page has a node make answers without end."""
-        self.assertRaises(BadQuestion, LiveStream, READER, "", [], ["/api/cluster"] * (MAX_WATCHED_PATHS + 1))
-        self.assertRaises(BadQuestion, LiveStream, READER, "", [], ["/metrics"])
+        self.assertRaises(BadRequest, LiveStream, READER, "", [], ["/api/cluster"] * (MAX_WATCHED_PATHS + 1))
+        self.assertRaises(BadRequest, LiveStream, READER, "", [], ["/metrics"])

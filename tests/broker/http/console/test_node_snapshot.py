@@ -12,7 +12,7 @@ from nebula.broker.http.console.cluster_snapshot import NodeSnapshot, Rate
 from nebula.broker.http.console.group_reports import _newer, _partition
 from nebula.broker.http.console.merged_events import MergedEvents, lately
 from nebula.broker.http.console.node_report import VersionedRows
-from nebula.broker.http.console.tables import BadQuestion, patch, table
+from nebula.broker.http.console.tables import BadRequest, patch, table
 
 
 class VersionedRowsTests(SynchronousTestCase):
@@ -98,7 +98,7 @@ class MergedTests(SynchronousTestCase):
         merged = MergedEvents()
         merged.add({"events": [self.event("n1", 1, 5.0), self.event("n1", 9, 6.0)]})
         merged.settle()
-        self.assertEqual([entry.told[0] for entry in merged.after("")], ["event", "gap", "event"])
+        self.assertEqual([entry.as_stream_event[0] for entry in merged.after("")], ["event", "gap", "event"])
         self.assertEqual(next(iter(merged.after("n1.1"))).gap, {"gap": {"node": "n1", "after": 1, "before": 9}})
 
     def test_bundles(self) -> None:
@@ -153,7 +153,7 @@ class TableTests(SynchronousTestCase):
         self.assertEqual((numbers["total"], numbers["found"]), (10, 10))
         self.assertEqual([row["lag"] for row in found], [1, 1, None, None])
         for bad in ({"sort": ["nothing"]}, {"page": ["0"]}, {"rows": ["x"]}, {"rows": ["501"]}, {"rows": ["9" * 5000]}):
-            self.assertRaises(BadQuestion, table, rows, "topic", bad)
+            self.assertRaises(BadRequest, table, rows, "topic", bad)
 
     def test_patches(self) -> None:
         """Broken: a browser that merges what it is sent has another answer than the node."""

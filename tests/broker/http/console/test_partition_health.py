@@ -16,7 +16,7 @@ from nebula.broker.http.console.partition_health import (
     ExpectedPartition,
     PartitionHealth,
     Totals,
-    judge,
+    assess_health,
     letters,
     partitions_in_words,
 )
@@ -39,7 +39,7 @@ def health(place: ExpectedPartition = HERE, before: int | None = None, **rows: R
     """Of a partition that n2 leads, but for what is said here. None: its node is not heard."""
     told = {"n1": replica(), "n2": replica("leader"), "n3": replica(), **rows}
     heard = {name: row for name, row in told.items() if row is not None}
-    return judge(place, heard, heard, {} if before is None else {"n2": before})
+    return assess_health(place, heard, heard, {} if before is None else {"n2": before})
 
 
 class PartitionHealthTests(SynchronousTestCase):
@@ -64,9 +64,9 @@ class PartitionHealthTests(SynchronousTestCase):
         rows = {"n1": replica(), "n3": replica(end=90, commit=90)}
         for follows, state, two_letters in (("n2", "silent", "2-"), ("", "leaderless", "!!")):
             told = {name: row._replace(follows=follows) for name, row in rows.items()}
-            found = judge(HERE, rows, told, {}, {"n2"})
+            found = assess_health(HERE, rows, told, {}, {"n2"})
             self.assertEqual((found.state, "".join(letters(found, PLACES))), (state, two_letters))
-            self.assertEqual((found.spare, found.in_step), (0, {"n1", "n2"}) if follows else (-2, frozenset()))
+            self.assertEqual((found.spare, found.isr), (0, {"n1", "n2"}) if follows else (-2, frozenset()))
 
     def test_two_leaders(self) -> None:
         """Broken: of two nodes that claim to lead only one is shown, or the older term is believed."""
@@ -81,8 +81,8 @@ class PartitionHealthTests(SynchronousTestCase):
 
     def test_a_rotten_or_new_disk(self) -> None:
         """Broken: a replica that does not count is taken for one that does, and the next stop takes the majority."""
-        self.assertEqual(health(n1=replica(sound=False)).in_step, {"n2", "n3"})
-        self.assertEqual(health(n2=replica("leader", voters=("n2", "n3"))).in_step, {"n2", "n3"})
+        self.assertEqual(health(n1=replica(sound=False)).isr, {"n2", "n3"})
+        self.assertEqual(health(n2=replica("leader", voters=("n2", "n3"))).isr, {"n2", "n3"})
 
 
 class TotalsTests(SynchronousTestCase):
@@ -142,14 +142,14 @@ class VerdictTests(SynchronousTestCase):
         """Broken: "any one node may fail", and then one fails and takes a topic with it."""
         alone = replica("leader", voters=("n2",), matches=())
         few = {name: ExpectedPartition(f"{name}-0", name, 0, group, ("n2",)) for group, name in enumerate("abcde", 10)}
-        rows = [judge(place, ["n2"], {"n2": alone._replace(group=place.group)}, {}) for place in few.values()]
+        rows = [assess_health(place, ["n2"], {"n2": alone._replace(group=place.group)}, {}) for place in few.values()]
         for number, named in (
             (1, "a, which has a single replica"), (2, "a or b, which have a single replica"),
             (5, "a, b, c or 2 more topics, which have a single replica"),
         ):  # fmt: skip
             said = self.said(UP, health(), *rows[:number])
             self.assertEqual(said, ("ok", f"Everything works. A node that fails may stop {named}.", None))
-        two = judge(
+        two = assess_health(
             few["a"]._replace(hosts=("n1", "n2")), ["n1", "n2"], {"n2": alone._replace(voters=("n1", "n2"))}, {}
         )
         self.assertIn("which has fewer than three replicas", self.said(UP, two)[1])

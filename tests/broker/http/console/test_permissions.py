@@ -31,7 +31,7 @@ class PermissionTests(ConsoleCase):
         self.alice = self.console.reader("Basic YWxpY2U6c2VjcmV0", "127.0.0.1")
         self.me = self.console.reader("Basic cm9vdDpy", "127.0.0.1")
 
-    def rights(self, **query: str) -> dict[str, Any]:
+    def list_acls(self, **query: str) -> dict[str, Any]:
         return {row["right"]: row["used"] for row in self.get("rights", **query)["rows"]}
 
     def test_the_manual(self) -> None:
@@ -42,14 +42,14 @@ class PermissionTests(ConsoleCase):
     def test_what_nobody_needs(self) -> None:
         """Broken: somebody removes a right that is in use, because the console says that nobody needs it."""
         reads, writes = "alice may read topic orders", "alice may not write topic ord…"
-        self.assertEqual(self.rights(), {reads: False, writes: False})
+        self.assertEqual(self.list_acls(), {reads: False, writes: False})
         self.assertEqual([row["topic"] for row in self.topics(self.alice)], ["orders"])
         self.node.step_on(6)
-        self.assertEqual(self.rights(), {reads: True, writes: False})
-        self.assertEqual(self.rights(unused="1"), {writes: False})
+        self.assertEqual(self.list_acls(), {reads: True, writes: False})
+        self.assertEqual(self.list_acls(unused="1"), {writes: False})
         self.node.meet("n2")  # it may have needed them, and has not said so
         self.node.step_on(6)
-        self.assertEqual(self.rights(), {reads: True, writes: None})
+        self.assertEqual(self.list_acls(), {reads: True, writes: None})
 
     def topics(self, reader: Any) -> Any:
         before, self.me = self.me, reader
@@ -93,7 +93,7 @@ class PermissionTests(ConsoleCase):
         gone = self.act("right-remove", **row)
         self.assertEqual(gone["text"], "Removed: alice may not write topic ord….")
         self.assertEqual(gone["command"], "nebula acl remove alice write topic ord --prefix --deny --exact --yes")
-        self.assertEqual([*self.rights()], ["alice may not write topic ord", "alice may read topic orders"])
+        self.assertEqual([*self.list_acls()], ["alice may not write topic ord", "alice may read topic orders"])
         self.assertEqual(self.refused("right-remove", **row).status, 404)
         self.assertIn("no kind", str(self.refused("right-add", **{**row, "kind": "x"})))
         self.me = self.alice

@@ -6,7 +6,7 @@ from typing import Any
 
 from twisted.trial.unittest import TestCase
 
-from nebula.broker.http.console.tables import BadQuestion
+from nebula.broker.http.console.tables import BadRequest
 from nebula.broker.process.clock import pause
 from nebula.testing.embedded import EmbeddedCluster
 
@@ -47,7 +47,7 @@ class SeveralTests(TestCase):
         while True:
             try:
                 return (await self.get("groups", group))["coordinator"]
-            except BadQuestion:
+            except BadRequest:
                 await pause(self.cluster.node.clock, 0.05)
 
     async def test_what_is_elsewhere(self) -> None:
@@ -79,7 +79,7 @@ class SeveralTests(TestCase):
             return row["partitions"], row["leaving"]
 
         async def refused() -> str:
-            with self.assertRaises(BadQuestion) as caught:
+            with self.assertRaises(BadRequest) as caught:
                 await self.act("node-remove", node="n2", preview=True)
             return str(caught.exception)
 

@@ -8,7 +8,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.http.console.console import timeline
 from nebula.broker.http.console.merged_events import lately
-from nebula.broker.http.console.tables import BadQuestion
+from nebula.broker.http.console.tables import BadRequest
 
 
 def event(ts: float, node: str, kind: str, what: str, **more: Any) -> dict[str, Any]:
@@ -96,4 +96,4 @@ class TimelineTests(SynchronousTestCase):
 
     def test_forgotten(self) -> None:
         """Broken: a link that was sent to a colleague is a traceback a day later."""
-        self.assertRaises(BadQuestion, timeline, FAILOVER, {"ts": ["5"], "node": ["n1"]})
+        self.assertRaises(BadRequest, timeline, FAILOVER, {"ts": ["5"], "node": ["n1"]})

@@ -148,7 +148,7 @@ def http_stream(deployment: Deployment, kind: str) -> Probe:
 
     def receives() -> bool:
         socket.clear()
-        deployment.source.events.tell("node", "probe")
+        deployment.source.events.emit("node", "probe")
         return b"probe" in socket.value()
 
     return receives

@@ -71,7 +71,7 @@ class ApiPages(TypedDict):
     """A program that asks over the clients' port gets them at once; over HTTP they are a stream."""
 
 
-class ApiThings(TypedDict):
+class ApiDetailPages(TypedDict):
     """One topic or group."""
 
     topics: ItemResponse[TopicResponse]

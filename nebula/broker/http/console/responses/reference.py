@@ -13,7 +13,7 @@ from typing import Annotated, Any, Literal, Union, get_args, get_origin, get_typ
 from nebula.broker.http.console.responses.changes import ACTIONS, ActionResponse
 from nebula.broker.http.console.responses.events import FOLLOW, EventGap, WatchedResponse
 from nebula.broker.http.console.responses.lists import ResponseTime
-from nebula.broker.http.console.responses.paths import LIST, ApiPages, ApiThings
+from nebula.broker.http.console.responses.paths import LIST, ApiDetailPages, ApiPages
 from nebula.broker.http.console.responses.records import SEARCH, SearchLine
 from nebula.broker.monitoring.types import Event
 
@@ -65,7 +65,7 @@ PLAIN = {str: "text", int: "whole number", float: "number", bool: "yes or no", A
 
 def answers() -> Iterator[tuple[str, type, Mapping[str, str]]]:
     """Each path that is read once, the type of its answer, and its parameters."""
-    things = get_type_hints(ApiThings)
+    things = get_type_hints(ApiDetailPages)
     for name, hint in get_type_hints(ApiPages, include_extras=True).items():
         takes: Mapping[str, str] = next(iter(getattr(hint, "__metadata__", ())), {})
         page = get_args(hint)[0] if get_origin(hint) is Annotated else hint

@@ -9,7 +9,7 @@ import { HELP, listen } from "./keys.js";
 import { Nodes } from "./nodes.js";
 import { Overview } from "./overview.js";
 import { Raft } from "./raft.js";
-import { Rights } from "./rights.js";
+import { Acls } from "./acls.js";
 import { api, route, to, useRoute } from "./route.js";
 import { DENIED, get, hold, live, useNews, useWatch } from "./store.js";
 import { Topics } from "./topics.js";
@@ -25,7 +25,7 @@ const PAGES = [
   { page: "groups", name: "Groups", draw: Groups, icon: "M8 11a3 3 0 1 0 0-6 3 3 0 0 0 0 6zM2.5 19c.5-3 2.5-5 5.5-5s5 2 5.5 5M16 11a2.5 2.5 0 1 0 0-5M16.5 14c2.5.2 4.5 2 5 5" },
   { page: "schemas", name: "Schemas", draw: Schemas, icon: "M9 4H8a2 2 0 0 0-2 2v4l-2 2 2 2v4a2 2 0 0 0 2 2h1M15 4h1a2 2 0 0 1 2 2v4l2 2-2 2v4a2 2 0 0 1-2 2h-1" },
   { page: "nodes", name: "Nodes", draw: Nodes, icon: "M4 5h16v5H4zM4 14h16v5H4zM7 7.5h1M7 16.5h1" },
-  { page: "rights", name: "ACLs", draw: Rights, icon: "M8 15a4 4 0 1 1 3.5-6H21v4h-3v3h-3v-3h-3.5A4 4 0 0 1 8 15z" },
+  { page: "rights", name: "ACLs", draw: Acls, icon: "M8 15a4 4 0 1 1 3.5-6H21v4h-3v3h-3v-3h-3.5A4 4 0 0 1 8 15z" },
   { page: "chaos", name: "Chaos", draw: Chaos, icon: "M13 2 5 13.5h6L10 22l9-12.5h-6.5z" },
 ];
 

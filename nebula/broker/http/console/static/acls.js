@@ -81,7 +81,7 @@ function Users() {
 }
 
 /** The page. @param {{cluster: any}} props */
-export function Rights({ cluster }) {
+export function Acls({ cluster }) {
   const { parts: [tab = "rules"] } = useRoute();
   const { writes, open } = cluster.console;
   if (open) {

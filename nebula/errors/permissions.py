@@ -7,14 +7,14 @@ KINDS = {
     "DELEGATION_TOKEN": "token", "USER": "user",
 }  # fmt: skip
 """Kafka's kinds of resources, as the command has them."""
-DEEDS = {
+OPERATION_PHRASES = {
     "ALL": "do everything with", "READ": "read", "WRITE": "write", "CREATE": "create", "DELETE": "delete", "ALTER": "alter",
     "DESCRIBE": "see", "CLUSTER_ACTION": "act as a node of", "DESCRIBE_CONFIGS": "see the configs of",
     "ALTER_CONFIGS": "change the configs of", "IDEMPOTENT_WRITE": "publish idempotently to", "CREATE_TOKENS": "create tokens for",
     "DESCRIBE_TOKENS": "see the tokens of", "TWO_PHASE_COMMIT": "commit in two phases with",
 }  # fmt: skip
 """Kafka's operations, as they read in a sentence."""
-CLUSTER_DEEDS = {
+CLUSTER_OPERATION_PHRASES = {
     "CREATE": "create topics", "ALTER": "change users, rights and nodes", "DESCRIBE_CONFIGS": "see the cluster's configs",
     "ALTER_CONFIGS": "change the cluster's configs", "IDEMPOTENT_WRITE": "publish idempotently", "CLUSTER_ACTION": "act as a node",
 }  # fmt: skip
@@ -26,7 +26,7 @@ def user(principal: str) -> str:
     return principal.removeprefix("User:")
 
 
-def thing(resource: str, name: str) -> str:
+def describe_resource(resource: str, name: str) -> str:
     """`topic orders`, `every topic`, or `the cluster`."""
     if resource == "CLUSTER":
         return "the cluster"
@@ -34,11 +34,11 @@ def thing(resource: str, name: str) -> str:
     return f"every {kind}" if name == "*" else f"{kind} {name}"
 
 
-def deed(operation: str, resource: str, name: str) -> str:
+def describe_operation(operation: str, resource: str, name: str) -> str:
     """`read topic orders`, or `create topics` for what is a right on the cluster."""
-    if resource == "CLUSTER" and operation in CLUSTER_DEEDS:
-        return CLUSTER_DEEDS[operation]
-    return f"{DEEDS[operation]} {thing(resource, name)}"
+    if resource == "CLUSTER" and operation in CLUSTER_OPERATION_PHRASES:
+        return CLUSTER_OPERATION_PHRASES[operation]
+    return f"{OPERATION_PHRASES[operation]} {describe_resource(resource, name)}"
 
 
 def command(principal: str, operation: str, resource: str, name: str) -> str:
@@ -49,4 +49,5 @@ def command(principal: str, operation: str, resource: str, name: str) -> str:
 
 def missing(principal: str, operation: str, resource: str, name: str) -> str:
     """The message for a denied operation, with the command that grants it."""
-    return f"{user(principal)} has no right to {deed(operation, resource, name)}. Ask for: {command(principal, operation, resource, name)}"
+    denied = describe_operation(operation, resource, name)
+    return f"{user(principal)} has no right to {denied}. Ask for: {command(principal, operation, resource, name)}"
